@@ -1,7 +1,7 @@
 //! Tells other processes at once that there is something for them.
 //!
 //! On PostgreSQL, with LISTEN and NOTIFY. On SQLite, each process watches the counter of commits. A hint that is lost costs
-//! the time until the next look. On MariaDB and MySQL, and behind a pooler in transaction mode, there are no hints, and
+//! the time until the next look. On MariaDB and MySQL, and behind a pooler, there are no hints, and
 //! processes look more often.
 
 #[cfg(feature = "postgres")]

@@ -3,8 +3,9 @@
 use std::{error::Error, sync::atomic::Ordering, time::Duration};
 
 use outbox_core::error::StoreError;
-use sqlx::{ConnectOptions as _, pool::PoolOptions, postgres::PgListener};
+use sqlx::{ConnectOptions as _, Row as _, pool::PoolOptions, postgres::PgListener};
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::News;
 use crate::SeaOrm;
@@ -24,28 +25,48 @@ pub(super) async fn send(store: &SeaOrm, news: News) -> Result<(), StoreError> {
     store.query(SEND, statement).await.map(drop)
 }
 
+/// Why a connection does not listen, or no longer.
+enum End {
+    Pooled,
+    Disconnected,
+}
+
 pub(super) async fn listen(store: SeaOrm) {
-    let mut told = false;
     loop {
         let ended = hear(&store).await;
-        let arrived = store.inner.hints.arrive.swap(false, Ordering::Relaxed);
+        store.inner.hints.arrive.store(false, Ordering::Relaxed);
         store.heard(News::Messages);
         match ended {
             Err(error) => tracing::debug!(%error, "no hints of other processes for now"),
-            Ok(()) if arrived || told => {}
-            Ok(()) => {
+            Ok(End::Disconnected) => {}
+            Ok(End::Pooled) => {
                 tracing::info!(
-                    "hints of other processes do not arrive, probably because of a pooler in transaction mode: the relay and the consumers find news when they look, about every second"
+                    "the connection to PostgreSQL goes through a pooler, so outbox does not use LISTEN: the relay and the consumers poll for the commits of other processes"
                 );
-                told = true;
+                return;
             }
         }
         sleep(RETRY).await;
     }
 }
 
+/// Whether PostgreSQL has started this session for the connection with the unique `application_name`.
+///
+/// A pooler's session would keep listening for its next client, whose driver takes a notification for a protocol error.
+/// `RESET` returns to the value of the session's startup message. A pooler writes that message itself, and passes the
+/// name of each client on with `SET`. So `RESET` also removes our name from a pooled session.
+async fn is_direct(listener: &mut PgListener, name: &str) -> Result<bool, sqlx::Error> {
+    // One message, so that both statements run in the same session.
+    let rows = sqlx::raw_sql("RESET application_name; SHOW application_name");
+    let rows = rows.fetch_all(listener).await?;
+    Ok(rows
+        .iter()
+        .any(|row| row.try_get(0).is_ok_and(|found: &str| found == name)))
+}
+
 /// Returns when hints do not arrive any more.
-async fn hear(store: &SeaOrm) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
+    let name = format!("outbox listener {}", Uuid::new_v4().simple());
     let user = store
         .inner
         .connections
@@ -53,6 +74,7 @@ async fn hear(store: &SeaOrm) -> Result<(), Box<dyn Error + Send + Sync>> {
         .get_postgres_connection_pool();
     let connect = (*user.connect_options())
         .clone()
+        .application_name(&name)
         .disable_statement_logging();
     let pool = PoolOptions::new()
         .max_connections(1)
@@ -61,23 +83,26 @@ async fn hear(store: &SeaOrm) -> Result<(), Box<dyn Error + Send + Sync>> {
         .connect_lazy_with(connect);
     let mut listener = PgListener::connect_with(&pool).await?;
     listener.eager_reconnect(false);
+    if !is_direct(&mut listener, &name).await? {
+        return Ok(End::Pooled);
+    }
     let channels = [News::Events, News::Messages].map(News::channel);
     listener.listen_all(channels).await?;
     loop {
-        // A pooler loses hints, and a connection can be dead without anybody knowing.
+        // A dead connection reports no error.
         send(store, News::Messages).await?;
         let Ok(heard) = timeout(ANSWER, listener.try_recv()).await else {
-            return Ok(());
+            return Ok(End::Disconnected);
         };
         if heard?.is_none() {
-            return Ok(());
+            return Ok(End::Disconnected);
         }
         store.inner.hints.arrive.store(true, Ordering::Relaxed);
         store.heard(News::Events);
         store.heard(News::Messages);
         while let Ok(heard) = timeout(SILENCE, listener.try_recv()).await {
             match heard? {
-                None => return Ok(()),
+                None => return Ok(End::Disconnected),
                 Some(hint) if hint.payload() == store.inner.hints.sender => {}
                 Some(hint) if hint.channel() == News::Events.channel() => {
                     store.heard(News::Events);
