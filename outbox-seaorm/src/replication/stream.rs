@@ -1,4 +1,8 @@
 //! The connection that receives inserted rows.
+//!
+//! The relay never confirms a position of the log. With `synchronous_standby_names = '*'`, PostgreSQL takes every client
+//! that confirms positions for a standby, and acknowledges commits that no real standby has. So the slot does not
+//! advance, and the relay replaces it from time to time.
 
 use std::{collections::HashMap, fmt, time::Duration};
 
@@ -27,6 +31,12 @@ const UNUSED: Duration = Duration::from_secs(60);
 /// Rows of an outbox that no relay has taken may use this much memory. With more of them, they are dropped, and a relay
 /// reads them from the table.
 const MAX_BYTES: usize = 32 << 20;
+/// A slot is replaced when it keeps this many bytes of PostgreSQL's log.
+const MAX_LOG_BYTES: u64 = 128 << 20;
+/// A slot is also replaced at this age, because it keeps VACUUM from cleaning the system catalogs.
+const MAX_SLOT_AGE: Duration = Duration::from_secs(600);
+/// How often the relay sends a heartbeat. PostgreSQL then asks for a reply only when it shuts down.
+const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Where to connect.
 #[derive(Clone)]
@@ -44,6 +54,12 @@ impl Source {
         let url = Url::parse(url).map_err(|_| "its URL is not valid")?;
         if !matches!(url.scheme(), "postgres" | "postgresql") {
             return Err("its URL does not begin with `postgres://`");
+        }
+        // Errors would show the parts of such a password, as the port and the database.
+        if url.username().is_empty() && url.as_str().contains('@') || url.path().contains('@') {
+            return Err(
+                "its URL has a misplaced `@`: percent-encode special characters in the password",
+            );
         }
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let mut tls = TlsConfig::disabled();
@@ -80,6 +96,8 @@ impl Source {
             .with_port(url.port().unwrap_or(5432))
             .with_tls(tls)
             .with_binary(true)
+            .with_status_interval(HEARTBEAT)
+            .with_wakeup_interval(HEARTBEAT)
             .with_application_name("outbox relay");
         Ok(Self(config))
     }
@@ -199,7 +217,14 @@ async fn receive(
 ) -> Result<(), String> {
     let mut columns = HashMap::new();
     let (mut commit, mut transaction) = (0, 0);
+    let (opened, mut first, mut position) = (Instant::now(), 0, 0_u64);
     loop {
+        if first == 0 {
+            first = position;
+        }
+        if position.saturating_sub(first) > MAX_LOG_BYTES || opened.elapsed() > MAX_SLOT_AGE {
+            return Ok(());
+        }
         let event = timeout(SILENCE, client.recv())
             .await
             .map_err(|_| "the server has not answered for two minutes")?
@@ -236,13 +261,17 @@ async fn receive(
                 }
             }
             Some(ReplicationEvent::Commit { end_lsn, .. }) => {
-                // The table has the rows, so the server need not keep its log for this stream.
-                client.update_applied_lsn(end_lsn);
+                position = end_lsn.0;
                 feeds.lock().reached(end_lsn.0);
                 wake.send_replace(());
             }
+            // A server that shuts down waits until each client has confirmed everything, or has left.
+            Some(ReplicationEvent::KeepAlive {
+                reply_requested: true,
+                ..
+            }) => return Ok(()),
             Some(ReplicationEvent::KeepAlive { wal_end, .. }) => {
-                client.update_applied_lsn(wal_end);
+                position = wal_end.0;
                 let mut open = feeds.lock();
                 open.reached(wal_end.0);
                 if open.asked.is_some_and(|at| at.elapsed() > UNUSED) {
