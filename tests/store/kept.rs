@@ -102,7 +102,7 @@ on_every_database! {
                  CREATE TRIGGER no BEFORE DELETE ON outbox_confirmed FOR EACH ROW EXECUTE FUNCTION no()",
                 "DROP FUNCTION no() CASCADE",
             ),
-            Database::MariaDb => (
+            Database::MariaDb | Database::MySql => (
                 "CREATE TRIGGER no BEFORE DELETE ON outbox FOR EACH ROW SIGNAL SQLSTATE '45000'; \
                  CREATE TRIGGER no2 BEFORE DELETE ON outbox_confirmed FOR EACH ROW SIGNAL SQLSTATE '45000'",
                 "DROP TRIGGER no; DROP TRIGGER no2",
@@ -129,10 +129,10 @@ on_every_database! {
         clock.advance(MINUTE);
         let later: Vec<_> = rows[6..].iter().zip(7..).map(|(row, sequence)| confirmed(row, "S", sequence)).collect();
         store.keep(TARGET, &later).await.expect("keep");
-        assert_eq!(store.prune_kept(TARGET, MINUTE, 4).await.expect("prune"), 0, "not older, but as old");
+        assert_eq!(store.prune_kept(TARGET, "S", MINUTE, 4).await.expect("prune"), 0, "not older, but as old");
         clock.advance(Duration::from_micros(1));
         for deleted in [4, 2, 0] {
-            assert_eq!(store.prune_kept(TARGET, MINUTE, 4).await.expect("prune"), deleted);
+            assert_eq!(store.prune_kept(TARGET, "S", MINUTE, 4).await.expect("prune"), deleted);
         }
         assert_eq!(store.last_kept(TARGET, "S", 7).await.expect("last"), Some((7, rows[6].id)));
         assert_eq!(count(&db).await, 4);

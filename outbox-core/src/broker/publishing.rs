@@ -45,6 +45,14 @@ pub trait Publisher: Send + Sync + 'static {
         let _ = message;
         async { Ok(false) }
     }
+
+    /// The stream that would store a message with this subject. `None` if there is none, or if it is unknown now.
+    ///
+    /// While [`has_lost`](Self::has_lost) fails for one stream, the relay uses this to continue with other streams.
+    fn stream_of(&self, subject: &str) -> impl Future<Output = Option<String>> + Send {
+        let _ = subject;
+        async { None }
+    }
 }
 
 /// The broker's confirmation that it has stored a message.

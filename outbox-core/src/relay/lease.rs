@@ -344,26 +344,21 @@ async fn active<S: RelayStore, B: PublishingBroker>(
     let _active = signal.active();
     let mut publisher = Some(publisher);
     let mut rebuilds = 0_u32;
-    let mut reconnected = false;
     while let Some(shared) = publisher.clone() {
         let began = Instant::now();
         let mut engine = Engine::new(parts(relay, shared), lease.clone(), acquired, Mode::Run);
-        if reconnected {
-            engine.start_slowly();
-        }
         let span = tracing::info_span!("relay", target_name = %lease.target);
         let end = tokio::select! {
             end = engine.run(stop).instrument(span) => end,
             never = store.hear_others(|| signal.wake()) => match never {},
         };
         let undeleted = engine.into_undeleted();
-        reconnected = matches!(end, End::Reconnected);
         if matches!(end, End::LeaseLost | End::BrokerAway) {
             // Before anything else: what it still has queued must not outlive the lease.
             publisher = None;
         }
         match end {
-            End::Stopped | End::Rebuild | End::Reconnected => {}
+            End::Stopped | End::Rebuild | End::EventsLost => {}
             End::LeaseLost => step_down(relay, &lease, None),
             End::BrokerAway => step_down(relay, &lease, Some(BROKER_AWAY)),
         }
@@ -388,7 +383,7 @@ async fn active<S: RelayStore, B: PublishingBroker>(
                 release(store, &lease).await;
                 return Next::YieldToOthers;
             }
-            End::Rebuild => {
+            End::Rebuild | End::EventsLost => {
                 // A statement that fails again and again must not become a loop of publishing.
                 rebuilds = if began.elapsed() > relay.options.lease {
                     1
@@ -400,7 +395,6 @@ async fn active<S: RelayStore, B: PublishingBroker>(
                     () = stop.cancelled() => return Next::Stop(release(store, &lease).await),
                 }
             }
-            End::Reconnected => {}
         }
         match renew(store, &lease).await {
             Some(at) => acquired = at,
@@ -510,7 +504,7 @@ pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
             dead: tally.dead,
         }),
         End::LeaseLost => Err(DispatchError::LeaseLost { target }),
-        End::BrokerAway | End::Reconnected => Err(DispatchError::BrokerAway { target }),
+        End::BrokerAway | End::EventsLost => Err(DispatchError::BrokerAway { target }),
         End::Rebuild => Err(store_error(None)),
     }
 }

@@ -7,11 +7,13 @@
 //! * `scheduler`, `circuits`: the rows in memory, and what becomes of each, as a state machine without I/O;
 //! * `returning`: which held rows come back to the outbox, and when;
 //! * `poll`: when to read; `skip`: what reads may pass over;
+//! * `loss_check`: notices that a stream has lost confirmed messages.
 //! * `resend`: what the broker has lost after it had confirmed it.
 
 mod circuits;
 mod engine;
 mod lease;
+mod loss_check;
 mod options;
 mod poll;
 mod resend;

@@ -124,9 +124,8 @@ impl RelayOptions {
     /// A broker can lose messages that it has confirmed. JetStream, for example, writes its files to disk only every two
     /// minutes, unless you change `sync_interval`. Choose a longer time than this interval, for example five minutes.
     ///
-    /// Each time the relay has connected, it looks for lost events before it publishes anything. It publishes exactly the
-    /// lost events again, in their order and with their ids. If a stream does not answer within ten seconds, the relay
-    /// continues, and the events that this stream has lost may stay lost.
+    /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of the
+    /// stream. While it cannot check a stream, the stream's new events wait, its kept events stay, and health names it.
     pub const fn keep_confirmed(mut self, time: Duration) -> Self {
         self.keep_confirmed = Some(time);
         self

@@ -17,7 +17,8 @@ pub struct RelayStatus {
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
     pub last_published: Option<Instant>,
-    /// The subjects whose stream takes no events now, each with the reason.
+    /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
+    /// the reason.
     pub unavailable: Vec<(String, String)>,
     /// Why the relay cannot publish. `None` if there is no problem.
     pub problem: Option<String>,

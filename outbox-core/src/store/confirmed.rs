@@ -33,7 +33,7 @@ pub trait ConfirmedStore: Store {
         }
     }
 
-    /// Deletes confirmed events that have been kept for longer than `age`, up to `limit` of each stream. Returns how
+    /// Deletes up to `limit` confirmed events of a stream that have been kept for longer than `age`. Returns how
     /// many.
     ///
     /// # Errors
@@ -42,10 +42,11 @@ pub trait ConfirmedStore: Store {
     fn prune_kept(
         &self,
         target: &str,
+        stream: &str,
         age: Duration,
         limit: u32,
     ) -> impl Future<Output = Result<u64, StoreError>> + Send {
-        let _ = (target, age, limit);
+        let _ = (target, stream, age, limit);
         async { Ok(0) }
     }
 

@@ -126,6 +126,10 @@ impl Publisher for JetStreamPublisher {
     async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
         lost::has_lost(&self.api, message).await
     }
+
+    async fn stream_of(&self, subject: &str) -> Option<String> {
+        self.api.streams_of(subject).await.ok()?.pop()
+    }
 }
 
 /// A message as async-nats takes it.

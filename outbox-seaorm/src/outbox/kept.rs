@@ -79,35 +79,34 @@ fn number(sequence: u64) -> i64 {
 pub(super) async fn prune(
     store: &SeaOrm,
     target: &str,
+    stream: &str,
     age: Duration,
     limit: u32,
 ) -> Result<u64, StoreError> {
     let kept = &store.tables().confirmed;
     let mut deleted = 0;
-    for stream in streams(store, target).await? {
-        let sql = format!(
-            "SELECT id FROM (SELECT id, confirmed_at FROM {kept} WHERE target = ? AND stream = ? \
+    let sql = format!(
+        "SELECT id FROM (SELECT id, confirmed_at FROM {kept} WHERE target = ? AND stream = ? \
              ORDER BY stream_seq LIMIT ?) AS oldest WHERE confirmed_at < {}",
-            store.later()
-        );
-        let values = vec![
-            target.into(),
-            stream.into(),
-            i64::from(limit).into(),
-            (-duration_micros(age)).into(),
-        ];
-        let found = store.query(PRUNE, store.sql(&sql, values)).await?;
-        let ids: Vec<Value> = found
-            .iter()
-            .filter_map(|row| int(row, 0))
-            .map(Value::from)
-            .collect();
-        for chunk in ids.chunks(512) {
-            let list = binds(padded(chunk).count());
-            let sql = format!("DELETE FROM {kept} WHERE id IN ({list})");
-            let statement = store.sql(&sql, padded(chunk).cloned().collect());
-            deleted += store.execute(PRUNE, statement).await?.rows_affected();
-        }
+        store.later()
+    );
+    let values = vec![
+        target.into(),
+        stream.into(),
+        i64::from(limit).into(),
+        (-duration_micros(age)).into(),
+    ];
+    let found = store.query(PRUNE, store.sql(&sql, values)).await?;
+    let ids: Vec<Value> = found
+        .iter()
+        .filter_map(|row| int(row, 0))
+        .map(Value::from)
+        .collect();
+    for chunk in ids.chunks(512) {
+        let list = binds(padded(chunk).count());
+        let sql = format!("DELETE FROM {kept} WHERE id IN ({list})");
+        let statement = store.sql(&sql, padded(chunk).cloned().collect());
+        deleted += store.execute(PRUNE, statement).await?.rows_affected();
     }
     Ok(deleted)
 }

@@ -134,8 +134,14 @@ impl ConfirmedStore for SeaOrm {
         kept::keep(self, target, rows).await
     }
 
-    async fn prune_kept(&self, target: &str, age: Duration, limit: u32) -> Result<u64, StoreError> {
-        kept::prune(self, target, age, limit).await
+    async fn prune_kept(
+        &self,
+        target: &str,
+        stream: &str,
+        age: Duration,
+        limit: u32,
+    ) -> Result<u64, StoreError> {
+        kept::prune(self, target, stream, age, limit).await
     }
 
     async fn kept_streams(&self, target: &str) -> Result<Vec<String>, StoreError> {

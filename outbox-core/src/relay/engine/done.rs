@@ -38,13 +38,20 @@ pub(super) enum Done {
     Searched(Search, Result<Found, StoreError>),
     Renewed(Instant, Result<(), StoreError>),
     Watermark(Result<Option<WatermarkProbe>, StoreError>),
-    Pruned(Result<u64, StoreError>),
+    Pruned(Result<Pruned, StoreError>),
 }
 
 pub(super) struct Read {
     pub(super) rows: Vec<OutboxRow>,
     /// The lowest held number of each key.
     pub(super) lowest: HashMap<String, i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Pruned {
+    pub(super) rows: u64,
+    /// The streams that could not be checked, each with the reason.
+    pub(super) unchecked: Vec<(String, String)>,
 }
 
 pub(super) struct Found {

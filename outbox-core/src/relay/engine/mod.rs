@@ -32,6 +32,7 @@ pub(super) use self::done::Undeleted;
 use tracing::Instrument;
 
 use super::{
+    loss_check::LossCheck,
     options::RelayOptions,
     poll::Poll,
     resend,
@@ -66,8 +67,8 @@ pub(super) enum End {
     BrokerAway,
     /// The outcome of a statement is unknown: memory is to be rebuilt from the tables.
     Rebuild,
-    /// There is a new connection. Lost events are looked for before anything is published over it.
-    Reconnected,
+    /// A stream has lost events. The next engine returns them to the outbox.
+    EventsLost,
 }
 
 /// What an engine works with.
@@ -120,8 +121,12 @@ pub(super) struct Engine<S: RelayStore, P: Publisher> {
     watermark_at: Instant,
     /// When kept events are pruned next.
     prune_at: Instant,
-    /// The last connection for which lost events were looked for.
-    checked: Option<u64>,
+    /// Used only with `keep_confirmed`.
+    loss_check: Arc<LossCheck<P>>,
+    /// The streams with kept events that could not be checked, each with the reason.
+    unchecked: Vec<(String, String)>,
+    /// Ends the checks in tasks, which would delay a stop and keep the publisher alive.
+    end_checks: CancellationToken,
     /// How many rows may be in flight, and until when that holds. One after a lost connection, and one more with each
     /// confirmation, so that a row at which the connection ends is found.
     allowed: usize,
@@ -148,6 +153,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             returning: Returning::new(now),
             poll: Poll::new(options.idle_poll, parts.signal.seen(), now),
             lease_until: acquired + lease.length,
+            loss_check: Arc::new(LossCheck::new(
+                Arc::clone(&parts.publisher),
+                lease.length / 3,
+            )),
             lease,
             skip: Past::default(),
             mode,
@@ -157,7 +166,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             reread: true,
             watermark_at: now,
             prune_at: now,
-            checked: None,
+            unchecked: Vec::new(),
+            end_checks: CancellationToken::new(),
             allowed: usize::MAX,
             slowly_until: now,
             alone: None,
@@ -173,8 +183,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
     }
 
-    /// Called if the engine before this one has lost its connection.
-    pub(super) fn start_slowly(&mut self) {
+    /// Called after a lost connection.
+    fn start_slowly(&mut self) {
         self.allowed = 1;
         self.slowly_until = Instant::now() + SLOWLY;
     }
@@ -183,6 +193,9 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
     pub(super) async fn run(&mut self, stop: &CancellationToken) -> End {
         let mut window: FuturesUnordered<_> = FuturesUnordered::new();
         let mut timer = pin!(sleep_until(Instant::now()));
+        self.end_checks = stop.child_token();
+        let _end_checks = self.end_checks.clone().drop_guard();
+        let mut lost = pin!(self.loss_check.lost.clone().cancelled_owned());
         if self.keeps() {
             let returned = tokio::select! {
                 returned = self.return_lost() => returned,
@@ -191,17 +204,11 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             if let Err(end) = returned {
                 return end;
             }
-            if self.allowed == 1 {
-                self.start_slowly();
-            }
         }
         loop {
             let now = Instant::now();
             if now >= self.publish_until() {
                 return End::LeaseLost;
-            }
-            if self.reconnected() {
-                return End::Reconnected;
             }
             if self.broker_away(now) {
                 return End::BrokerAway;
@@ -217,7 +224,15 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                     self.alone = self.parts.publisher.connection().map(|link| (seq, link));
                 }
                 let span = telemetry::sending(&message);
-                let publish = self.parts.publisher.publish(message).instrument(span);
+                let publish = if self.keeps() {
+                    Arc::clone(&self.loss_check)
+                        .publish(message)
+                        .boxed()
+                        .left_future()
+                } else {
+                    self.parts.publisher.publish(message).right_future()
+                };
+                let publish = publish.instrument(span);
                 window.push(publish.map(move |answer| -> Answer { (seq, answer) }));
             }
             if self.finished(window.is_empty()) {
@@ -229,6 +244,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             }
             tokio::select! {
                 biased;
+                () = lost.as_mut(), if self.keeps() => return End::EventsLost,
                 Some((seq, answer)) = window.next(), if !window.is_empty() => {
                     let now = Instant::now();
                     self.answered(seq, answer, now);
@@ -271,23 +287,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
     }
 
     async fn return_lost(&mut self) -> Result<(), End> {
-        self.checked = self.parts.publisher.connection();
-        let Parts {
-            store, publisher, ..
-        } = &self.parts;
-        let returned = resend::return_lost(store, &**publisher, &self.lease).await;
+        let returned = resend::return_lost(&self.parts.store, &self.loss_check, &self.lease).await;
         let renewed = self.store_result(returned, Instant::now())?;
         self.lease_until = renewed.ok_or(End::Rebuild)? + self.lease.length;
         Ok(())
-    }
-
-    fn reconnected(&self) -> bool {
-        self.keeps()
-            && self
-                .parts
-                .publisher
-                .connection()
-                .is_some_and(|connection| self.checked != Some(connection))
     }
 
     /// Publishing stops this long before the lease ends, so that no publish outlives it.
@@ -411,6 +414,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         let unavailable = self.scheduler.circuits.iter();
         let unavailable = unavailable
             .map(|(subject, reason)| (subject.to_owned(), reason.to_owned()))
+            .chain(self.unchecked.iter().cloned())
             .collect();
         self.parts
             .status

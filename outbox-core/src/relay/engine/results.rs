@@ -26,6 +26,8 @@ const WATERMARK_EVERY: Duration = Duration::from_millis(500);
 const WATERMARK_SOON: Duration = Duration::from_millis(20);
 /// The pause between two statements that delete kept events.
 const PRUNE_PAUSE: Duration = Duration::from_millis(100);
+/// How often a stream without new events is checked for a loss.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 impl<S: RelayStore, P: Publisher> Engine<S, P> {
     pub(super) fn done(&mut self, done: Done, now: Instant) -> Result<(), End> {
@@ -114,13 +116,15 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             }
             Done::Pruned(result) => {
                 self.busy.prune = false;
-                let deleted = self.store_result(result, now)?;
                 let age = self.parts.options.keep_confirmed.unwrap_or_default();
-                self.prune_at = now
-                    + match deleted {
-                        Some(deleted) if deleted >= u64::from(PRUNE_ROWS) => PRUNE_PAUSE,
-                        _ => (age / 4).clamp(PRUNE_PAUSE, Duration::from_secs(60)),
-                    };
+                self.prune_at = now + (age / 4).clamp(PRUNE_PAUSE, CHECK_EVERY);
+                if let Some(pruned) = self.store_result(result, now)? {
+                    if pruned.rows >= u64::from(PRUNE_ROWS) {
+                        self.prune_at = now + PRUNE_PAUSE;
+                    }
+                    self.unchecked = pruned.unchecked;
+                    self.report();
+                }
             }
         }
         Ok(())

@@ -2,14 +2,16 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{
     Engine, Mode, SETTLE_WITHIN,
-    done::{Done, Found, PRUNE_ROWS, Read, delete},
+    done::{Done, Found, PRUNE_ROWS, Pruned, Read, delete},
 };
 use crate::{
     broker::Publisher,
@@ -239,8 +241,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
     }
 
-    /// Deletes kept events that are old enough. Their time is over only while the broker can be reached: after an outage,
-    /// lost events are looked for first.
+    /// Checks each stream with kept events. If the stream has lost nothing, deletes those that are old enough.
     pub(super) fn start_prune(&mut self, now: Instant) {
         if let Some(age) = self.parts.options.keep_confirmed
             && self.prunes_now()
@@ -248,9 +249,25 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         {
             self.busy.prune = true;
             let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-            self.tasks.spawn(async move {
-                Done::Pruned(store.prune_kept(&target, age, PRUNE_ROWS).await)
-            });
+            let (check, end) = (Arc::clone(&self.loss_check), self.end_checks.clone());
+            let prune = async move {
+                let streams = store.kept_streams(&target).await?;
+                let checks = join_all(streams.iter().map(|stream| check.check(stream)));
+                let checked = end.run_until_cancelled(checks).await.unwrap_or_default();
+                drop(check);
+                let mut pruned = Pruned::default();
+                for (stream, checked) in streams.into_iter().zip(checked) {
+                    match checked {
+                        Ok(()) => {
+                            pruned.rows +=
+                                store.prune_kept(&target, &stream, age, PRUNE_ROWS).await?
+                        }
+                        Err(reason) => pruned.unchecked.push((stream, reason)),
+                    }
+                }
+                Ok(pruned)
+            };
+            self.tasks.spawn(async move { Done::Pruned(prune.await) });
         }
     }
 
