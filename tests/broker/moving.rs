@@ -319,9 +319,42 @@ async fn a_consumer_that_nobody_reads_is_named() {
             "1 messages",
             "stream `SHOP`",
             "consumer `removed`",
-            "nats consumer rm SHOP removed",
+            "its service runs",
         ] {
             assert!(unread[0].contains(part), "{part}: {unread:?}");
         }
+    }
+}
+
+/// A consumer whose handlers are all busy has no open request: neither while they work, nor right after they have finished.
+#[tokio::test]
+async fn a_busy_consumer_is_not_called_unread() {
+    for server in servers().await {
+        let connect = async || shop().connect(server.nats().url()).await.expect("connect");
+        let (busy, other) = (connect().await, connect().await);
+        let mut working = busy
+            .subscribe(&spec("busy", &["shop.a"]))
+            .await
+            .expect("subscribe");
+        let mut reading = other
+            .subscribe(&spec("c", &["shop.a"]))
+            .await
+            .expect("subscribe");
+        for text in ["first", "second"] {
+            publish(&publisher(&other).await, "shop.a", text).await;
+        }
+        pull(&mut reading, SOON).await;
+        let in_flight = pull(&mut working, SOON).await;
+        assert_eq!(other.unread().await.expect("a list"), [""; 0]);
+        in_flight.handle.ack().await.expect("acknowledged");
+        let progress = outbox_tests::eventually("the acknowledgement", SOON, async || {
+            let consumers = other.consumers().await.expect("a list");
+            consumers
+                .into_iter()
+                .find(|consumer| consumer.name == "busy" && consumer.unsettled == 0)
+        })
+        .await;
+        assert_ne!(progress.read, Some(false));
+        assert_eq!(other.unread().await.expect("a list"), [""; 0]);
     }
 }

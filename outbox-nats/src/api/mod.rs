@@ -90,8 +90,11 @@ pub(crate) struct ConsumerInfo {
     pub(crate) ts: String,
 }
 
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Position {
+    /// When the position last moved. Empty if it has not moved since the server started.
+    #[serde(default)]
+    pub(crate) last_active: String,
     #[serde(default)]
     pub(crate) stream_seq: u64,
     #[serde(default)]

@@ -62,6 +62,22 @@ impl Positions {
     }
 }
 
+/// Whether a process reads a durable; `None` if that is unknown.
+///
+/// A process whose handlers are all busy has no open request. It has unacknowledged messages, or had some a moment ago.
+fn is_read(info: &ConsumerInfo) -> Option<bool> {
+    const RECENTLY: Duration = Duration::from_secs(50);
+    if info.num_waiting > 0 {
+        return Some(true);
+    }
+    let time = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let active = time(&info.delivered.last_active).max(time(&info.ack_floor.last_active));
+    let recently = active
+        .zip(time(&info.ts))
+        .is_some_and(|(active, now)| now - active < RECENTLY);
+    (info.num_ack_pending == 0 && !recently).then_some(false)
+}
+
 /// Describes the framework's durables for which messages wait and which no process reads, in the streams that this
 /// process reads.
 pub(crate) async fn unread(api: &Api, positions: &Positions) -> Result<Vec<String>, BrokerError> {
@@ -81,15 +97,15 @@ pub(crate) async fn unread(api: &Api, positions: &Positions) -> Result<Vec<Strin
         for (name, info) in consumers {
             let left = info.num_pending + info.num_ack_pending;
             if left == 0
-                || info.num_waiting > 0
+                || is_read(&info) != Some(false)
                 || !is_ours(&info.config)
                 || read.contains(&(stream.clone(), name.clone()))
             {
                 continue;
             }
             found.push(format!(
-                "{left} messages of stream `{stream}` wait for consumer `{name}`, which no process reads; if its \
-                 handlers were removed from the code, delete it: `nats consumer rm {stream} {name}`"
+                "{left} messages of stream `{stream}` wait for consumer `{name}`, which no process reads now; check \
+                 that its service runs, and that the consumer is not paused"
             ));
         }
     }
@@ -119,6 +135,7 @@ pub(crate) async fn progress(
                 _ => oldest_unsettled(api, positions, &stream, &name).await?,
             };
             all.push(ConsumerProgress {
+                read: is_read(&info),
                 subjects: filters(&info.config),
                 name,
                 stream: stream.clone(),
@@ -126,12 +143,6 @@ pub(crate) async fn progress(
                 unsettled: info.num_ack_pending,
                 redelivered: info.num_redelivered,
                 oldest,
-                // While all its handlers are busy, a process asks for nothing.
-                read: match (info.num_waiting, info.num_ack_pending) {
-                    (0, 0) => Some(false),
-                    (0, _) => None,
-                    _ => Some(true),
-                },
             });
         }
     }
