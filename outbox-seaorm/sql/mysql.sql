@@ -119,7 +119,7 @@ INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared',
 CREATE TABLE IF NOT EXISTS `queue_consumer` (
     name VARCHAR(255) NOT NULL PRIMARY KEY,
     subjects TEXT NOT NULL,
-    stored BIGINT NOT NULL,
+    `stored` BIGINT NOT NULL,
     delivered BIGINT NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
@@ -172,9 +172,9 @@ CREATE TABLE IF NOT EXISTS `queue_dead` (
     KEY `queue_dead_origin` (consumer, origin_seq)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-INSERT INTO `queue_consumer` (name, subjects, stored, delivered) SELECT '', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '');
+INSERT INTO `queue_consumer` (name, subjects, `stored`, delivered) SELECT '', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '');
 
-INSERT INTO `queue_consumer` (name, subjects, stored, delivered) SELECT '/letters', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '/letters');
+INSERT INTO `queue_consumer` (name, subjects, `stored`, delivered) SELECT '/letters', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '/letters');
 
 INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 6, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 6);
 

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{Arc, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -220,6 +220,7 @@ impl SeaOrmBuilder {
         SeaOrm {
             inner: Arc::new(Inner {
                 dialect: self.dialect(),
+                is_mariadb: OnceLock::new(),
                 tables,
                 clock: self.clock,
                 connections: Connections::new(self.db, self.limits),

@@ -108,6 +108,16 @@ impl Code {
         }
     }
 
+    /// The text in place of a message that can quote data.
+    pub(crate) const fn description(&self) -> &'static str {
+        match self {
+            Self::MySql(1064 | 1149) => "the statement has a syntax error",
+            _ => {
+                "the statement failed; the database's message is not shown, because it can contain data"
+            }
+        }
+    }
+
     pub(crate) fn kind(&self) -> StoreErrorKind {
         match self {
             Self::Postgres(code) => postgres(code),

@@ -92,7 +92,7 @@ impl DatabaseError {
             sqlx::Error::Database(error) => {
                 let code = Code::of(error.as_ref());
                 let message = if code.may_quote_data() {
-                    "the data was refused".to_owned()
+                    code.description().to_owned()
                 } else {
                     clip(Some(error.message())).unwrap_or_default()
                 };

@@ -124,9 +124,11 @@ pub(crate) async fn begin_plain(
     Ok(tx)
 }
 
-/// Commits a transaction of [`begin_plain`].
-pub(crate) async fn commit_plain(tx: DatabaseTransaction) -> Result<(), DbErr> {
-    ended(persistent(tx.commit()).await)
+/// Runs `work` to its end, even if the caller is cancelled.
+pub(crate) async fn uncancelled<T: Send + 'static>(
+    work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
+) -> Result<T, DbErr> {
+    ended(persistent(work).await)
 }
 
 fn ended<T>(work: Result<Result<T, DbErr>, Panicked>) -> Result<T, DbErr> {

@@ -61,7 +61,10 @@ impl SeaOrm {
                 .await
                 .map_err(|error| failed(MIGRATE, &error))?;
         }
-        let settings = dialect.settings(PATIENCE, true, false);
+        // Only settings that end with the transaction. MySQL commits each DDL statement, so it keeps no table locked.
+        let settings = dialect
+            .settings(PATIENCE, true)
+            .filter(|_| dialect.reset_settings().is_none());
         let tx = guard::begin_plain(system, self.inner.connections.most_system(), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
@@ -73,7 +76,7 @@ impl SeaOrm {
         };
         match migrated.await {
             Ok(()) => {
-                guard::commit_plain(tx)
+                guard::uncancelled(tx.commit())
                     .await
                     .map_err(|error| failed(MIGRATE, &error))?;
                 self.is_one_database(MIGRATE).await

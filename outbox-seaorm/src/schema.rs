@@ -310,8 +310,9 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> [Definition<'a>; 4] 
             columns: format!(
                 "name {long_name} NOT NULL PRIMARY KEY,
     subjects TEXT NOT NULL,
-    stored {number} NOT NULL,
-    delivered {number} NOT NULL"
+    {stored} {number} NOT NULL,
+    delivered {number} NOT NULL",
+                stored = dialect.stored()
             ),
             key: None,
             indexes: &[],
@@ -522,9 +523,10 @@ impl<'a> Component<'a> {
                 // The rows that count all messages, and the dead letters.
                 let counters = ["", "/letters"].map(|name| {
                     format!(
-                        "INSERT INTO {queue} (name, subjects, stored, delivered) SELECT '{name}', '', 0, 0 {dual}\
+                        "INSERT INTO {queue} (name, subjects, {stored}, delivered) SELECT '{name}', '', 0, 0 {dual}\
                          WHERE NOT EXISTS (SELECT 1 FROM {queue} WHERE name = '{name}')",
-                        queue = tables.queue_consumer
+                        queue = tables.queue_consumer,
+stored = dialect.stored()
                     )
                 });
                 queues.chain(counters).collect()

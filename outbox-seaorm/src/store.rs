@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -54,6 +54,8 @@ pub struct SeaOrm {
 
 pub(crate) struct Inner {
     pub(crate) dialect: &'static dyn Dialect,
+    /// Whether the server of the MySQL dialect is MariaDB. Known after the first publish.
+    pub(crate) is_mariadb: OnceLock<bool>,
     pub(crate) tables: Tables,
     pub(crate) clock: Clock,
     pub(crate) connections: Connections,

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use outbox_core::{error::StoreError, failpoint::Failpoint};
-use sea_orm::{ConnectionTrait, DatabaseTransaction, QueryResult, Statement};
-use tokio::sync::MutexGuard;
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, QueryResult, Statement};
+use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
 use crate::{SeaOrm, dialect::together, guard, store::step};
 
 /// A process that sends nothing for so long loses its transaction.
 const IDLE: Duration = Duration::from_secs(5);
+/// How long a dropped transaction waits for its connection. A cancelled statement can wait 50 s for a lock.
+const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct SystemTransaction<'a> {
     pub(crate) store: &'a SeaOrm,
-    pub(crate) tx: DatabaseTransaction,
+    session: Session,
     pub(crate) operation: &'static str,
     _writer: Option<MutexGuard<'a, ()>>,
 }
@@ -45,13 +47,18 @@ impl<'a> SystemTransaction<'a> {
     ) -> Result<Self, StoreError> {
         let connections = &store.inner.connections;
         let writer = connections.writer().await;
-        let settings = store
-            .dialect()
-            .settings(idle, durable, !connections.shared());
-        let begun = guard::begin_plain(connections.system(), connections.most_system(), settings);
+        let (db, most) = (connections.system(), connections.most_system());
+        let dialect = store.dialect();
+        let begin = async move {
+            let tx = guard::begin_plain(db, most, dialect.settings(idle, durable)).await?;
+            Ok(Session {
+                tx: Some(tx),
+                reset: dialect.reset_settings(),
+            })
+        };
         Ok(Self {
             store,
-            tx: store.bounded(operation, begun).await?,
+            session: store.bounded(operation, guard::uncancelled(begin)).await?,
             operation,
             _writer: writer,
         })
@@ -61,7 +68,9 @@ impl<'a> SystemTransaction<'a> {
         let point = Failpoint::after(|| step(self.operation, &statement));
         let done = self
             .store
-            .bounded(self.operation, self.tx.execute_raw(statement))
+            .bounded(self.operation, async {
+                self.session.tx()?.execute_raw(statement).await
+            })
             .await?;
         point.passed();
         Ok(done.rows_affected())
@@ -77,13 +86,15 @@ impl<'a> SystemTransaction<'a> {
 
     pub(crate) async fn query(&self, statement: Statement) -> Result<Vec<QueryResult>, StoreError> {
         self.store
-            .bounded(self.operation, self.tx.query_all_raw(statement))
+            .bounded(self.operation, async {
+                self.session.tx()?.query_all_raw(statement).await
+            })
             .await
     }
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {
         self.store
-            .bounded(self.operation, guard::commit_plain(self.tx))
+            .bounded(self.operation, guard::uncancelled(self.session.commit()))
             .await?;
         Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
         Ok(())
@@ -91,6 +102,61 @@ impl<'a> SystemTransaction<'a> {
 
     /// If this fails, the database rolls back when the connection closes.
     pub(crate) async fn rollback(self) {
-        let _ = self.store.bounded(self.operation, self.tx.rollback()).await;
+        let _ = self
+            .store
+            .bounded(self.operation, guard::uncancelled(self.session.rollback()))
+            .await;
     }
+}
+
+/// A transaction whose connection returns to its pool without our settings. The pool can be the application's.
+struct Session {
+    /// `None` once the transaction ends.
+    tx: Option<DatabaseTransaction>,
+    reset: Option<&'static str>,
+}
+
+impl Session {
+    fn tx(&self) -> Result<&DatabaseTransaction, DbErr> {
+        self.tx.as_ref().ok_or_else(ended)
+    }
+
+    async fn commit(mut self) -> Result<(), DbErr> {
+        // In one message, so that the idle limit holds for as long as the locks. After an error, `drop` resets it.
+        if let Some(reset) = self.reset {
+            self.tx()?
+                .execute_unprepared(&format!("COMMIT; {reset}"))
+                .await?;
+        }
+        self.tx.take().ok_or_else(ended)?.commit().await
+    }
+
+    async fn rollback(mut self) -> Result<(), DbErr> {
+        rollback(self.tx.take().ok_or_else(ended)?, self.reset).await
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.reset.is_some()
+            && let (Some(tx), Ok(runtime)) = (self.tx.take(), Handle::try_current())
+        {
+            runtime.spawn(timeout(RESET_TIMEOUT, rollback(tx, self.reset)));
+        }
+    }
+}
+
+async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
+    if let Some(reset) = reset {
+        let sql = format!("ROLLBACK; {reset}");
+        // The first error can be that of a cancelled statement, whose answer was not read.
+        if tx.execute_unprepared(&sql).await.is_err() {
+            tx.execute_unprepared(&sql).await?;
+        }
+    }
+    tx.rollback().await
+}
+
+fn ended() -> DbErr {
+    DbErr::Custom("the transaction has ended".to_owned())
 }

@@ -31,10 +31,18 @@ pub(crate) const ENDED: &str = "the database rolled this transaction back after 
 ///
 /// ```no_run
 /// # use outbox_core::IntegrationEvent;
-/// # use sea_orm::ConnectionTrait;
-/// # async fn example(bus: outbox_core::Bus<outbox_seaorm::SeaOrm>, order_placed: impl IntegrationEvent) -> Result<(), Box<dyn std::error::Error>> {
+/// # use sea_orm::ActiveModelTrait;
+/// # mod order {
+/// #     use sea_orm::entity::prelude::*;
+/// #     #[sea_orm::model]
+/// #     #[derive(Clone, Debug, DeriveEntityModel)]
+/// #     #[sea_orm(table_name = "orders")]
+/// #     pub struct Model { #[sea_orm(primary_key)] pub id: i64 }
+/// #     impl ActiveModelBehavior for ActiveModel {}
+/// # }
+/// # async fn example(bus: outbox_core::Bus<outbox_seaorm::SeaOrm>, order: order::ActiveModel, order_placed: impl IntegrationEvent) -> Result<(), Box<dyn std::error::Error>> {
 /// let tx = bus.begin().await?;
-/// tx.execute_unprepared("INSERT INTO orders DEFAULT VALUES").await?; // or: order.insert(&tx).await?
+/// order.insert(&tx).await?;
 /// bus.publish(&tx, &order_placed).await?;
 /// tx.commit().await?;
 /// # Ok(()) }

@@ -50,6 +50,11 @@ pub(crate) trait Dialect: Sync {
         "octet_length(payload)"
     }
 
+    /// The column `stored`, without its table. The word is reserved in MySQL.
+    fn stored(&self) -> &'static str {
+        "stored"
+    }
+
     /// The type of a 64-bit integer in a CAST.
     fn integer(&self) -> &'static str {
         "BIGINT"
@@ -160,7 +165,12 @@ pub(crate) trait Dialect: Sync {
 
     /// What a transaction of the framework sets right after it began. The server ends it if its client sends nothing for
     /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
-    fn settings(&self, idle: Duration, durable: bool, own: bool) -> Option<String>;
+    fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
+
+    /// Undoes those settings, if they outlast the transaction.
+    fn reset_settings(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 /// A connection that answers queries, as a trait object.

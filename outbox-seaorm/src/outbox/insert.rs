@@ -5,7 +5,7 @@ use outbox_core::{
     failpoint::Failpoint,
     store::OutboxRecord,
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement};
 
 use crate::{
     SeaOrm,
@@ -38,7 +38,6 @@ pub(crate) async fn insert(
     for record in records {
         check(record)?;
     }
-    check_open(tx).await?;
     let (scheduled, immediate): (Vec<_>, Vec<_>) =
         records.iter().partition(|record| record.delay.is_some());
     write(store, tx, &immediate, |rows| {
@@ -97,16 +96,35 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 6]
     ]
 }
 
-/// Refuses a transaction that SQLite has ended, for example because the disk was full. Each later statement would commit
-/// separately, and publish an event of a transaction that was rolled back.
-async fn check_open(tx: &DatabaseTransaction) -> Result<(), StoreError> {
-    // In a transaction, the first statement fails and the second one does not run.
-    if tx.get_database_backend() == DbBackend::Sqlite
-        && tx.execute_unprepared("BEGIN; ROLLBACK").await.is_ok()
-    {
-        return Err(ended());
+/// `false` if the database has ended the transaction: MySQL at a deadlock, SQLite at a full disk. Each later statement would
+/// commit separately, and publish an event of a transaction that was rolled back.
+async fn is_open(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+    match tx.get_database_backend() {
+        // In a transaction, the first statement fails and the second one does not run.
+        DbBackend::Sqlite => Ok(tx.execute_unprepared("BEGIN; ROLLBACK").await.is_err()),
+        DbBackend::MySql if !is_mariadb(store, tx).await? => {
+            // Outside a transaction, a savepoint ends with its statement.
+            match tx
+                .execute_unprepared("SAVEPOINT outbox_open; RELEASE SAVEPOINT outbox_open")
+                .await
+            {
+                Err(error) if code(&error) == Some(Code::MySql(1305)) => Ok(false),
+                released => released.map(|_| true),
+            }
+        }
+        // On PostgreSQL and MariaDB the INSERT itself fails, which saves a round trip.
+        _ => Ok(true),
     }
-    Ok(())
+}
+
+async fn is_mariadb(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+    if let Some(known) = store.inner.is_mariadb.get() {
+        return Ok(*known);
+    }
+    // Only MariaDB runs such a comment, here and in the INSERT.
+    let sql = "SELECT 1 FROM DUAL WHERE FALSE /*M! OR TRUE */";
+    let row = tx.query_one_raw(store.sql(sql, vec![])).await?;
+    Ok(*store.inner.is_mariadb.get_or_init(|| row.is_some()))
 }
 
 fn ended() -> StoreError {
@@ -127,7 +145,13 @@ async fn write(
             bytes <= most
         });
         let (chunk, rest) = rows.split_at(store.dialect().chunk(fit.count().max(1)));
-        let written = tx.execute_raw(statement(chunk)).await;
+        let statement = statement(chunk);
+        // No other await may come between the two, or a concurrent statement of the caller could end the transaction.
+        let open = is_open(store, tx).await;
+        if !open.map_err(|error| failed(INSERT, &error))? {
+            return Err(ended());
+        }
+        let written = tx.execute_raw(statement).await;
         written.map_err(|error| match code(&error) {
             // The statement finds out that there is no transaction.
             Some(Code::MySql(1690)) => ended(),

@@ -77,8 +77,9 @@ pub(super) async fn add(
     subjects: &str,
 ) -> Result<(), StoreError> {
     let table = &store.tables().queue_consumer;
+    let stored = store.dialect().stored();
     let sql =
-        format!("INSERT INTO {table} (name, subjects, stored, delivered) VALUES (?, ?, 0, 0)");
+        format!("INSERT INTO {table} (name, subjects, {stored}, delivered) VALUES (?, ?, 0, 0)");
     tx.execute(store.sql(&sql, vec![name.into(), subjects.into()]))
         .await?;
     let sql = format!("SELECT COUNT(*) FROM {table}");
@@ -92,7 +93,7 @@ pub(super) async fn add(
 
 async fn read(store: &SeaOrm, tx: &SystemTransaction<'_>) -> Result<Vec<Consumer>, StoreError> {
     let sql = format!(
-        "SELECT name, subjects, stored, delivered, {} FROM {} ORDER BY name{}",
+        "SELECT name, subjects, q.stored, delivered, {} FROM {} AS q ORDER BY name{}",
         store.dialect().micros(&store.now()),
         store.tables().queue_consumer,
         locked(store)
@@ -148,8 +149,9 @@ pub(super) async fn copy(
 /// Records the numbers of each consumer's last message and of the last one that was delivered.
 pub(super) fn set(store: &SeaOrm, consumers: &[(&str, i64, i64)]) -> Statement {
     let cases = vec!["WHEN ? THEN ?"; consumers.len()].join(" ");
+    let stored = store.dialect().stored();
     let sql = format!(
-        "UPDATE {} SET stored = CASE name {cases} ELSE stored END, delivered = CASE name {cases} ELSE delivered END \
+        "UPDATE {} SET {stored} = CASE name {cases} ELSE {stored} END, delivered = CASE name {cases} ELSE delivered END \
          WHERE name IN ({})",
         store.tables().queue_consumer,
         binds(consumers.len())

@@ -84,7 +84,7 @@ pub(super) async fn fetch(
 async fn look(queue: &Queue) -> Result<State, StoreError> {
     let tables = queue.store.tables();
     let sql = format!(
-        "SELECT delivered, stored - delivered, (SELECT MIN(due_at) FROM {} AS c WHERE c.consumer = q.name) - {} \
+        "SELECT delivered, q.stored - delivered, (SELECT MIN(due_at) FROM {} AS c WHERE c.consumer = q.name) - {} \
          FROM {} AS q WHERE name = ?",
         tables.queue_claim,
         queue.now(),
@@ -109,7 +109,7 @@ async fn look(queue: &Queue) -> Result<State, StoreError> {
 pub(super) async fn pending(queue: &Queue) -> Result<(u64, u64), StoreError> {
     let tables = queue.store.tables();
     let sql = format!(
-        "SELECT stored - delivered, (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name), \
+        "SELECT q.stored - delivered, (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name), \
          (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND deliveries = 0) FROM {} AS q WHERE name = ?",
         tables.queue_consumer,
         claims = tables.queue_claim,
@@ -196,7 +196,7 @@ pub(super) async fn counters(
     name: &str,
 ) -> Result<(i64, i64), StoreError> {
     let sql = format!(
-        "SELECT stored, delivered FROM {} WHERE name = ?{}",
+        "SELECT q.stored, delivered FROM {} AS q WHERE name = ?{}",
         store.tables().queue_consumer,
         locked(store)
     );

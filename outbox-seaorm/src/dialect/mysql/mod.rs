@@ -83,6 +83,10 @@ impl Dialect for MySql {
         "payload_size"
     }
 
+    fn stored(&self) -> &'static str {
+        "`stored`"
+    }
+
     fn integer(&self) -> &'static str {
         "SIGNED"
     }
@@ -230,9 +234,18 @@ impl Dialect for MySql {
         )]
     }
 
-    /// MySQL has no such setting, and takes it for a comment.
-    fn settings(&self, idle: Duration, _durable: bool, own: bool) -> Option<String> {
-        let idle = idle.as_secs().max(1);
-        own.then(|| format!("SET @outbox = 1 /*M! , SESSION idle_transaction_timeout = {idle} */"))
+    /// MySQL has no limit for idle transactions, only one for idle sessions.
+    fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
+        Some(format!(
+            "SET @outbox_wait_timeout = @@SESSION.wait_timeout, SESSION wait_timeout = {}",
+            idle.as_secs().max(1)
+        ))
+    }
+
+    fn reset_settings(&self) -> Option<&'static str> {
+        Some(
+            "SET SESSION wait_timeout = CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED), \
+             @outbox_wait_timeout = NULL",
+        )
     }
 }

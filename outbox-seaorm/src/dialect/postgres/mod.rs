@@ -218,7 +218,7 @@ impl Dialect for Postgres {
         ]
     }
 
-    fn settings(&self, idle: Duration, durable: bool, _own: bool) -> Option<String> {
+    fn settings(&self, idle: Duration, durable: bool) -> Option<String> {
         let flush = if durable {
             ""
         } else {

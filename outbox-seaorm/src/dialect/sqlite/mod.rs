@@ -187,7 +187,7 @@ impl Dialect for Sqlite {
     }
 
     /// A frozen writer stops all others in any case.
-    fn settings(&self, _idle: Duration, _durable: bool, _own: bool) -> Option<String> {
+    fn settings(&self, _idle: Duration, _durable: bool) -> Option<String> {
         None
     }
 }
