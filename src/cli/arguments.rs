@@ -237,7 +237,7 @@ pub(crate) struct Which {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(crate) yes: bool,
-    /// Only say how many there are
+    /// Show the dead letters, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

@@ -114,6 +114,9 @@ pub(crate) async fn replay(
     which: &Which,
     options: &ReplayOptions,
 ) -> Result<(), BoxError> {
+    if which.dry_run {
+        return dry_run(desk, letters, which, "replay").await;
+    }
     if !which.ids.is_empty() {
         eprintln!("`outbox dead list` shows if a message fails again. It gets a new id then");
         return each(desk, &which.ids, "replayed", async |id| {
@@ -124,7 +127,7 @@ pub(crate) async fn replay(
         })
         .await;
     }
-    match agreed(desk, letters, which, "replay").await? {
+    match agreed(letters, which, "replay").await? {
         Some(filter) => replays::run(desk, letters, &filter, options, &which.why).await,
         None => Ok(()),
     }
@@ -176,6 +179,9 @@ pub(crate) async fn discard(
     letters: &DeadLetters<SeaOrm, impl Broker>,
     which: &Which,
 ) -> Result<(), BoxError> {
+    if which.dry_run {
+        return dry_run(desk, letters, which, "discard").await;
+    }
     if !which.ids.is_empty() {
         return each(desk, &which.ids, "discarded", async |id| {
             letters
@@ -185,7 +191,7 @@ pub(crate) async fn discard(
         })
         .await;
     }
-    let Some(filter) = agreed(desk, letters, which, "discard").await? else {
+    let Some(filter) = agreed(letters, which, "discard").await? else {
         return Ok(());
     };
     let count = letters
@@ -198,10 +204,39 @@ pub(crate) async fn discard(
     Ok(())
 }
 
+/// Shows the dead letters that a command would change.
+async fn dry_run(
+    desk: &Desk,
+    letters: &DeadLetters<SeaOrm, impl Broker>,
+    which: &Which,
+    verb: &str,
+) -> Result<(), BoxError> {
+    let (mut count, mut missing) = (0, Vec::new());
+    if which.ids.is_empty() {
+        for cause in letters.causes(&which.filter.letters()).await? {
+            eprintln!("{}", cause_as_text(&cause));
+            count += cause.count;
+        }
+    }
+    for id in &which.ids {
+        match letters.show(*id).await? {
+            Some(letter) => {
+                eprintln!("{}", as_text(&letter.summary));
+                count += 1;
+            }
+            None => missing.push(*id),
+        }
+    }
+    desk.out.write(
+        || json!({ "found": count }),
+        || format!("{} to {verb}", dead_letters(count)),
+    )?;
+    none_missing(&missing)
+}
+
 /// Asks whether all dead letters that match are meant. Those that are added after the question do not match. `None` if
 /// nothing is to be done.
 async fn agreed(
-    desk: &Desk,
     letters: &DeadLetters<SeaOrm, impl Broker>,
     which: &Which,
     verb: &str,
@@ -214,13 +249,6 @@ async fn agreed(
     }
     for cause in &causes {
         eprintln!("{}", cause_as_text(cause));
-    }
-    if which.dry_run {
-        desk.out.write(
-            || json!({ "found": count }),
-            || format!("{} to {verb}", dead_letters(count)),
-        )?;
-        return Ok(None);
     }
     if !which.yes && !confirmed(&format!("{verb} {}? [y/N] ", dead_letters(count)))? {
         return Err(
@@ -262,7 +290,11 @@ async fn each(
             missing.push(*id);
         }
     }
-    match missing[..] {
+    none_missing(&missing)
+}
+
+fn none_missing(missing: &[DeadLetterId]) -> Result<(), BoxError> {
+    match *missing {
         [] => Ok(()),
         [id] => Err(gone(id)),
         [..] => {
