@@ -1,11 +1,11 @@
-"""For mdBook: links to files that are not in the book lead to the repository."""
+"""For mdBook: a link to a file outside the book becomes text, with the file's path in the repository."""
 import json
 import posixpath
 import re
 import sys
 
-REPOSITORY = "https://github.com/outbox-rs/outbox/blob/main/"
-LINK = re.compile(r"""(\]\(|(?:src|srcset|href)=")(?![a-z]+:|#)([^)\s"#]+)""")
+LINK = re.compile(r"\[(?P<text>[^\[\]]*)\]\((?![a-z]+:)(?P<path>[^)\s#]+)(?P<anchor>#[^)\s]*)?\)")
+ATTRIBUTE = re.compile(r'((?:src|srcset|href)=")docs/')
 
 
 def rewrite(chapter, pages):
@@ -13,15 +13,17 @@ def rewrite(chapter, pages):
     folder = "." if chapter["path"] == "introduction.md" else "docs"
 
     def target(match):
-        path = posixpath.normpath(posixpath.join(folder, match[2]))
+        path = posixpath.normpath(posixpath.join(folder, match["path"]))
         inside = path.removeprefix("docs/")
         if path in ("README.md", "docs/introduction.md"):
-            return match[1] + "introduction.md"
+            path, inside = "docs/introduction.md", "introduction.md"
         if path.startswith("docs/") and (inside in pages or not inside.endswith(".md")):
-            return match[1] + inside
-        return match[1] + REPOSITORY + path
+            return f"[{match['text']}]({inside}{match['anchor'] or ''})"
+        if match["text"].strip("`") in (path, posixpath.basename(path)):
+            return f"`{path}`"
+        return f"{match['text']} (`{path}`)"
 
-    chapter["content"] = LINK.sub(target, chapter["content"])
+    chapter["content"] = ATTRIBUTE.sub(r"\1", LINK.sub(target, chapter["content"]))
 
 
 if len(sys.argv) > 1:

@@ -5,7 +5,10 @@
 //! ```
 
 use outbox::{BoxError, Bus, IntegrationEvent, PublishOptions};
-use sea_orm::{ConnectionTrait, Database, DatabaseConnection, Statement};
+use sea_orm::{
+    ConnectionTrait, Database, DatabaseConnection, Statement,
+    sea_query::{Expr, ExprTrait, Query},
+};
 use serde::{Deserialize, Serialize};
 
 /// The old table has the payload of this event as JSON.
@@ -29,8 +32,11 @@ pub async fn move_rows(db: &DatabaseConnection, bus: &Bus) -> Result<usize, BoxE
         let id: String = row.try_get("", "event_id")?;
         let payload: String = row.try_get("", "payload")?;
         // Another process may have moved the row.
-        let delete = format!("DELETE FROM my_outbox WHERE position = {position}");
-        if tx.execute_unprepared(&delete).await?.rows_affected() == 1 {
+        let delete = Query::delete()
+            .from_table("my_outbox")
+            .and_where(Expr::col("position").eq(position))
+            .to_owned();
+        if tx.execute(&delete).await?.rows_affected() == 1 {
             let event: OrderPlaced = serde_json::from_str(&payload)?;
             // The old loop may have published the event already.
             let same_id = PublishOptions::new().id(id.parse()?);

@@ -1,4 +1,6 @@
+# Without Compose: docker build --build-context outbox=../outbox .
 FROM rust:1-slim-bookworm AS build
+COPY --from=outbox . /outbox
 WORKDIR /service
 COPY . .
 RUN cargo build --release

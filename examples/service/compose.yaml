@@ -1,6 +1,8 @@
 # The service with PostgreSQL and three NATS servers. Set POSTGRES_PASSWORD and NATS_PASSWORD in the file `.env`.
 x-service: &service
-  build: .
+  build:
+    context: .
+    additional_contexts: { outbox: ../outbox }
   environment:
     DATABASE_URL: postgres://postgres:${POSTGRES_PASSWORD:?}@postgres/postgres
     NATS_URL: nats://service:${NATS_PASSWORD:?}@nats-1,nats://nats-2,nats://nats-3

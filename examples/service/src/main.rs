@@ -13,7 +13,7 @@ mod tests;
 
 use std::{env, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use outbox::{Broker, Bus, JetStream, Runtime, StreamSpec, handlers};
 use sea_orm::Database;
@@ -36,7 +36,11 @@ async fn main() -> anyhow::Result<()> {
 
     let url = env::var("DATABASE_URL")
         .context("set DATABASE_URL, for example to sqlite://service.db?mode=rwc")?;
-    let db = Database::connect(url).await?;
+    let db = Database::connect(&url).await.map_err(|error| {
+        // SeaORM quotes a malformed URL, with its password.
+        let quoted = format!("'{url}'");
+        anyhow!(error.to_string().replace(&quoted, "in DATABASE_URL"))
+    })?;
     let bus = Bus::new(db.clone());
     if env::args().nth(1).as_deref() == Some("migrate") {
         bus.migrate().await?;

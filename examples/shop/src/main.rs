@@ -11,7 +11,6 @@ use outbox::{
     Bus, JetStream, StreamSpec,
     dashboard::{Access, Role, dashboard},
 };
-use sea_orm::Database;
 use shop::{entities, http, payments::PaymentProvider, with_consumers};
 use tokio::{net::TcpListener, time::timeout};
 use tracing_subscriber::EnvFilter;
@@ -25,7 +24,7 @@ async fn main() -> anyhow::Result<()> {
         .with_target(false)
         .init();
 
-    let db = Database::connect(setting("DATABASE_URL")?).await?;
+    let db = shop::connect(&setting("DATABASE_URL")?).await?;
     let bus = Bus::new(db.clone());
     bus.migrate().await?;
     entities::create_tables(&db).await?;

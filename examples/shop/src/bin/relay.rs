@@ -10,14 +10,13 @@
 use std::{env, time::Duration};
 
 use outbox::{Bus, JetStream, RelayOptions};
-use sea_orm::Database;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt()
         .with_env_filter("info,async_nats=warn,sqlx=warn")
         .init();
-    let bus = Bus::new(Database::connect(env::var("DATABASE_URL")?).await?);
+    let bus = Bus::new(shop::connect(&env::var("DATABASE_URL")?).await?);
     bus.migrate().await?;
     let nats = JetStream::connect(env::var("NATS_URL")?).await?;
     // Commits of other processes do not notify this relay, so it polls often.
