@@ -21,7 +21,9 @@ use outbox::{
     BoxError, Bus, DeadKeyPolicy, HandlerError, IntegrationEvent, RelayOptions, Running, State,
     handler, handlers,
 };
-use sea_orm::{ConnectOptions, ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction};
+use sea_orm::{
+    ConnectOptions, ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, raw_sql,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -49,8 +51,9 @@ async fn ship(
             _ => "column `weight` does not exist".to_owned(),
         }));
     }
-    let insert = format!("INSERT INTO shipments VALUES ({})", event.order);
-    tx.execute_unprepared(&insert).await?;
+    let order = event.order;
+    let insert = raw_sql!(Sqlite, "INSERT INTO shipments VALUES ({order})");
+    tx.execute_raw(insert).await?;
     Ok(())
 }
 
@@ -63,7 +66,7 @@ pub struct Incident {
     /// What removes the cause, if that is something outside outbox.
     pub fix: &'static str,
     /// How many orders will be shipped in the end.
-    orders: usize,
+    pub orders: usize,
     db: DatabaseConnection,
     deploy: Deploy,
     running: Running,
@@ -153,14 +156,14 @@ impl Incident {
         Ok(())
     }
 
-    /// Whether each order is shipped.
-    pub async fn is_over(&self) -> Result<bool, BoxError> {
+    /// How many orders are shipped.
+    pub async fn shipped(&self) -> Result<usize, BoxError> {
         let sql = "SELECT DISTINCT order_id FROM shipments";
         let shipped = self.db.query_all_raw(sea_orm::Statement::from_string(
             self.db.get_database_backend(),
             sql,
         ));
-        Ok(shipped.await?.len() == self.orders)
+        Ok(shipped.await?.len())
     }
 }
 
@@ -193,7 +196,7 @@ async fn main() -> Result<(), BoxError> {
         incident.fix().await?;
         println!("Done. Repair the rest with the command.");
     }
-    while !incident.is_over().await? {
+    while incident.shipped().await? < incident.orders {
         sleep(Duration::from_millis(100)).await;
     }
     println!(

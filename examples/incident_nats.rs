@@ -18,7 +18,7 @@ use outbox::{
     BoxError, Bus, IntegrationEvent, JetStream, Part, RelayOptions, Running, StreamSpec, handler,
     handlers,
 };
-use sea_orm::{ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbErr};
+use sea_orm::{ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbErr, raw_sql};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -30,8 +30,9 @@ struct OrderPlaced {
 
 #[handler(consumer = "shipping")]
 async fn ship(event: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), DbErr> {
-    let insert = format!("INSERT INTO shipments VALUES ({})", event.order);
-    tx.execute_unprepared(&insert).await?;
+    let order = event.order as i64;
+    let insert = raw_sql!(Sqlite, "INSERT INTO shipments VALUES ({order})");
+    tx.execute_raw(insert).await?;
     Ok(())
 }
 

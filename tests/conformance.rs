@@ -89,5 +89,6 @@ macro_rules! database {
 database! {
     postgres: Postgres,
     mariadb: MariaDb,
+    mysql: MySql,
     sqlite: Sqlite,
 }

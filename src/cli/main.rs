@@ -6,6 +6,7 @@ mod causes;
 mod check;
 mod contract;
 mod dashboard;
+mod database;
 mod dead;
 mod held;
 mod journal;
@@ -21,7 +22,6 @@ use causes::with_causes;
 use clap::{CommandFactory, Parser};
 use outbox::{BoxError, Broker, Bus, JetStream, ReplayOptions, SeaOrm, Topology};
 use output::Output;
-use sea_orm::{ConnectOptions, Database};
 
 /// What the commands work with.
 struct Desk {
@@ -74,12 +74,7 @@ async fn run(arguments: Arguments) -> Result<Done, BoxError> {
 
 impl Desk {
     async fn open(arguments: &Arguments) -> Result<Self, BoxError> {
-        let url = env::var("DATABASE_URL")
-            .map_err(|_| "DATABASE_URL is not set: `export DATABASE_URL=postgres://..`")?;
-        let mut options = ConnectOptions::new(url);
-        options.sqlx_logging(false);
-        let db = Database::connect(options).await?;
-        let mut store = SeaOrm::builder(db)
+        let mut store = SeaOrm::builder(database::connect().await?)
             .share_connections()
             .prefix(&arguments.prefix);
         if let Some(schema) = &arguments.schema {

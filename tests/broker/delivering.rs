@@ -311,8 +311,11 @@ async fn an_idle_subscription_stays_exact() {
     for number in 0..20 {
         publish(&publisher, "shop.a", &number.to_string()).await;
     }
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let pending = subscription.pending().await.expect("pending");
+    let pending = outbox_tests::eventually("the deliveries", SOON, async || {
+        let pending = subscription.pending().await.expect("pending");
+        (pending.unsettled >= 8 && pending.waiting + pending.unsettled == 20).then_some(pending)
+    })
+    .await;
     assert_eq!((pending.waiting, pending.unsettled), (12, 8));
 }
 

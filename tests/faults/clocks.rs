@@ -1,26 +1,17 @@
 //! Hosts whose clocks are wrong by an hour.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use outbox_tests::{
     Database, eventually,
     history::{PLACED, Settings, World},
+    program, test_on,
 };
 
 use super::crash_points::PROGRAM;
 
 const ORDERS: i64 = 60;
 const LONG: Duration = Duration::from_secs(60);
-
-/// libfaketime, which `tests/install` installs.
-fn library() -> PathBuf {
-    let found = std::fs::read_dir("/usr/lib")
-        .expect("read /usr/lib")
-        .filter_map(Result::ok)
-        .map(|entry| entry.path().join("faketime/libfaketimeMT.so.1"))
-        .find(|path| path.exists());
-    found.expect("libfaketime is installed: run tests/install")
-}
 
 /// Two hosts place, relay and ship; the clock of one is an hour ahead, that of the other an hour behind.
 /// The first has the lease and dies with it: the second does not wait for an hour, but for a second.
@@ -34,7 +25,9 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
         nats: true,
     };
     let world = World::open(settings, kind.fresh().await).await;
-    let library = library().to_string_lossy().into_owned();
+    let library = program("faketime", "libfaketimeMT.so.1")
+        .display()
+        .to_string();
     let node = |slot, offset| {
         let clock = [
             ("LD_PRELOAD", library.as_str()),
@@ -68,12 +61,4 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn wrong_clocks_harm_nothing_postgres() {
-    wrong_clocks_harm_nothing(Database::Postgres).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn wrong_clocks_harm_nothing_mariadb() {
-    wrong_clocks_harm_nothing(Database::MariaDb).await;
-}
+test_on!(wrong_clocks_harm_nothing: postgres, mariadb, mysql);

@@ -9,6 +9,7 @@ use outbox_tests::{
     history::{
         Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, STOP_AT, Settings, World,
     },
+    test_on,
 };
 use sea_orm::{ConnectionTrait, Statement};
 use tokio::sync::Semaphore;
@@ -230,8 +231,15 @@ fn belongs_to(place: &str, kind: Database) -> bool {
     let is_the_brokers = place.ends_with(": sent")
         || place.ends_with(": answered")
         || QUEUES.iter().any(|queues| place.starts_with(queues));
-    let turn = place.bytes().map(usize::from).sum::<usize>() % 3;
-    !is_the_brokers || [Database::Postgres, Database::MariaDb, Database::Sqlite][turn] == kind
+    let turn = place.bytes().map(usize::from).sum::<usize>() % 4;
+    !is_the_brokers
+        || [
+            Database::Postgres,
+            Database::MariaDb,
+            Database::MySql,
+            Database::Sqlite,
+        ][turn]
+            == kind
 }
 
 /// R4: a process dies while several messages share a transaction: between two savepoints, and before the commit.
@@ -261,23 +269,10 @@ async fn killed_between_savepoints(kind: Database) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_between_savepoints_postgres() {
-    killed_between_savepoints(Database::Postgres).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_between_savepoints_mariadb() {
-    killed_between_savepoints(Database::MariaDb).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_between_savepoints_sqlite() {
-    killed_between_savepoints(Database::Sqlite).await;
-}
+test_on!(killed_between_savepoints: postgres, mariadb, mysql, sqlite);
 
 /// R5: a relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
-async fn frozen_with_the_lease(kind: Database) {
+async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {
     for place in [
         "bring held rows back: INSERT",
         "move rows to the held table: DELETE",
@@ -296,15 +291,7 @@ async fn frozen_with_the_lease(kind: Database) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out_postgres() {
-    frozen_with_the_lease(Database::Postgres).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out_mariadb() {
-    frozen_with_the_lease(Database::MariaDb).await;
-}
+test_on!(a_relay_that_is_frozen_with_the_lease_keeps_nobody_out: postgres, mariadb, mysql);
 
 async fn walk(kind: Database, broker: Broker, end: End) {
     let mut places = places(kind, broker).await;
@@ -362,47 +349,26 @@ async fn walk(kind: Database, broker: Broker, end: End) {
     assert!(passed_by.len() <= 3, "{passed_by:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_place_postgres() {
-    walk(Database::Postgres, Broker::Nats, End::Killed).await;
+async fn killed_at_every_place(kind: Database) {
+    walk(kind, Broker::Nats, End::Killed).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_place_mariadb() {
-    walk(Database::MariaDb, Broker::Nats, End::Killed).await;
+test_on!(killed_at_every_place: postgres, mariadb, mysql, sqlite);
+
+async fn frozen_between_effects(kind: Database) {
+    walk(kind, Broker::Nats, End::Frozen).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_place_sqlite() {
-    walk(Database::Sqlite, Broker::Nats, End::Killed).await;
+test_on!(frozen_between_effects: postgres, mariadb, mysql);
+
+async fn killed_in_the_queues(kind: Database) {
+    walk(kind, Broker::Database, End::Killed).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn frozen_between_effects_postgres() {
-    walk(Database::Postgres, Broker::Nats, End::Frozen).await;
+test_on!(killed_in_the_queues: postgres, mariadb, mysql, sqlite);
+
+async fn frozen_in_the_queues(kind: Database) {
+    walk(kind, Broker::Database, End::Frozen).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn frozen_between_effects_mariadb() {
-    walk(Database::MariaDb, Broker::Nats, End::Frozen).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_in_the_queues_postgres() {
-    walk(Database::Postgres, Broker::Database, End::Killed).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_in_the_queues_mariadb() {
-    walk(Database::MariaDb, Broker::Database, End::Killed).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_in_the_queues_sqlite() {
-    walk(Database::Sqlite, Broker::Database, End::Killed).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn frozen_in_the_queues_postgres() {
-    walk(Database::Postgres, Broker::Database, End::Frozen).await;
-}
+test_on!(frozen_in_the_queues: postgres, mysql);

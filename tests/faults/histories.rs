@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use outbox_tests::{
-    Database, MariaDb, Postgres, TestDatabase,
+    Database,
     history::{Restart, Settings, Storm, World},
+    test_on,
 };
 
 use super::crash_points::PROGRAM;
+use crate::guarantees::server::Server;
 
 const RAGE: Duration = Duration::from_secs(12);
 
@@ -38,53 +40,25 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
     );
 }
 
-async fn on_postgres(nats: bool) {
-    let server = Postgres::start().await;
-    let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
+async fn run(kind: Database, nats: bool) {
+    if kind == Database::Sqlite {
+        let world = World::open(settings(nats), kind.fresh().await).await;
+        return rage(Storm::begin(&world, 0, None), &world).await;
+    }
+    let (server, db) = Server::start(kind).await;
     let world = World::open(settings(nats), db).await;
     let restart: Box<Restart<'_>> = Box::new(|| Box::pin(server.restart()));
     rage(Storm::begin(&world, 0, Some(restart)), &world).await;
 }
 
-async fn on_mariadb(nats: bool) {
-    let server = MariaDb::start().await;
-    let db = TestDatabase::on(Database::MariaDb, server.create_database().await).await;
-    let world = World::open(settings(nats), db).await;
-    let restart: Box<Restart<'_>> = Box::new(|| Box::pin(server.restart()));
-    rage(Storm::begin(&world, 0, Some(restart)), &world).await;
+async fn random_faults(kind: Database) {
+    run(kind, true).await;
 }
 
-async fn on_sqlite(nats: bool) {
-    let world = World::open(settings(nats), Database::Sqlite.fresh().await).await;
-    rage(Storm::begin(&world, 0, None), &world).await;
+test_on!(random_faults: postgres, mariadb, mysql, sqlite);
+
+async fn random_faults_without_nats(kind: Database) {
+    run(kind, false).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_postgres() {
-    on_postgres(true).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_mariadb() {
-    on_mariadb(true).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_sqlite() {
-    on_sqlite(true).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_without_nats_postgres() {
-    on_postgres(false).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_without_nats_mariadb() {
-    on_mariadb(false).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn random_faults_without_nats_sqlite() {
-    on_sqlite(false).await;
-}
+test_on!(random_faults_without_nats: postgres, mariadb, mysql, sqlite);

@@ -10,6 +10,7 @@ use std::{
 
 use outbox::PublishOptions;
 use outbox_tests::{TestDatabase, on_every_database};
+use sea_orm::ConnectionTrait;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
@@ -123,7 +124,8 @@ on_every_database! {
         let (code, done, said) = outbox(&shop, &format!("dead replay --cause {other} --yes")).await;
         assert_eq!((code, &done[0]["replayed"]), (1, &2.into()), "{said}");
         assert!(said.contains("failed again"), "{said}");
-
+        // The replay stops at the first failed attempt. The repaired handler would get the remaining attempts.
+        shop.await_dead_letters(12).await;
 
         repaired.store(true, Ordering::SeqCst);
         let (code, done, said) = outbox(&shop, &format!("{replay} --yes")).await;
@@ -211,5 +213,84 @@ on_every_database! {
         let (code, _, said) = outbox(&shop, &format!("trace {}", uuid::Uuid::nil())).await;
         assert_eq!(code, 1);
         assert!(said.contains("nothing is known"), "{said}");
+    }
+}
+
+/// The commands below `command` whose help has `--dry-run`.
+async fn with_dry_run(command: &str) -> Vec<String> {
+    let help = run("", None, format!("help {command}").trim()).await;
+    let Some((_, listed)) = help.split_once("Commands:\n") else {
+        return Vec::from_iter(help.contains("--dry-run").then(|| command.to_owned()));
+    };
+    let mut found = Vec::new();
+    for name in listed
+        .lines()
+        .map_while(|line| line.split_whitespace().next())
+    {
+        if name != "help" {
+            found.extend(Box::pin(with_dry_run(format!("{command} {name}").trim())).await);
+        }
+    }
+    found
+}
+
+on_every_database! {
+    /// Every command that has the flag, with every way to select dead letters of the relay and of a consumer.
+    async fn a_dry_run_changes_nothing(db: TestDatabase) {
+        let commands = with_dry_run("").await;
+        assert_eq!(commands, ["dead replay", "dead discard"]);
+        let shop = Shop::open(db).await;
+        shop.order(1).await;
+        shop.db.connection.execute_unprepared("UPDATE outbox SET headers = 'nonsense'").await.unwrap();
+        shop.order(2).await;
+        let (relay, consumer) = (shop.relay(), shop.consumer(&Script::new(|_, _| Act::Reject), shipping()));
+        let letters = shop.await_dead_letters(2).await;
+        relay.stop().await;
+        consumer.stop().await;
+        let (first, second) = (letters[0].id, letters[1].id);
+        for command in commands {
+            for (selection, expected_code, found) in [
+                (format!("{first}"), 0, 1),
+                (format!("{first} {second} --yes"), 0, 2),
+                (format!("{second} consumer:999"), 1, 1),
+                (format!("--cause {} --yes", letters[0].cause()), 0, 1),
+                ("--consumer shipping --yes".to_owned(), 0, 1),
+                ("--all --yes".to_owned(), 0, 2),
+            ] {
+                let line = format!("{command} {selection} --dry-run");
+                let (code, printed, said) = outbox(&shop, &line).await;
+                let left: Vec<_> = shop.dead_letters().await.iter().map(|letter| letter.id).collect();
+                assert_eq!(left, [first, second], "{line}");
+                assert_eq!(shop.count("outbox_journal").await + shop.count("outbox_replay").await, 0, "{line}");
+                assert_eq!((code, &printed[0]["found"]), (expected_code, &found.into()), "{line}: {said}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_database_url_is_not_printed() {
+    for url in [
+        "mariadb://app:hunter2@localhost/shop",
+        "app:hunter2@localhost/shop",
+        "host=localhost password=hunter2",
+        " postgres://app:hunter2@localhost/shop",
+        "postgres:app:hunter2@localhost/shop",
+        "postgres://app:hunter2/x@localhost/shop",
+        "postgres://app:hunter2#x@localhost/shop",
+        "postgres://app:hunter2@localhost:port/shop",
+        "postgres://app:hunter2@localhost/shop?sslmode=perhaps",
+        "postgres://app@localhost/shop?sslmode=require;password=hunter2",
+        // These are valid URLs, in which a part of the password is the port.
+        "postgres://localhost:1/hunter2@localhost/shop",
+        "mysql://localhost:1?hunter2@localhost/shop",
+        "mysql://localhost:1#hunter2@localhost/shop",
+        "sqlite://shop.db?hunter2",
+    ] {
+        let said = run(url, None, "status").await;
+        assert!(
+            said.contains("DATABASE_URL") && !said.contains("hunter2"),
+            "{url}: {said}"
+        );
     }
 }

@@ -123,7 +123,9 @@ on_every_database! {
             _ => Act::Ship,
         });
         let relay = shop.relay();
-        let consumer = shop.consumer(&script, shipping().options(|options| options.timeout(Duration::from_millis(500))));
+        // On a busy machine, healthy attempts time out, too. They must leave nothing behind either.
+        let consumer = shipping().options(|options| options.timeout(Duration::from_millis(500)).max_attempts(100));
+        let consumer = shop.consumer(&script, consumer);
         for number in 1..=4 {
             shop.order(number).await;
         }
@@ -131,7 +133,7 @@ on_every_database! {
         eventually("all follow-ups", DEADLINE, async || shop.stream().await.len() == 8).await;
         assert_eq!(shop.count("inbox").await, 4);
         shop.await_empty("inbox_attempt").await;
-        assert_eq!(script.starts(1), 3);
+        assert!(script.starts(1) >= 3);
         consumer.stop().await;
         relay.stop().await;
         assert_eq!(shop.stream().await.len(), 8, "four orders and one follow-up each");

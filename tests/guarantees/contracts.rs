@@ -81,7 +81,7 @@ async fn validate(cases: &Value) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut child = tokio::process::Command::new("python3")
         .arg(root.join("contracts/validate.py"))
-        .env("PYTHONPATH", root.join("../.tools/python"))
+        .env("PYTHONPATH", outbox_tests::program("python", ""))
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)

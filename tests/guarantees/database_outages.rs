@@ -91,7 +91,7 @@ on_servers! {
             _ => (
                 "LOCK TABLES outbox READ",
                 "UNLOCK TABLES",
-                "SELECT id AS number FROM information_schema.processlist WHERE info LIKE 'DELETE%'",
+                "SELECT CAST(id AS SIGNED) AS number FROM information_schema.processlist WHERE info LIKE 'DELETE%'",
             ),
         };
         let placed = async || {
@@ -257,7 +257,7 @@ on_servers! {
         })
         .await;
         let lock = lock.lock().await.take().unwrap();
-        if kind == Database::MariaDb {
+        if kind.speaks_mysql() {
             lock.execute_unprepared("UNLOCK TABLES").await.unwrap();
         }
         lock.rollback().await.unwrap();

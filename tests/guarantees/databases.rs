@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use outbox::{
     Bus, HandlerError, IntegrationEvent, PublishOptions, SeaOrm, State, handler, handlers,
 };
-use outbox_tests::{
-    Database, MariaDb, MariaDbConfig, Postgres, PostgresConfig, TestDatabase, connect, eventually,
-    on_every_database,
-};
+use outbox_tests::{Database, TestDatabase, connect, eventually, on_every_database, test_on};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, Statement,
     TransactionTrait,
@@ -72,7 +69,7 @@ on_every_database! {
     async fn an_order_whose_commit_fails_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
-        let deferred = shop.db.kind != Database::MariaDb;
+        let deferred = !shop.db.kind.speaks_mysql();
         if deferred {
             run(&shop.db.connection, "CREATE TABLE customers (id BIGINT NOT NULL PRIMARY KEY)").await;
             run(
@@ -124,7 +121,7 @@ on_every_database! {
         const COLUMNS: &str = "seq, message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at";
         let (overriding, again) = match shop.db.kind {
             Database::Postgres => ("OVERRIDING SYSTEM VALUE", "ALTER TABLE outbox ALTER COLUMN seq RESTART WITH 1"),
-            Database::MariaDb => ("", "ALTER TABLE outbox AUTO_INCREMENT = 1"),
+            Database::MariaDb | Database::MySql => ("", "ALTER TABLE outbox AUTO_INCREMENT = 1"),
             Database::Sqlite => ("", "UPDATE sqlite_sequence SET seq = 0 WHERE name = 'outbox'"),
         };
         let restore = format!("INSERT INTO outbox ({COLUMNS}) {overriding} SELECT {COLUMNS} FROM backup");
@@ -149,7 +146,7 @@ on_every_database! {
     }
 }
 
-const STRICT_MARIADB: [(&str, &str); 6] = [
+const STRICT_MYSQL: [(&str, &str); 6] = [
     (
         "sql-mode",
         "ANSI,TRADITIONAL,ONLY_FULL_GROUP_BY,NO_BACKSLASH_ESCAPES",
@@ -172,58 +169,48 @@ const STRICT_POSTGRES: [(&str, &str); 7] = [
 ];
 
 /// Everything works on servers that are set up strictly, or unlike the defaults.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_strict_settings_changes_nothing() {
-    let config = STRICT_MARIADB
-        .iter()
-        .fold(MariaDbConfig::default(), |config, (name, value)| {
-            config.setting(name, value)
-        });
-    let mariadb = MariaDb::start_with(config).await;
-    let config = STRICT_POSTGRES
-        .iter()
-        .fold(PostgresConfig::default(), |config, (name, value)| {
-            config.setting(name, value)
-        });
-    let postgres = Postgres::start_with(config).await;
-    for db in [
-        TestDatabase::on(Database::MariaDb, mariadb.create_database().await).await,
-        TestDatabase::on(Database::Postgres, postgres.create_database().await).await,
-    ] {
-        let shop = Shop::open(db).await;
-        for number in 1..=30 {
-            let customer = if number % 2 == 0 { "a\\b" } else { "c'd" };
-            shop.order_for(number, Some(customer)).await;
-        }
-        let spoil = "UPDATE outbox SET headers = 'nonsense' WHERE seq = 7";
-        run(&shop.db.connection, spoil).await;
-        let tx = shop.db.connection.begin().await.unwrap();
-        let soon = PublishOptions::new().delay(Duration::from_millis(100));
-        let customer = None;
-        let order = OrderPlaced {
-            number: 31,
-            customer,
-        };
-        shop.bus.publish_with(&tx, &order, soon).await.unwrap();
-        tx.commit().await.unwrap();
-        let keep = Duration::from_secs(60);
-        let relay = shop.relay_with(crate::guarantees::shop::relay().keep_confirmed(keep));
-        let script = Script::new(|number, before| match before {
-            0 if number % 3 == 0 => Act::Fail,
-            _ => Act::Ship,
-        });
-        let consumer = shop.consumer(&script, shipping());
-        let expected = (1..=31).filter(|number| *number != 7);
-        shop.await_effects(expected).await;
-        let dead = shop.await_dead_letters(1).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        assert!(letters.discard(dead[0].id).await.unwrap());
-        shop.await_empty("outbox_held").await;
-        shop.await_empty("inbox_attempt").await;
-        consumer.stop().await;
-        relay.stop().await;
+async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
+    let settings: &[_] = if kind.speaks_mysql() {
+        &STRICT_MYSQL
+    } else {
+        &STRICT_POSTGRES
+    };
+    let (_server, db) = Server::start_with(kind, settings).await;
+    let shop = Shop::open(db).await;
+    for number in 1..=30 {
+        let customer = if number % 2 == 0 { "a\\b" } else { "c'd" };
+        shop.order_for(number, Some(customer)).await;
     }
+    let spoil = "UPDATE outbox SET headers = 'nonsense' WHERE seq = 7";
+    run(&shop.db.connection, spoil).await;
+    let tx = shop.db.connection.begin().await.unwrap();
+    let soon = PublishOptions::new().delay(Duration::from_millis(100));
+    let customer = None;
+    let order = OrderPlaced {
+        number: 31,
+        customer,
+    };
+    shop.bus.publish_with(&tx, &order, soon).await.unwrap();
+    tx.commit().await.unwrap();
+    let keep = Duration::from_secs(60);
+    let relay = shop.relay_with(crate::guarantees::shop::relay().keep_confirmed(keep));
+    let script = Script::new(|number, before| match before {
+        0 if number % 3 == 0 => Act::Fail,
+        _ => Act::Ship,
+    });
+    let consumer = shop.consumer(&script, shipping());
+    let expected = (1..=31).filter(|number| *number != 7);
+    shop.await_effects(expected).await;
+    let dead = shop.await_dead_letters(1).await;
+    let letters = shop.bus.dead_letters(shop.broker.clone());
+    assert!(letters.discard(dead[0].id).await.unwrap());
+    shop.await_empty("outbox_held").await;
+    shop.await_empty("inbox_attempt").await;
+    consumer.stop().await;
+    relay.stop().await;
 }
+
+test_on!(a_server_with_strict_settings_changes_nothing: postgres, mariadb, mysql);
 
 on_every_database! {
     /// R5: a migration changes columns under a running relay and consumers, theirs and the framework's.
@@ -300,6 +287,7 @@ on_servers! {
                 "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = {}', current_database()); END $$",
                 if on { "on" } else { "off" }
             ),
+            Database::MySql => format!("SET GLOBAL transaction_read_only = {}", u8::from(on)),
             _ => format!("SET GLOBAL tx_read_only = {}", u8::from(on)),
         };
         run(&admin, &read_only(true)).await;

@@ -2,7 +2,9 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use outbox_tests::{Child, Database, NatsServer, TestDatabase, eventually, on_every_database};
+use outbox_tests::{
+    Child, Database, NatsServer, TestDatabase, eventually, on_every_database, test_on,
+};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
 use super::server::end_session;
@@ -176,7 +178,7 @@ async fn poison(db: TestDatabase, poison: i64, max_crashes: u32, expected: Range
 /// R4: a process freezes in the middle of a handler, beyond the ack wait, and its message is delivered
 /// to another. Whoever commits first, there is one effect, and nothing is settled that was not
 /// committed. Not on SQLite, where a frozen writer stops everybody.
-async fn stall(kind: Database) {
+async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
     let db = &shop.db.connection;
     db.execute_unprepared("CREATE UNIQUE INDEX one_effect ON effects (number)")
@@ -227,24 +229,12 @@ async fn stall(kind: Database) {
     relay.stop().await;
 }
 
-mod a_process_that_freezes_settles_nothing_of_others {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn postgres() {
-        stall(Database::Postgres).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn mariadb() {
-        stall(Database::MariaDb).await;
-    }
-}
+test_on!(a_process_that_freezes_settles_nothing_of_others: postgres, mariadb, mysql);
 
 /// R4 and R8: a handler blocks its thread, so that its message is delivered elsewhere, where it waits
 /// for the first one's transaction. All others are handled meanwhile, and there is one effect, whether
 /// the thread goes on or its process is killed. Not on SQLite, where an open transaction stops everybody.
-async fn block(kind: Database) {
+async fn a_handler_that_blocks_its_thread_stops_nobody(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
     let relay = shop.relay();
     let script = Script::always_ship();
@@ -296,19 +286,7 @@ async fn block(kind: Database) {
     relay.stop().await;
 }
 
-mod a_handler_that_blocks_its_thread_stops_nobody {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn postgres() {
-        block(Database::Postgres).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn mariadb() {
-        block(Database::MariaDb).await;
-    }
-}
+test_on!(a_handler_that_blocks_its_thread_stops_nobody: postgres, mariadb, mysql);
 
 /// How many sessions wait for a row.
 async fn waiting(shop: &Shop) -> i64 {
@@ -335,7 +313,7 @@ async fn end_idle_transactions(shop: &Shop) {
             db.execute_unprepared(end).await.unwrap();
         }
         _ => {
-            let idle = "SELECT p.id AS number FROM information_schema.innodb_trx t \
+            let idle = "SELECT CAST(p.id AS SIGNED) AS number FROM information_schema.innodb_trx t \
                         JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
                         WHERE p.db = DATABASE() AND p.command = 'Sleep'";
             for session in numbers(db, idle).await {

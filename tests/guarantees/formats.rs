@@ -108,7 +108,7 @@ fn literals(kind: Database) -> (String, String, String) {
             format!("'\\x{payload}'"),
             format!("'{TIME}'"),
         ),
-        Database::MariaDb => (
+        Database::MariaDb | Database::MySql => (
             format!("X'{id}'"),
             format!("X'{payload}'"),
             "'2026-01-02 03:04:05.678901'".to_owned(),
@@ -149,7 +149,7 @@ on_every_database! {
         let (id, payload, _) = literals(shop.db.kind);
         let headers = match shop.db.kind {
             // Its collation takes some texts for the same.
-            Database::MariaDb => format!("BINARY headers = BINARY '{ROW_HEADERS}'"),
+            Database::MariaDb | Database::MySql => format!("BINARY headers = BINARY '{ROW_HEADERS}'"),
             _ => format!("headers = '{ROW_HEADERS}'"),
         };
         let same = format!(

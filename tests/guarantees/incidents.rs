@@ -1,10 +1,14 @@
 //! The incidents of `examples/incident.rs`, repaired with the steps of the runbook.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outbox_tests::{Browser, Child, WorkDir, eventually, nats_server};
+use serde_json::Value;
 
-use super::command_line::{PROGRAM, run};
+use super::{
+    command_line::{PROGRAM, run},
+    shop::await_count,
+};
 
 use incident::Incident;
 
@@ -16,6 +20,8 @@ mod incident;
 mod incident_nats;
 
 const DEADLINE: Duration = Duration::from_secs(60);
+/// One for each cause, and some for messages that became dead letters during the repair.
+const MAX_REPETITIONS: u32 = 10;
 
 /// What the runbook says about an incident: the commands with the comments between them, and the steps in the dashboard.
 fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
@@ -34,6 +40,8 @@ fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
 /// `outbox dashboard`, and the browser in which its link is open.
 struct Desk {
     browser: Browser,
+    url: String,
+    nats: Option<String>,
     _command: Child,
 }
 
@@ -47,6 +55,8 @@ impl Desk {
         browser.open(&link).await;
         Self {
             browser,
+            url: url.to_owned(),
+            nats: nats.map(str::to_owned),
             _command: command,
         }
     }
@@ -55,10 +65,7 @@ impl Desk {
     async fn follow(&self, step: &str) -> bool {
         let (step, end) = step.split_once(" until ").unwrap_or((step, ""));
         let end = end.split('"').nth(1);
-        let began = Instant::now();
-        loop {
-            assert!(began.elapsed() < 2 * DEADLINE, "{step}");
-
+        for _ in 0..MAX_REPETITIONS {
             let mut does_something = false;
             // Neither quotes nor stars are nested.
             for (place, part) in step.replace("**", "*").split(['"', '*']).enumerate() {
@@ -88,6 +95,33 @@ impl Desk {
             if end.is_none() {
                 return does_something;
             }
+            self.await_replays().await;
+        }
+        panic!("still not done after {MAX_REPETITIONS} repetitions: {step}");
+    }
+
+    /// Waits for as long as a replay makes progress. Its duration depends on the machine, and more clicks only slow it down.
+    async fn await_replays(&self) {
+        let mut last = None;
+        loop {
+            let progress = eventually("progress of the replay", DEADLINE, async || {
+                let now = run(&self.url, self.nats.as_deref(), "--json dead replays").await;
+                let replays = now
+                    .lines()
+                    .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+                let running = replays.filter(|replay| replay["state"] == "runs");
+                let replayed: Vec<_> = running.map(|replay| replay["replayed"].as_u64()).collect();
+                if last.as_ref() == Some(&replayed) {
+                    Err(now)
+                } else {
+                    Ok(replayed)
+                }
+            })
+            .await;
+            if progress.is_empty() {
+                return;
+            }
+            last = Some(progress);
         }
     }
 }
@@ -136,12 +170,9 @@ async fn repair(number: u32, way: Way) {
         }
     }
 
-    eventually(
-        "the end of the incident",
-        Duration::from_secs(180),
-        async || incident.is_over().await.unwrap(),
-    )
-    .await;
+    let shipped = async || incident.shipped().await.unwrap() as i64;
+    await_count("shipped orders", incident.orders as i64, shipped).await;
+    assert_eq!(incident.shipped().await.unwrap(), incident.orders);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,14 +17,14 @@ on_every_database! {
         let output = tokio::process::Command::new("python3")
             .arg(root.join("interop/foreign.py"))
             .arg(shop.nats.nats().url())
-            .env("PYTHONPATH", root.join("../.tools/python"))
+            .env("PYTHONPATH", outbox_tests::program("python", ""))
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
             .await
             .expect("start python3");
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "is nats-py missing? `tests/install` installs it\n{errors}");
+        assert!(output.status.success(), "{errors}");
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "read 1");
         shop.await_effects([1, 4711]).await;
         assert!(shop.dead_letters().await.is_empty());

@@ -12,9 +12,10 @@ use std::{
 use outbox::{BoxError, Delivery};
 use outbox_core::DeliveryService;
 use outbox_tests::{TestDatabase, eventually, on_every_database};
+use tokio::sync::Notify;
 use tower::{
     Layer, Service, limit::ConcurrencyLimitLayer, load_shed::LoadShedLayer, retry::RetryLayer,
-    timeout::TimeoutLayer,
+    timeout::error::Elapsed, util::MapFutureLayer,
 };
 
 use super::shop::{Act, DEADLINE, Script, Shop, shipping};
@@ -89,6 +90,17 @@ impl Service<Delivery> for SlowToStartService {
     }
 }
 
+/// Drops `handling` as tower's `Timeout` does, as soon as a handler hangs.
+async fn time_out<T>(
+    handling: impl Future<Output = Result<T, BoxError>>,
+    hangs: Arc<Notify>,
+) -> Result<T, BoxError> {
+    tokio::select! {
+        handled = handling => handled,
+        () = hangs.notified() => Err(Elapsed::new().into()),
+    }
+}
+
 on_every_database! {
     /// R4: a retry layer outside the inbox: one effect, one inbox row, one follow-up.
     async fn a_retry_layer_outside_the_inbox_gives_each_try_its_own_transaction(db: TestDatabase) {
@@ -111,11 +123,12 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let script = Script::new(|number, before| if number <= 10 && before == 0 { Act::Hang } else { Act::Ship });
         let relay = shop.relay();
+        // A time-out ends only the handlers that hang. A fixed time would also end healthy ones on a busy machine.
+        let hangs = script.hangs();
+        let time_out = MapFutureLayer::new(move |handling| time_out(handling, Arc::clone(&hangs)));
         let consumer = shop.consumer(
             &script,
-            shipping()
-                .layer_in_transaction(TimeoutLayer::new(Duration::from_millis(50)))
-                .layer_in_transaction(ConcurrencyLimitLayer::new(1)),
+            shipping().layer_in_transaction(time_out).layer_in_transaction(ConcurrencyLimitLayer::new(1)),
         );
         for number in 1..=20 {
             shop.order(number).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{Backoff, HandlerError, State, Transaction, handler, handlers};
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
 
 use super::shop::{OrderPlaced, OrderShipped, Script, Shop};
@@ -34,7 +34,7 @@ on_every_database! {
     }
 }
 
-/// Where the program ignores an error of MariaDB.
+/// Where the program ignores an error of MySQL or MariaDB.
 #[derive(Debug, Clone, Copy)]
 enum Ignored {
     InAFunction,
@@ -79,23 +79,23 @@ async fn lose(shop: &Shop, tx: &Transaction, how: Ignored) {
             _ => change(tx, 2).await,
         }
     };
-    let (result, _) = tokio::join!(blocked, async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        change(&other, 1).await
-    });
+    let (result, _) = tokio::join!(blocked, change(&other, 1));
     result.unwrap_err();
     other.rollback().await.unwrap();
 }
 
-/// R1: MariaDB commits each statement that follows a deadlock.
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_published_after_a_deadlock_that_nobody_noticed() {
-    let shop = Shop::open(Database::MariaDb.fresh().await).await;
+/// R1: MySQL and MariaDB commit each statement that follows a deadlock.
+async fn nothing_is_published_after_a_deadlock_that_nobody_noticed(kind: Database) {
+    let shop = Shop::open(kind.fresh().await).await;
     for how in [
         Ignored::InAFunction,
         Ignored::InASavepoint,
         Ignored::AChangedRecord,
     ] {
+        // Only MariaDB has this error.
+        if matches!(how, Ignored::AChangedRecord) && kind == Database::MySql {
+            continue;
+        }
         for sql in [
             "DROP TABLE orders",
             "CREATE TABLE orders (number BIGINT PRIMARY KEY)",
@@ -113,6 +113,8 @@ async fn nothing_is_published_after_a_deadlock_that_nobody_noticed() {
         assert_eq!(shop.count("outbox").await, 0, "{how:?}");
     }
 }
+
+test_on!(nothing_is_published_after_a_deadlock_that_nobody_noticed: mariadb, mysql);
 
 /// R1: some errors end a transaction of SQLite.
 #[tokio::test(flavor = "multi_thread")]
@@ -132,3 +134,27 @@ async fn nothing_is_published_after_sqlite_has_rolled_back() {
     assert!(published.is_err() && committed.is_err());
     assert_eq!(shop.count("outbox").await, 0);
 }
+
+/// A plain SeaORM transaction ends by a statement that runs at the same time as `publish`, or just before it.
+async fn nothing_is_published_beside_the_end_of_a_transaction(kind: Database) {
+    let shop = Shop::open(kind.fresh().await).await;
+    let events = vec![OrderShipped { number: 1 }; 1500];
+    for _ in 0..2 {
+        let tx = shop.db.connection.begin().await.unwrap();
+        let _ = tokio::join!(
+            shop.bus.publish_all(&tx, &events),
+            tx.execute_unprepared("ROLLBACK")
+        );
+        let delayed = outbox::PublishOptions::new().delay(Duration::from_secs(60));
+        shop.bus
+            .publish_with(&tx, &events[0], delayed)
+            .await
+            .unwrap_err();
+        assert_eq!(
+            shop.count("outbox").await + shop.count("outbox_held").await,
+            0
+        );
+    }
+}
+
+test_on!(nothing_is_published_beside_the_end_of_a_transaction: mariadb, mysql);

@@ -13,7 +13,7 @@ use outbox::{
 use outbox_core::store::{
     AttemptStart, AttemptStore, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store,
 };
-use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database};
+use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::LevelFilter;
@@ -128,7 +128,7 @@ on_every_database! {
         eventually("a late event", DEADLINE, async || late()).await;
         let lock = match shop.db.kind {
             Database::Postgres => "LOCK TABLE outbox",
-            Database::MariaDb => "LOCK TABLES outbox WRITE",
+            Database::MariaDb | Database::MySql => "LOCK TABLES outbox WRITE",
             // Readers wait for nobody.
             Database::Sqlite => return,
         };
@@ -136,7 +136,7 @@ on_every_database! {
         locked.execute_unprepared(lock).await.unwrap();
         // Longer than it takes to ask twice.
         eventually("no answer for long", DEADLINE, async || late().unwrap() > Duration::from_secs(11)).await;
-        if shop.db.kind == Database::MariaDb {
+        if shop.db.kind.speaks_mysql() {
             locked.execute_unprepared("UNLOCK TABLES").await.unwrap();
         }
         locked.rollback().await.unwrap();
@@ -235,7 +235,7 @@ on_every_database! {
         }
         let large = match shop.db.kind {
             Database::Postgres => "convert_to(repeat('x', 900000), 'UTF8')",
-            Database::MariaDb => "REPEAT('x', 900000)",
+            Database::MariaDb | Database::MySql => "REPEAT('x', 900000)",
             Database::Sqlite => "zeroblob(900000)",
         };
         let sql = format!("UPDATE outbox SET headers = 'nonsense', payload = {large}");
@@ -450,31 +450,30 @@ async fn the_metrics_tell_how_many_rows_are_held_and_why() {
 }
 
 /// A consumer tells that it is paused for as long as its database is away, and no longer.
-#[tokio::test]
-async fn the_metrics_tell_that_a_consumer_is_paused() {
-    for kind in [Database::Postgres, Database::MariaDb] {
-        let metrics = Metrics::default();
-        let _guard = metrics::set_default_local_recorder(&metrics);
-        let (server, db) = Server::start(kind).await;
-        let shop = Shop::open(db).await;
-        let consumer = shop.consumer(&Script::always_ship(), shipping());
-        let paused = |value| [(r#"outbox_consumer_paused{consumer="shipping"}"#, value)];
-        let runs = [(r#"outbox_consumer_pending{consumer="shipping"}"#, 0.0)];
-        eventually("a consumer", DEADLINE, async || metrics.are(&runs)).await;
-        server.kill();
-        eventually("a pause", DEADLINE, async || metrics.are(&paused(1.0))).await;
-        server.restart().await;
-        eventually("no pause", DEADLINE, async || metrics.are(&paused(0.0))).await;
-        server.kill();
-        eventually("a pause", DEADLINE, async || metrics.are(&paused(1.0))).await;
-        let health = consumer.health.clone();
-        consumer.stop().await;
-        metrics
-            .are(&paused(0.0))
-            .expect("what has stopped is not paused");
-        assert!(!health.report().consumers[0].paused);
-    }
+async fn the_metrics_tell_that_a_consumer_is_paused(kind: Database) {
+    let metrics = Metrics::default();
+    let _guard = metrics::set_default_local_recorder(&metrics);
+    let (server, db) = Server::start(kind).await;
+    let shop = Shop::open(db).await;
+    let consumer = shop.consumer(&Script::always_ship(), shipping());
+    let paused = |value| [(r#"outbox_consumer_paused{consumer="shipping"}"#, value)];
+    let runs = [(r#"outbox_consumer_pending{consumer="shipping"}"#, 0.0)];
+    eventually("a consumer", DEADLINE, async || metrics.are(&runs)).await;
+    server.kill();
+    eventually("a pause", DEADLINE, async || metrics.are(&paused(1.0))).await;
+    server.restart().await;
+    eventually("no pause", DEADLINE, async || metrics.are(&paused(0.0))).await;
+    server.kill();
+    eventually("a pause", DEADLINE, async || metrics.are(&paused(1.0))).await;
+    let health = consumer.health.clone();
+    consumer.stop().await;
+    metrics
+        .are(&paused(0.0))
+        .expect("what has stopped is not paused");
+    assert!(!health.report().consumers[0].paused);
 }
+
+test_on!("current_thread", the_metrics_tell_that_a_consumer_is_paused: postgres, mariadb, mysql);
 
 #[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.cards.added")]
@@ -511,34 +510,35 @@ async fn charge(
 
 /// Neither payloads nor headers, at the lowest level of the framework, SeaORM and the drivers. There async-nats
 /// prints whole messages, and SeaORM the URL that it connects to, which is documented.
-#[tokio::test]
-async fn no_payload_is_logged_at_trace() {
+async fn no_payload_is_logged_at_trace(kind: Database) {
     let (log, _guard) = Log::of_this_thread(LevelFilter::TRACE);
-    for kind in Database::ALL {
-        let mut db = kind.fresh().await;
-        let url = match kind {
-            Database::Postgres => db.url.replacen('@', ":hunter2@", 1),
-            _ => db.url.clone(),
-        };
-        // With the log of statements, as by default.
-        db.connection = sea_orm::Database::connect(url).await.unwrap();
-        let shop = Shop::open(db).await;
-        let tx = shop.db.connection.begin().await.unwrap();
-        let number = "hunter2".to_owned();
-        let with = PublishOptions::new().header("token", "hunter2");
-        let card = CardAdded { number };
-        shop.bus.publish_with(&tx, &card, with).await.unwrap();
-        tx.commit().await.unwrap();
-        let runtime = shop.bus.runtime().broker(shop.broker.clone());
-        let runtime = runtime.relay(crate::guarantees::shop::relay());
-        let running = Running::start(runtime.consumer(handlers![charge]));
-        shop.await_effects([1]).await;
-        shop.await_empty("outbox").await;
-        running.stop().await;
-    }
+    let mut db = kind.fresh().await;
+    let url = match kind {
+        Database::Postgres => db.url.replacen('@', ":hunter2@", 1),
+        _ => db.url.clone(),
+    };
+    // With the log of statements, as by default.
+    db.connection = sea_orm::Database::connect(url).await.unwrap();
+    let shop = Shop::open(db).await;
+    let tx = shop.db.connection.begin().await.unwrap();
+    let number = "hunter2".to_owned();
+    let with = PublishOptions::new().header("token", "hunter2");
+    let card = CardAdded { number };
+    shop.bus.publish_with(&tx, &card, with).await.unwrap();
+    tx.commit().await.unwrap();
+    let runtime = shop.bus.runtime().broker(shop.broker.clone());
+    let runtime = runtime.relay(crate::guarantees::shop::relay());
+    let running = Running::start(runtime.consumer(handlers![charge]));
+    shop.await_effects([1]).await;
+    shop.await_empty("outbox").await;
+    running.stop().await;
     let lines = log.lines();
     let statement = |line: &String| line.contains("sqlx::query") && line.contains("INSERT INTO");
-    assert!(lines.iter().any(statement), "no statements");
+    // SQLite logs its statements in other threads.
+    assert!(
+        kind == Database::Sqlite || lines.iter().any(statement),
+        "no statements"
+    );
     for line in lines.iter().filter(|line| line.contains("hunter2")) {
         let documented = [
             "TRACE async_nats::connection",
@@ -548,3 +548,5 @@ async fn no_payload_is_logged_at_trace() {
         assert!(known, "{line}");
     }
 }
+
+test_on!("current_thread", no_payload_is_logged_at_trace: postgres, mariadb, mysql, sqlite);

@@ -41,14 +41,14 @@ on_every_database! {
             let customer = format!("c{}", number % 4);
             shop.order_for(number, Some(&customer)).await;
         }
-        for round in 0..5_u64 {
+        for round in 0..5 {
             let relay = shop.relay_with(relay().read_batch_size(30).max_in_flight(20));
-            tokio::time::sleep(Duration::from_millis(30 + 20 * round)).await;
+            shop.await_messages(1 + 37 * round).await;
             if round == 2 {
                 shop.nats.kill();
                 shop.nats.restart().await;
             }
-            relay.abort().await;
+            shop.crash_relay(relay).await;
         }
         let relay = shop.relay();
         shop.await_published(0..200).await;
@@ -74,7 +74,7 @@ on_every_database! {
         let blanks = "20".repeat(5_000);
         let larger = match shop.db.kind {
             Database::Postgres => format!("payload || decode('{blanks}', 'hex')"),
-            Database::MariaDb => format!("CONCAT(payload, X'{blanks}')"),
+            Database::MariaDb | Database::MySql => format!("CONCAT(payload, X'{blanks}')"),
             Database::Sqlite => format!("CAST(payload || X'{blanks}' AS BLOB)"),
         };
         let sql = format!(

@@ -70,7 +70,7 @@ on_every_database! {
                 "SELECT COUNT(*) AS number FROM pg_stat_activity \
                  WHERE state LIKE 'idle in transaction%' AND datname = current_database()"
             }
-            Database::MariaDb => {
+            Database::MariaDb | Database::MySql => {
                 "SELECT COUNT(*) AS number FROM information_schema.innodb_trx t \
                  JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.db = DATABASE()"
             }

@@ -6,7 +6,9 @@ use outbox::{
     BoxError, Bus, Context, HandlerError, IntegrationEvent, PublishErrorKind, PublishOptions,
     SeaOrm, State, StoreErrorKind, Transaction, handler, handlers,
 };
-use outbox_tests::{Database, NatsConfig, NatsServer, TestDatabase, eventually, on_every_database};
+use outbox_tests::{
+    Database, NatsConfig, NatsServer, TestDatabase, eventually, on_every_database, test_on,
+};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
 
@@ -334,7 +336,7 @@ on_every_database! {
 
 /// R1: a deadlock ends the transaction of one of two. MySQL would commit what that one writes afterwards, statement by
 /// statement.
-async fn publishing_after_an_ignored_deadlock(kind: Database) {
+async fn publishing_after_an_ignored_deadlock_is_refused(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
     for number in [1, 2] {
         let insert = format!("INSERT INTO effects (number) VALUES ({number})");
@@ -382,15 +384,7 @@ async fn publishing_after_an_ignored_deadlock(kind: Database) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn publishing_after_an_ignored_deadlock_is_refused_on_postgres() {
-    publishing_after_an_ignored_deadlock(Database::Postgres).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn publishing_after_an_ignored_deadlock_is_refused_on_mariadb() {
-    publishing_after_an_ignored_deadlock(Database::MariaDb).await;
-}
+test_on!(publishing_after_an_ignored_deadlock_is_refused: postgres, mariadb, mysql);
 
 /// An event whose future is not awaited is not written, so a unit test does not see it.
 #[tokio::test]

@@ -70,11 +70,10 @@ on_every_database! {
             shop.order(number).await;
         }
         let options = || relay().read_batch_size(20).max_in_flight(10);
-        for round in 0..10_u64 {
+        for round in 0..10 {
             let relay = shop.relay_with(options());
-            // Long enough to be somewhere in the middle, each time elsewhere.
-            tokio::time::sleep(Duration::from_millis(20 + 7 * round)).await;
-            relay.abort().await;
+            shop.await_messages(1 + 19 * round).await;
+            shop.crash_relay(relay).await;
         }
         let relay = shop.relay_with(options());
         shop.await_published(1..=200).await;
@@ -111,7 +110,7 @@ on_every_database! {
         let blob = "79".repeat(10_000);
         let payload = match shop.db.kind {
             Database::Postgres => format!("decode('{blob}', 'hex')"),
-            Database::MariaDb | Database::Sqlite => format!("X'{blob}'"),
+            Database::MariaDb | Database::MySql | Database::Sqlite => format!("X'{blob}'"),
         };
         let sql = format!(
             "UPDATE outbox SET payload = {payload} WHERE seq = (SELECT s FROM (SELECT MAX(seq) AS s FROM outbox) AS m)"
@@ -143,7 +142,7 @@ on_every_database! {
         let blob = "79".repeat(5_000);
         let payload = match shop.db.kind {
             Database::Postgres => format!("decode('{blob}', 'hex')"),
-            Database::MariaDb | Database::Sqlite => format!("X'{blob}'"),
+            Database::MariaDb | Database::MySql | Database::Sqlite => format!("X'{blob}'"),
         };
         shop.db.connection.execute_unprepared(&format!("UPDATE outbox SET payload = {payload}")).await.unwrap();
         for number in 26..=45 {
@@ -273,15 +272,15 @@ on_every_database! {
                 "SELECT COUNT(pg_terminate_backend(pid)) AS number FROM pg_stat_activity \
                  WHERE datname = current_database() AND pid <> pg_backend_pid()",
             ),
-            Database::MariaDb => Some(
-                "SELECT id AS number FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()",
+            Database::MariaDb | Database::MySql => Some(
+                "SELECT CAST(id AS SIGNED) AS number FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()",
             ),
             Database::Sqlite => None,
         };
         if let Some(others) = others {
             let one = shop.db.connect(1).await;
             let found = numbers(&one, others).await;
-            if shop.db.kind == Database::MariaDb {
+            if shop.db.kind.speaks_mysql() {
                 for id in found {
                     // It may have ended meanwhile.
                     let _ = one.execute_unprepared(&format!("KILL {id}")).await;
@@ -499,7 +498,8 @@ async fn everything_works_over_one_sqlite_connection() {
 async fn a_backlog_behind_dead_rows_is_read_once() {
     const DEAD: i64 = 20_000;
     const BACKLOG: i64 = 3_000;
-    const BATCH: i64 = 50;
+    // So many reads that the periodic reads of the whole table do not matter, however slow the machine is.
+    const BATCH: i64 = 10;
     // Of its own: whoever writes in another database of a server delays the proof of a floor.
     let (_server, db) = Server::start(Database::Postgres).await;
     let shop = Shop::open(db).await;
@@ -583,12 +583,14 @@ on_servers! {
         // A session's counts are complete when it has ended.
         let read = match kind {
             Database::Postgres => "SELECT idx_tup_read::bigint AS number FROM pg_stat_user_indexes WHERE indexrelname = 'outbox_pkey'",
+            Database::MySql => "SELECT count AS number FROM information_schema.innodb_metrics WHERE name = 'buffer_pool_read_requests'",
             _ => "SELECT CAST(variable_value AS SIGNED) AS number FROM information_schema.global_status \
                   WHERE variable_name = 'Innodb_buffer_pool_read_requests'",
         };
         let before = numbers(db, read).await[0];
         let stop = CancellationToken::new();
-        let options = relay().read_batch_size(BATCH as u32).max_buffered_rows(10 * BATCH as usize);
+        // Only the relay that has deleted the rows knows their numbers, so it must keep its lease.
+        let options = relay().lease_duration(10 * DEADLINE).read_batch_size(BATCH as u32).max_buffered_rows(10 * BATCH as usize);
         let runtime = Bus::new(db.clone()).runtime().broker(shop.broker.clone()).relay(options);
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         // Whoever counted the table's rows would read what is dead, too.

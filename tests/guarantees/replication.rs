@@ -11,7 +11,7 @@ use std::{
 
 use outbox::{Bus, SeaOrm, StoreErrorKind};
 use outbox_tests::{Database, Postgres, PostgresConfig, TestDatabase, connect, eventually};
-use sea_orm::{ConnectionTrait, DbBackend, Statement};
+use sea_orm::{ConnectionTrait, DbBackend, Statement, TransactionTrait};
 use tokio_util::sync::CancellationToken;
 
 use super::shop::{DEADLINE, Running, Shop, relay};
@@ -177,6 +177,65 @@ async fn an_event_waits_until_others_see_its_order() {
     relay.stop().await;
 }
 
+/// Any standby may confirm commits, and none is there. A commit waits, although the relay has received it.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_relay_is_never_a_synchronous_standby() {
+    let config = PostgresConfig::default()
+        .setting("synchronous_standby_names", "*")
+        .setting("synchronous_commit", "local");
+    let replicated = Replicated::open(config).await;
+    let shop = &replicated.shop;
+    let relay = replicated.relay();
+    replicated.await_stream().await;
+    let tx = shop.db.connection.begin().await.unwrap();
+    tx.execute_unprepared("SET LOCAL synchronous_commit = on")
+        .await
+        .unwrap();
+    shop.order_in(&tx, 1, None).await;
+    let commit = tokio::spawn(tx.commit());
+    let replied = "SELECT count(*) FROM pg_stat_replication r, pg_stat_activity a \
+                   WHERE a.wait_event = 'SyncRep' AND r.reply_time > a.query_start + interval '2 s'";
+    eventually(
+        "a reply of the relay after the commit",
+        DEADLINE,
+        async || {
+            assert!(!commit.is_finished(), "the relay has confirmed the commit");
+            replicated.number(replied).await > 0
+        },
+    )
+    .await;
+    let synchronous = "SELECT count(*) FROM pg_stat_replication WHERE sync_state <> 'async'";
+    assert_eq!(replicated.number(synchronous).await, 0);
+    let _standby = replicated.server.standby().await;
+    commit.await.unwrap().unwrap();
+    shop.await_published([1]).await;
+    relay.stop().await;
+}
+
+/// The relay confirms nothing. PostgreSQL can still delete its log, and shut down.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stream_keeps_neither_the_log_nor_the_server() {
+    let replicated = Replicated::open(PostgresConfig::default()).await;
+    let relay = replicated.relay();
+    replicated.await_stream().await;
+    // Each switch skips the rest of a segment of 16 MiB.
+    for number in 1..=20 {
+        replicated.shop.order(number).await;
+        replicated.number("SELECT count(pg_switch_wal())").await;
+    }
+    let recent = "SELECT count(*) FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid \
+                  WHERE r.state = 'streaming' AND pg_current_wal_lsn() - s.restart_lsn < 256 * 1024 * 1024";
+    eventually(
+        "a slot that keeps little of the log",
+        DEADLINE,
+        async || replicated.number(recent).await == 1,
+    )
+    .await;
+    replicated.shop.await_published(1..=20).await;
+    replicated.server.stop().await;
+    relay.abort().await;
+}
+
 /// The server is not set up for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_logical_replication_is_enough() {
@@ -200,6 +259,11 @@ async fn a_url_that_cannot_be_used_is_refused() {
     for (db, url, problem) in [
         (&postgres, "shop:secret", "does not begin with"),
         (&postgres, &format!("{url}?sslmode=perhaps"), "`sslmode`"),
+        (
+            &postgres,
+            "postgres://shop:1/secret@localhost/shop",
+            "percent",
+        ),
         (&sqlite, url, "needs PostgreSQL"),
     ] {
         let built = SeaOrm::builder(db.connection.clone())

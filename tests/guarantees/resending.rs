@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Config, RetentionPolicy};
-use outbox::RelayOptions;
-use outbox_tests::{Database, Proxy, TestDatabase, eventually, on_every_database};
+use async_nats::jetstream::stream::{Config, Placement, RetentionPolicy};
+use outbox::{IntegrationEvent, JetStream, RelayOptions};
+use outbox_tests::{
+    Database, NatsServer, Proxy, TestDatabase, eventually, nats_cluster, on_every_database,
+};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::shop::{DEADLINE, Running, Script, Shop, connect_to, relay, shipping};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A lease that is lost on a busy machine would publish events again.
 fn keeping() -> RelayOptions {
-    relay()
-        .keep_confirmed(HOUR)
-        .lease_duration(Duration::from_secs(20))
+    relay().keep_confirmed(HOUR)
 }
 
 /// A shop whose stream has these settings.
@@ -85,7 +85,11 @@ async fn lose_the_last_events(shop: &Shop) {
     shop.await_effects(1..=55).await;
     shop.await_empty("outbox").await;
     await_last_sequence(shop, 110).await;
-    shop.await_settled("shipping").await;
+    // nats-server 2.10 keeps counting a message as unacknowledged if a work queue removed it just before the power failed.
+    eventually("all messages are acknowledged", DEADLINE, async || {
+        shop.is_settled("shipping").await || shop.published().await.is_empty()
+    })
+    .await;
     assert!((1..=55).all(|number| script.starts(number) == 1));
     consumer.stop().await;
     relay.stop().await;
@@ -200,5 +204,92 @@ async fn events_flow_over_a_link_that_breaks_all_the_time() {
     }
     assert_eq!(last_sequence(&shop).await, 4, "each once");
     assert_eq!(shop.published().await, (1..=4).collect::<Vec<_>>());
+    relay.stop().await;
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "mail.sent")]
+struct MailSent {}
+
+/// A shop that uses only the first server of a cluster. That server has the stream `MAIL`, and the last one has `SHOP`.
+/// Returns the other two servers, too.
+async fn open_on_a_cluster() -> (Shop, Vec<NatsServer>) {
+    let mut servers = nats_cluster().await;
+    let first = servers.remove(0);
+    let jetstream = first.nats().jetstream().await;
+    for (name, place) in [("MAIL", "place:0"), ("SHOP", "place:2")] {
+        let config = Config {
+            name: name.to_owned(),
+            subjects: vec![format!("{}.>", name.to_lowercase())],
+            placement: Some(Placement {
+                cluster: None,
+                tags: vec![place.to_owned()],
+            }),
+            ..Config::default()
+        };
+        eventually("a stream", DEADLINE, async || {
+            jetstream.create_stream(config.clone()).await
+        })
+        .await;
+    }
+    let broker = JetStream::builder()
+        .connect(first.nats().url())
+        .await
+        .unwrap();
+    (
+        Shop::open_on(Database::Sqlite.fresh().await, first, broker).await,
+        servers,
+    )
+}
+
+/// Publishes 20 orders, and cuts the power of their server when it has 10 of them on disk.
+async fn cut_the_power(shop: &Shop, server: &NatsServer) {
+    let saved = publish(shop, 1..=10).await;
+    server.await_written(&saved.to_string()).await;
+    server.save();
+    publish(shop, 11..=20).await;
+    server.kill();
+    for number in 21..=35 {
+        shop.order_for(number, Some("ann")).await;
+    }
+}
+
+/// The relay connects while a stream's server is still down. Only this stream waits, and its events stay beyond their time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_boots_late_gets_its_lost_events_first() {
+    let (shop, servers) = open_on_a_cluster().await;
+    let relay = shop.relay_with(keeping());
+    cut_the_power(&shop, &servers[1]).await;
+    relay.stop().await;
+    let relay = shop.relay_with(keeping().keep_confirmed(Duration::from_millis(100)));
+    let tx = shop.bus.begin().await.unwrap();
+    shop.bus.publish(&tx, &MailSent {}).await.unwrap();
+    tx.commit().await.unwrap();
+    shop.await_empty("outbox WHERE subject = 'mail.sent'").await;
+    shop.await_empty("outbox_confirmed WHERE stream = 'MAIL'")
+        .await;
+    assert_eq!(shop.count("outbox_confirmed").await, 20);
+    let problems = || relay.health.report().problems.join("\n");
+    eventually("a problem", DEADLINE, async || {
+        problems().contains("whether stream `SHOP` has lost")
+    })
+    .await;
+
+    servers[1].lose_since_saved().await;
+    shop.await_empty("outbox").await;
+    assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
+    eventually("no problem", DEADLINE, async || problems().is_empty()).await;
+    relay.stop().await;
+}
+
+/// The relay's own server stays up, so the relay never reconnects.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_on_another_server_of_the_cluster_is_found() {
+    let (shop, servers) = open_on_a_cluster().await;
+    let relay = shop.relay_with(keeping());
+    cut_the_power(&shop, &servers[1]).await;
+    servers[1].lose_since_saved().await;
+    shop.await_empty("outbox").await;
+    assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
     relay.stop().await;
 }

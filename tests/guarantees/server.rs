@@ -1,26 +1,44 @@
 //! A database server that a test may break.
 
-use outbox_tests::{Database, MariaDb, Postgres, TestDatabase};
+use outbox_tests::{Database, MySql, MySqlConfig, Postgres, PostgresConfig, TestDatabase};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DbBackend};
 
 /// A database server to break.
 pub(crate) enum Server {
     Postgres(Postgres),
-    MariaDb(MariaDb),
+    MySql(MySql),
 }
 
 impl Server {
     pub(crate) async fn start(kind: Database) -> (Self, TestDatabase) {
+        Self::start_with(kind, &[]).await
+    }
+
+    /// Starts a server with settings, each a name and a value.
+    pub(crate) async fn start_with(
+        kind: Database,
+        settings: &[(&str, &str)],
+    ) -> (Self, TestDatabase) {
         let (server, url) = match kind {
             Database::Postgres => {
-                let server = Postgres::start().await;
+                let config = settings
+                    .iter()
+                    .fold(PostgresConfig::default(), |config, (name, value)| {
+                        config.setting(name, value)
+                    });
+                let server = Postgres::start_with(config).await;
                 let url = server.create_database().await;
                 (Self::Postgres(server), url)
             }
             _ => {
-                let server = MariaDb::start().await;
+                let config = settings
+                    .iter()
+                    .fold(MySqlConfig::default(), |config, (name, value)| {
+                        config.setting(name, value)
+                    });
+                let server = MySql::start_with(kind, config).await;
                 let url = server.create_database().await;
-                (Self::MariaDb(server), url)
+                (Self::MySql(server), url)
             }
         };
         (server, TestDatabase::on(kind, url).await)
@@ -29,28 +47,28 @@ impl Server {
     pub(crate) fn kill(&self) {
         match self {
             Self::Postgres(server) => server.kill(),
-            Self::MariaDb(server) => server.kill(),
+            Self::MySql(server) => server.kill(),
         }
     }
 
     pub(crate) async fn restart(&self) {
         match self {
             Self::Postgres(server) => server.restart().await,
-            Self::MariaDb(server) => server.restart().await,
+            Self::MySql(server) => server.restart().await,
         }
     }
 
     pub(crate) fn freeze(&self) {
         match self {
             Self::Postgres(server) => server.freeze(),
-            Self::MariaDb(server) => server.freeze(),
+            Self::MySql(server) => server.freeze(),
         }
     }
 
     pub(crate) fn thaw(&self) {
         match self {
             Self::Postgres(server) => server.thaw(),
-            Self::MariaDb(server) => server.thaw(),
+            Self::MySql(server) => server.thaw(),
         }
     }
 }
@@ -71,21 +89,9 @@ pub(crate) async fn end_session(db: &DatabaseConnection, id: i64) {
 macro_rules! on_servers {
     ($($(#[$doc:meta])* async fn $name:ident($kind:ident: Database) $body:block)*) => {$(
         $(#[$doc])*
-        mod $name {
-            use super::*;
+        async fn $name($kind: Database) $body
 
-            async fn body($kind: Database) $body
-
-            #[tokio::test(flavor = "multi_thread")]
-            async fn postgres() {
-                body(Database::Postgres).await;
-            }
-
-            #[tokio::test(flavor = "multi_thread")]
-            async fn mariadb() {
-                body(Database::MariaDb).await;
-            }
-        }
+        outbox_tests::test_on!($name: postgres, mariadb, mysql);
     )*};
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use outbox::{Consumer, handlers};
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 
 use super::shop::{Act, OrderShipped, Script, Shop, numbers, ship, shipping};
 
@@ -116,29 +116,28 @@ on_every_database! {
 
 /// Transactions with several messages change the same rows in different orders. They neither wait for each other for long
 /// nor spend attempts.
-#[tokio::test(flavor = "multi_thread")]
-async fn hot_rows_spend_no_attempts() {
-    for kind in [Database::Postgres, Database::MariaDb] {
-        let shop = with_orders(kind.fresh().await, 300).await;
-        let run = async |sql: &str| {
-            sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, sql)
-                .await
-                .unwrap();
-        };
-        run("CREATE TABLE stock (item BIGINT PRIMARY KEY, sold BIGINT NOT NULL)").await;
-        run("INSERT INTO stock VALUES (0, 0), (1, 0), (2, 0)").await;
-        let consumer = handlers![sell]
-            .messages_per_transaction(20)
-            .concurrency(4)
-            .options(|options| options.max_attempts(1));
-        let consumer = shop.consumer(&Script::always_ship(), consumer);
-        shop.await_settled("selling").await;
-        consumer.stop().await;
-        let sold = numbers(&shop.db.connection, "SELECT sold AS number FROM stock").await;
-        assert_eq!(sold, [100, 100, 100], "{kind:?}");
-        assert!(shop.dead_letters().await.is_empty(), "{kind:?}");
-    }
+async fn hot_rows_spend_no_attempts(kind: Database) {
+    let shop = with_orders(kind.fresh().await, 300).await;
+    let run = async |sql: &str| {
+        sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, sql)
+            .await
+            .unwrap();
+    };
+    run("CREATE TABLE stock (item BIGINT PRIMARY KEY, sold BIGINT NOT NULL)").await;
+    run("INSERT INTO stock VALUES (0, 0), (1, 0), (2, 0)").await;
+    let consumer = handlers![sell]
+        .messages_per_transaction(20)
+        .concurrency(4)
+        .options(|options| options.max_attempts(1));
+    let consumer = shop.consumer(&Script::always_ship(), consumer);
+    shop.await_settled("selling").await;
+    consumer.stop().await;
+    let sold = numbers(&shop.db.connection, "SELECT sold AS number FROM stock").await;
+    assert_eq!(sold, [100, 100, 100], "{kind:?}");
+    assert!(shop.dead_letters().await.is_empty(), "{kind:?}");
 }
+
+test_on!(hot_rows_spend_no_attempts: postgres, mariadb, mysql);
 
 #[outbox::handler(consumer = "selling")]
 async fn sell(

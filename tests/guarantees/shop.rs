@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use async_nats::jetstream::consumer::pull::Config;
@@ -18,7 +18,7 @@ use sea_orm::{
     TransactionTrait,
 };
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinHandle;
+use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -59,6 +59,7 @@ type Plan = dyn Fn(i64, u32) -> Act + Send + Sync;
 pub(crate) struct Script {
     plan: Arc<Plan>,
     starts: Arc<Mutex<HashMap<i64, u32>>>,
+    hangs: Arc<Notify>,
 }
 
 impl Script {
@@ -66,6 +67,7 @@ impl Script {
         Self {
             plan: Arc::new(plan),
             starts: Arc::default(),
+            hangs: Arc::default(),
         }
     }
 
@@ -79,6 +81,11 @@ impl Script {
         let before = starts.entry(number).or_default();
         *before += 1;
         (self.plan)(number, *before - 1)
+    }
+
+    /// Notified each time a handler begins to hang.
+    pub(crate) fn hangs(&self) -> Arc<Notify> {
+        Arc::clone(&self.hangs)
     }
 
     pub(crate) fn starts(&self, number: i64) -> u32 {
@@ -103,13 +110,17 @@ pub(crate) async fn ship(
         Act::Fail => return Err(HandlerError::retry("the carrier is closed")),
         Act::Reject => return Err(HandlerError::reject("the carrier never goes there")),
         Act::Panic => panic!("the carrier has lost its head"),
-        Act::Hang => std::future::pending::<()>().await,
+        Act::Hang => {
+            script.hangs.notify_one();
+            std::future::pending::<()>().await;
+        }
         Act::KillTheConnection => {
             let kill = match tx.get_database_backend() {
                 DbBackend::Postgres => "SELECT pg_terminate_backend(pg_backend_pid())",
                 _ => "KILL CONNECTION_ID()",
             };
-            tx.execute_unprepared(kill).await?;
+            // MySQL answers only "interrupted", which counts as busy. The next statement finds the connection dead.
+            let _ = tx.execute_unprepared(kill).await;
         }
         Act::Take(time) => tokio::time::sleep(time).await,
         _ => {}
@@ -208,10 +219,9 @@ impl Running {
     }
 }
 
-/// A relay for tests: short lease, short waits.
+/// A relay for tests, with short waits. Its lease is the default: a busy machine would lose a short one.
 pub(crate) fn relay() -> RelayOptions {
     RelayOptions::default()
-        .lease_duration(Duration::from_secs(2))
         .idle_poll(Duration::from_millis(50))
         .standby_poll(Duration::from_millis(50))
         .backoff(Backoff::fixed(Duration::from_millis(100)))
@@ -300,6 +310,16 @@ impl Shop {
         )
     }
 
+    /// Ends a relay as a crash does, and removes its lease, so that the next relay need not wait.
+    pub(crate) async fn crash_relay(&self, relay: Running) {
+        relay.abort().await;
+        self.db
+            .connection
+            .execute_unprepared("DELETE FROM outbox_lease")
+            .await
+            .unwrap();
+    }
+
     /// Starts the consumer alone.
     pub(crate) fn consumer(&self, script: &Script, consumer: Consumer) -> Running {
         self.consumer_within(script, consumer, Duration::from_secs(20))
@@ -354,15 +374,9 @@ impl Shop {
     /// Waits until the stream has so many messages, without a look at the database.
     pub(crate) async fn await_messages(&self, count: i64) {
         let jetstream = self.nats.nats().jetstream().await;
-        eventually("all in the stream", DEADLINE, async || {
-            let stream = jetstream
-                .get_stream("SHOP")
-                .await
-                .map_err(|error| error.to_string())?;
-            match stream.cached_info().state.messages {
-                stored if stored >= count as u64 => Ok(()),
-                stored => Err(format!("{stored} of {count}")),
-            }
+        await_count("messages in the stream", count, async || {
+            let stream = jetstream.get_stream("SHOP").await;
+            stream.map_or(0, |stream| stream.cached_info().state.messages as i64)
         })
         .await;
     }
@@ -406,6 +420,10 @@ impl Shop {
 
     pub(crate) async fn await_effects(&self, expected: impl IntoIterator<Item = i64>) {
         let expected: Vec<i64> = expected.into_iter().collect();
+        await_count("effects", expected.len() as i64, async || {
+            self.count("effects").await
+        })
+        .await;
         eventually("exactly the expected effects", DEADLINE, async || {
             let found = self.effects().await;
             if found == expected {
@@ -445,18 +463,22 @@ impl Shop {
     /// Waits until the consumer has settled all messages of the stream.
     pub(crate) async fn await_settled(&self, consumer: &str) {
         let what = format!("`{consumer}` has settled everything");
-        eventually(&what, DEADLINE, async || self.is_settled(consumer).await).await;
+        eventually(&what, DEADLINE, async || self.settled(consumer).await).await;
     }
 
     /// Whether the consumer has settled all messages of the stream.
     pub(crate) async fn is_settled(&self, consumer: &str) -> bool {
+        self.settled(consumer).await.is_ok()
+    }
+
+    async fn settled(&self, consumer: &str) -> Result<(), String> {
         let stream = self.nats.nats().jetstream().await.get_stream("SHOP").await;
         let consumer = stream.unwrap().get_consumer::<Config>(consumer).await;
-        let Ok(mut consumer) = consumer else {
-            return false;
-        };
-        let info = consumer.info().await.unwrap();
-        info.num_pending == 0 && info.num_ack_pending == 0
+        let consumer = consumer.map_err(|error| error.to_string())?;
+        match consumer.cached_info() {
+            info if info.num_pending == 0 && info.num_ack_pending == 0 => Ok(()),
+            info => Err(format!("{info:?}")),
+        }
     }
 
     pub(crate) async fn replay(&self, letter: &DeadLetterSummary) {
@@ -477,6 +499,20 @@ impl Shop {
     }
 }
 
+/// Waits until `count` returns at least `expected`. The deadline applies to each increase, because the time for all the
+/// work depends on the machine.
+pub(crate) async fn await_count(what: &str, expected: i64, count: impl AsyncFn() -> i64) {
+    let mut reached = 0;
+    while reached < expected {
+        let (before, renewal) = (reached, Instant::now() + DEADLINE / 9);
+        reached = eventually(what, DEADLINE, async || match count().await {
+            now if now >= expected || now > before && Instant::now() > renewal => Ok(now),
+            now => Err(format!("{now} of {expected}")),
+        })
+        .await;
+    }
+}
+
 /// A broker with the stream of the shop.
 pub(crate) async fn connect(nats: &NatsServer) -> JetStream {
     connect_to(nats.nats().url()).await
@@ -486,7 +522,6 @@ pub(crate) async fn connect(nats: &NatsServer) -> JetStream {
 pub(crate) async fn connect_to(url: &str) -> JetStream {
     JetStream::builder()
         .stream(StreamSpec::new("SHOP", ["shop.>"]))
-        .ack_timeout(Duration::from_secs(2))
         .connect(url)
         .await
         .unwrap()

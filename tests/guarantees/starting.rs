@@ -8,8 +8,8 @@ use outbox::{
 };
 use outbox_core::{broker::BrokerErrorKind, store::Store};
 use outbox_tests::{
-    Database, Log, MariaDb, MariaDbConfig, Postgres, Proxy, TestDatabase, eventually,
-    on_every_database,
+    Database, Log, MySql, MySqlConfig, Postgres, Proxy, TestDatabase, eventually,
+    on_every_database, test_on,
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
@@ -257,11 +257,10 @@ async fn a_target_that_the_store_does_not_know_is_refused() {
 
 /// R5: with statements in its binary log, MariaDB refuses what InnoDB writes in READ COMMITTED. That is said
 /// at the start; and by health, when the setting is changed under a running relay.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_binary_log_of_statements_is_refused_by_its_name() {
-    let config = MariaDbConfig::default().setting("log-bin", "log");
-    let server = MariaDb::start_with(config.setting("binlog-format", "STATEMENT")).await;
-    let db = TestDatabase::on(Database::MariaDb, server.create_database().await).await;
+async fn a_binary_log_of_statements_is_refused_by_its_name(kind: Database) {
+    let config = MySqlConfig::default().setting("log-bin", "log");
+    let server = MySql::start_with(kind, config.setting("binlog-format", "STATEMENT")).await;
+    let db = TestDatabase::on(kind, server.create_database().await).await;
     let shop = Shop::open(db).await;
     let error = refused(&shop, vec![]).await;
     let RuntimeError::Store(error) = error else {
@@ -317,6 +316,8 @@ async fn a_binary_log_of_statements_is_refused_by_its_name() {
     .await;
     relay.stop().await;
 }
+
+test_on!(a_binary_log_of_statements_is_refused_by_its_name: mariadb, mysql);
 
 /// A runtime that was dropped is not called alive.
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use sea_orm::{ConnectionTrait, DatabaseConnection};
 
 use crate::database_server::connect;
-use crate::{SqliteFile, shared_mariadb, shared_postgres};
+use crate::{SqliteFile, shared_mysql, shared_postgres};
 
 /// A kind of database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,13 +12,18 @@ pub enum Database {
     Postgres,
     /// MariaDB, which speaks the MySQL protocol.
     MariaDb,
+    /// MySQL.
+    MySql,
     /// SQLite in a file, in WAL mode.
     Sqlite,
 }
 
 impl Database {
-    /// Every kind.
-    pub const ALL: [Self; 3] = [Self::Postgres, Self::MariaDb, Self::Sqlite];
+    /// Whether it is MySQL or MariaDB.
+    #[must_use]
+    pub const fn speaks_mysql(self) -> bool {
+        matches!(self, Self::MariaDb | Self::MySql)
+    }
 
     /// An empty database on the shared server, or in a file of its own.
     ///
@@ -28,7 +33,7 @@ impl Database {
     pub async fn fresh(self) -> TestDatabase {
         let (url, file) = match self {
             Self::Postgres => (shared_postgres().await.create_database().await, None),
-            Self::MariaDb => (shared_mariadb().await.create_database().await, None),
+            Self::MariaDb | Self::MySql => (shared_mysql(self).await.create_database().await, None),
             Self::Sqlite => {
                 let file = SqliteFile::new();
                 (file.url(), Some(file))
@@ -95,9 +100,9 @@ impl TestDatabase {
     }
 }
 
-/// Turns each function into three tests, one for each kind of database.
+/// Turns each function into one test for each kind of database.
 ///
-/// The tests of `async fn name(db: TestDatabase)` are `name::postgres`, `name::mariadb` and
+/// The tests of `async fn name(db: TestDatabase)` are `name::postgres`, `name::mariadb`, `name::mysql` and
 /// `name::sqlite`. A function may return a `Result`, as any test may.
 ///
 /// ```
@@ -137,9 +142,37 @@ macro_rules! on_every_database {
             }
 
             #[::tokio::test(flavor = "multi_thread")]
+            async fn mysql() $(-> $result)? {
+                body($crate::Database::MySql.fresh().await).await
+            }
+
+            #[::tokio::test(flavor = "multi_thread")]
             async fn sqlite() $(-> $result)? {
                 body($crate::Database::Sqlite.fresh().await).await
             }
         }
     )+};
+}
+
+/// Makes tests of `async fn name(kind: Database)`: `test_on!(name: mariadb, mysql)` makes `name::mariadb` and
+/// `name::mysql`. `tests/run` selects tests by these names.
+///
+/// `test_on!("current_thread", name: ..)` chooses that flavor of tokio's runtime.
+#[macro_export]
+macro_rules! test_on {
+    (@postgres) => { $crate::Database::Postgres };
+    (@mariadb) => { $crate::Database::MariaDb };
+    (@mysql) => { $crate::Database::MySql };
+    (@sqlite) => { $crate::Database::Sqlite };
+    ($name:ident: $($kind:ident),+) => {
+        $crate::test_on!("multi_thread", $name: $($kind),+);
+    };
+    ($flavor:tt, $name:ident: $($kind:ident),+) => {
+        mod $name {$(
+            #[::tokio::test(flavor = $flavor)]
+            async fn $kind() {
+                super::$name($crate::test_on!(@$kind)).await;
+            }
+        )+}
+    };
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::startup::start_on_free_port;
-use crate::{Recipe, ServerProcess, WorkDir, eventually};
+use crate::{Recipe, ServerProcess, WorkDir, eventually, program};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -39,7 +39,7 @@ impl Browser {
     pub async fn start() -> Self {
         let dir = WorkDir::new("browser");
         let recipe = |port: u16| {
-            let mut recipe = Recipe::new("chromedriver", dir.path());
+            let mut recipe = Recipe::new(program("chromium", "chromedriver"), dir.path());
             recipe.envs = vec![("HOME".into(), dir.path().into())];
             recipe.args([format!("--port={port}")])
         };
@@ -50,15 +50,21 @@ impl Browser {
         })
         .await;
         let profile = format!("--user-data-dir={}", dir.path().join("profile").display());
-        let arguments = [
+        let mut arguments = vec![
             "--headless=new",
-            "--no-sandbox",
+            "--disable-background-networking",
+            "--disable-component-update",
             "--disable-dev-shm-usage",
             "--disable-gpu",
             &profile,
         ];
+        // The sandbox does not start as root.
+        if rustix::process::geteuid().is_root() {
+            arguments.push("--no-sandbox");
+        }
+        let binary = program("chromium", "chromium");
         let wanted = json!({ "capabilities": { "alwaysMatch": {
-            "browserName": "chrome", "goog:chromeOptions": { "args": arguments }
+            "browserName": "chrome", "goog:chromeOptions": { "binary": binary, "args": arguments }
         } } });
         let session = request(port, "POST", "/session", &wanted).await;
         let session = session.expect("a session")["sessionId"]

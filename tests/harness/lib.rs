@@ -2,8 +2,8 @@
 //!
 //! | Need | Use |
 //! |---|---|
-//! | a database for one test | [`Database::fresh`], or [`on_every_database!`] for all three kinds |
-//! | a database server to break | [`Postgres::start`], [`MariaDb::start`] |
+//! | a database for one test | [`Database::fresh`], or [`on_every_database!`] for all kinds, or [`test_on!`] for some |
+//! | a database server to break | [`Postgres::start`], [`MySql::start`] |
 //! | a pooler in front of one | [`PgBouncer::start`] |
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
 //! | a cluster of them | [`nats_cluster`] |
@@ -17,8 +17,8 @@
 //!
 //! Shared servers are started once per test process, or once per test run when the
 //! `outbox-test-servers` binary runs it: it passes their addresses in
-//! [`OUTBOX_TEST_POSTGRES_URL`](POSTGRES_URL), [`OUTBOX_TEST_MARIADB_URL`](MARIADB_URL) and
-//! [`OUTBOX_TEST_NATS_URL`](NATS_URL).
+//! [`OUTBOX_TEST_POSTGRES_URL`](POSTGRES_URL), [`OUTBOX_TEST_MARIADB_URL`](MARIADB_URL),
+//! [`OUTBOX_TEST_MYSQL_URL`](MYSQL_URL) and [`OUTBOX_TEST_NATS_URL`](NATS_URL).
 //!
 //! To run one test again and again, start the servers once: `outbox-test-servers bash`, and in that
 //! shell `cargo test --workspace --all-features part_of_name`.
@@ -36,7 +36,7 @@ mod child;
 mod database_server;
 mod eventually;
 mod log;
-mod mariadb;
+mod mysql;
 mod nats;
 mod nats_cluster;
 mod nats_config;
@@ -44,12 +44,14 @@ mod pgbouncer;
 mod ports;
 mod postgres;
 mod process;
+mod process_table;
 mod proxy;
 mod rabbitmq;
 mod sqlite;
 mod startup;
 mod stream;
 mod template;
+mod tools;
 mod tree;
 mod user;
 mod workdir;
@@ -60,7 +62,7 @@ pub use self::child::Child;
 pub use self::database_server::{DatabaseServer, connect};
 pub use self::eventually::{Probe, eventually};
 pub use self::log::{Log, chain};
-pub use self::mariadb::{MARIADB_URL, MariaDb, MariaDbConfig, shared_mariadb};
+pub use self::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
 pub use self::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};
 pub use self::nats_cluster::nats_cluster;
 pub use self::nats_config::NatsConfig;
@@ -73,4 +75,5 @@ pub use self::rabbitmq::RabbitMqServer;
 pub use self::sqlite::SqliteFile;
 pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
 pub use self::template::{TEMPLATES, templates};
+pub use self::tools::{is_enabled, program};
 pub use self::workdir::{DATA_DIR, WorkDir};

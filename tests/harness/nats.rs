@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use uuid::Uuid;
 
-use crate::startup::{find_program, restart, start_on_free_port, workspace};
-use crate::{NatsConfig, Recipe, ServerProcess, WorkDir, eventually};
+use crate::startup::{restart, start_on_free_port};
+use crate::{NatsConfig, Recipe, ServerProcess, WorkDir, eventually, tools};
 
 const PROGRAM: &str = "nats-server";
 
@@ -103,6 +103,7 @@ impl NatsServer {
     ///
     /// When nats-server is not installed or does not start.
     pub async fn start_with(config: NatsConfig) -> Self {
+        crate::log::print_if_asked();
         let dir = WorkDir::new("nats");
         let recipe = |port| {
             let file = dir.path().join("nats.conf");
@@ -298,36 +299,20 @@ async fn answers(port: u16) -> Result<(), String> {
     }
 }
 
-/// Lets the server's program in `dir` be the current version, or the oldest that is supported.
+/// Lets the server's program in `dir` be the current version, or the oldest that is installed.
 fn point_to(dir: &Path, oldest: bool) {
     let link = dir.join(PROGRAM);
     let _ = std::fs::remove_file(&link);
     let program = if oldest {
-        oldest_program()
+        tools::installed("nats", PROGRAM)
     } else {
         nats_server()
     };
-    let program = program.canonicalize().expect("the path of nats-server");
     std::os::unix::fs::symlink(program, &link).expect("link nats-server");
-}
-
-/// The oldest server that the framework takes.
-fn oldest_program() -> PathBuf {
-    let program = workspace().join(".tools/nats-server-2.10.25");
-    assert!(
-        program.exists(),
-        "no {}: run tests/install",
-        program.display()
-    );
-    program
 }
 
 /// The path of `nats-server`.
 #[must_use]
 pub fn nats_server() -> PathBuf {
-    if let Some(program) = std::env::var_os("NATS_SERVER") {
-        return program.into();
-    }
-    find_program("nats-server", &[workspace().join(".tools")])
-        .unwrap_or_else(|| panic!("no nats-server: run tests/run, or set NATS_SERVER to its path"))
+    tools::program("nats", PROGRAM)
 }

@@ -14,7 +14,7 @@ pub struct NatsConfig {
 }
 
 impl NatsConfig {
-    /// Takes the oldest version of the server that the framework works with.
+    /// Takes the server of `tests/run`, usually 2.10, even if this run uses the newest one.
     #[must_use]
     pub fn oldest(mut self) -> Self {
         self.oldest = true;

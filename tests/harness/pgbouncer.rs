@@ -1,12 +1,10 @@
 //! A connection pooler in front of PostgreSQL.
 
-use std::path::{Path, PathBuf};
-
 use rustix::process::Signal;
 
-use crate::startup::{restart, start_on_free_port, workspace};
+use crate::startup::{restart, start_on_free_port};
 use crate::user::User;
-use crate::{DatabaseServer, Recipe, ServerProcess, WorkDir};
+use crate::{DatabaseServer, Recipe, ServerProcess, WorkDir, program};
 
 /// A PgBouncer in transaction mode, which gives each transaction any of its connections; killed on
 /// drop.
@@ -26,11 +24,9 @@ impl PgBouncer {
     ///
     /// When PgBouncer is not installed or does not start.
     pub async fn start(postgres: u16) -> Self {
-        // It refuses to run as root, and the account may not read the workspace.
+        // It refuses to run as root.
         let user = User::unprivileged("postgres");
         let dir = WorkDir::owned_by("pgbouncer", user);
-        let programs = dir.path().join("programs");
-        copy(&workspace().join(".tools/pgbouncer"), &programs);
         let recipe = |port| {
             let file = dir.path().join("pgbouncer.ini");
             let text = format!(
@@ -41,15 +37,10 @@ impl PgBouncer {
                  ignore_startup_parameters = extra_float_digits\n"
             );
             std::fs::write(&file, text).expect("write the configuration of PgBouncer");
-            let mut recipe = Recipe::new(loader(&programs), dir.path());
+            let mut recipe = Recipe::new(program("pgbouncer", "pgbouncer"), dir.path());
             recipe.user = user;
             recipe.stop = Signal::INT;
-            recipe.args([
-                "--library-path".into(),
-                programs.join("lib"),
-                programs.join("pgbouncer"),
-                file,
-            ])
+            recipe.args([file])
         };
         let (process, port) = start_on_free_port(recipe, answers).await;
         Self {
@@ -66,6 +57,12 @@ impl PgBouncer {
         &self.server
     }
 
+    /// The pooler's log.
+    #[must_use]
+    pub fn log(&self) -> String {
+        self.process.log()
+    }
+
     /// Starts the pooler again on its port, killing it first.
     pub async fn restart(&self) {
         restart(&self.process, self.port, answers).await;
@@ -78,33 +75,4 @@ fn server(port: u16) -> DatabaseServer {
 
 async fn answers(port: u16) -> Result<(), String> {
     server(port).answers().await
-}
-
-/// The dynamic loader that belongs to the program's libraries.
-fn loader(programs: &Path) -> PathBuf {
-    let libraries = std::fs::read_dir(programs.join("lib")).expect("read the libraries");
-    libraries
-        .flatten()
-        .map(|entry| entry.path())
-        .find(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            name.starts_with("ld-linux")
-        })
-        .expect("the dynamic loader of PgBouncer: run tests/install")
-}
-
-fn copy(from: &Path, to: &Path) {
-    assert!(
-        from.join("pgbouncer").exists(),
-        "no PgBouncer in {}: run tests/install",
-        from.display()
-    );
-    std::fs::create_dir_all(to.join("lib")).expect("make a directory for PgBouncer");
-    for part in ["", "lib"] {
-        let files = std::fs::read_dir(from.join(part)).expect("read the files of PgBouncer");
-        for file in files.flatten().filter(|file| file.path().is_file()) {
-            let target = to.join(part).join(file.file_name());
-            std::fs::copy(file.path(), target).expect("copy PgBouncer");
-        }
-    }
 }

@@ -6,9 +6,9 @@ use std::process::Command;
 use rustix::process::Signal;
 use tokio::sync::OnceCell;
 
-use crate::startup::{find_program, restart, start_on_free_port};
+use crate::startup::{restart, start_on_free_port};
 use crate::user::User;
-use crate::{DatabaseServer, Recipe, ServerProcess, WorkDir, template};
+use crate::{DatabaseServer, Recipe, ServerProcess, WorkDir, program, template};
 
 /// The variable that names the shared PostgreSQL server of a test run.
 pub const POSTGRES_URL: &str = "OUTBOX_TEST_POSTGRES_URL";
@@ -110,7 +110,7 @@ impl Postgres {
         let user = User::unprivileged("postgres");
         let dir = WorkDir::owned_by("postgres", user);
         let data = dir.path().join("data");
-        let mut recipe = Recipe::new(program("pg_basebackup"), dir.path());
+        let mut recipe = Recipe::new(program("postgres", "pg_basebackup"), dir.path());
         recipe.user = user;
         recipe = recipe.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
         recipe = recipe.args([format!("--pgdata={}", data.display())]);
@@ -129,7 +129,7 @@ impl Postgres {
         user: Option<User>,
     ) -> Self {
         let recipe = |port| {
-            let mut recipe = Recipe::new(program("postgres"), dir.path());
+            let mut recipe = Recipe::new(program("postgres", "postgres"), dir.path());
             recipe.user = user;
             // "Fast" shutdown: SIGTERM would wait for the clients.
             recipe.stop = Signal::INT;
@@ -221,36 +221,11 @@ async fn answers(port: u16) -> Result<(), String> {
 
 fn init(data: &Path, user: Option<User>) {
     let mut recipe = Recipe::new(
-        program("initdb"),
+        program("postgres", "initdb"),
         data.parent().expect("a parent directory"),
     );
     recipe.user = user;
     recipe = recipe.args(["--auth=trust", "--username=postgres", "--encoding=UTF8"]);
     recipe = recipe.args(["--locale=C", "--no-sync", "--no-instructions"]);
     template::run(recipe.args(["--pgdata".into(), data.to_owned()]).command());
-}
-
-fn program(name: &str) -> PathBuf {
-    find_program(name, &installed_versions())
-        .unwrap_or_else(|| panic!("no {name}: run tests/run, or apt-get install postgresql"))
-}
-
-/// The program directories of Debian's packages, the newest version first.
-fn installed_versions() -> Vec<PathBuf> {
-    let versions = std::fs::read_dir("/usr/lib/postgresql")
-        .into_iter()
-        .flatten()
-        .flatten();
-    let mut versions: Vec<(u32, PathBuf)> = versions
-        .filter_map(|entry| {
-            let version = entry.file_name().to_str()?.parse().ok()?;
-            Some((version, entry.path().join("bin")))
-        })
-        .collect();
-    versions.sort_unstable();
-    versions
-        .into_iter()
-        .rev()
-        .map(|(_, programs)| programs)
-        .collect()
 }

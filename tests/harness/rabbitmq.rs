@@ -4,9 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::startup::{restart, start_on_free_port};
-use crate::{Recipe, ServerProcess, WorkDir, free_port};
-
-const PROGRAMS: &str = "/usr/lib/rabbitmq/bin";
+use crate::{Recipe, ServerProcess, WorkDir, free_port, program};
 
 /// A RabbitMQ server with one node; killed on drop.
 #[derive(Debug)]
@@ -26,15 +24,24 @@ impl RabbitMqServer {
     /// When RabbitMQ is not installed or does not start.
     pub async fn start() -> Self {
         let dir = WorkDir::new("rabbitmq");
+        let server = program("rabbitmq", "rabbitmq-server");
+        // A server in `PREFIX/lib/rabbitmq/sbin` has its Erlang in `PREFIX/bin`.
+        let mut path = server.with_file_name("../../../bin:").into_os_string();
+        path.push(std::env::var_os("PATH").unwrap_or_default());
         // Erlang's name server. The node would start one that outlives it.
-        let names = |port: u16| Recipe::new("epmd", dir.path()).args(["-port", &port.to_string()]);
+        let names = |port: u16| {
+            let mut recipe = Recipe::new("epmd", dir.path());
+            recipe.envs.push(("PATH".into(), path.clone()));
+            recipe.args(["-port", &port.to_string()])
+        };
         let (names, names_port) = start_on_free_port(names, async |_| Ok(())).await;
         let distribution = free_port();
         let recipe = |port: u16| {
-            let mut recipe = Recipe::new(format!("{PROGRAMS}/rabbitmq-server"), dir.path());
+            let mut recipe = Recipe::new(&server, dir.path());
             let file = |name: &str| dir.path().join(name).into_os_string();
             recipe.envs = [
                 ("HOME", dir.path().into()),
+                ("PATH", path.clone()),
                 ("ERL_EPMD_PORT", names_port.to_string().into()),
                 ("RABBITMQ_CONF_ENV_FILE", "/dev/null".into()),
                 ("RABBITMQ_CONFIG_FILE", file("rabbitmq")),

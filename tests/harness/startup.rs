@@ -1,6 +1,5 @@
 //! Starting a server on a free port and waiting until it answers.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -67,23 +66,4 @@ async fn ready(
         answers(port).await.map(|()| true)
     })
     .await
-}
-
-/// The first of the programs that exists in a directory of `extra` or `PATH`.
-pub(crate) fn find_program(name: &str, extra: &[PathBuf]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/sbin", "/usr/local/bin", "/usr/local/sbin"].map(PathBuf::from);
-    let directories = extra
-        .iter()
-        .cloned()
-        .chain(std::env::split_paths(&path))
-        .chain(usual);
-    directories
-        .map(|directory| directory.join(name))
-        .find(|program| program.is_file())
-}
-
-/// The root of the workspace.
-pub(crate) fn workspace() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }

@@ -63,7 +63,7 @@ async fn template(
 
 fn copy(from: &Path, to: &Path) {
     let mut copy = Command::new("cp");
-    copy.args(["--archive", "--reflink=auto"]).arg(from).arg(to);
+    copy.arg("-RPp").arg(from).arg(to);
     assert!(
         copy.status().expect("start cp").success(),
         "copy {}",

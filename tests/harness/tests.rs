@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use outbox_tests::history::{Handling, Plan, Publishing};
 use outbox_tests::{
-    Child, DatabaseServer, Direction, MariaDb, NatsConfig, NatsServer, Postgres, PostgresConfig,
-    Proxy, TestDatabase, WorkDir, connect, count_messages, create_stream, eventually,
-    on_every_database, read_stream, shared_nats, unique,
+    Child, Database, DatabaseServer, Direction, MySql, NatsConfig, NatsServer, Postgres,
+    PostgresConfig, Proxy, TestDatabase, WorkDir, connect, count_messages, create_stream,
+    eventually, on_every_database, read_stream, shared_nats, test_on, unique,
 };
 use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
 
@@ -93,10 +93,11 @@ async fn postgres_comes_back() {
     a_database_server_comes_back!(Postgres::start_with(PostgresConfig::default().durable()).await);
 }
 
-#[tokio::test]
-async fn mariadb_comes_back() {
-    a_database_server_comes_back!(MariaDb::start().await);
+async fn a_killed_server_comes_back(kind: Database) {
+    a_database_server_comes_back!(MySql::start(kind).await);
 }
+
+test_on!(a_killed_server_comes_back: mariadb, mysql);
 
 #[tokio::test]
 async fn nats_comes_back_with_its_streams() {

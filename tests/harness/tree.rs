@@ -1,10 +1,11 @@
 //! Signals for a process and everything that it has started.
 
-use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::process_table::{parents, runs};
 
 /// Kills a child with its descendants and reaps it.
 ///
@@ -67,16 +68,6 @@ fn stop(pid: Pid) {
     }
 }
 
-/// Whether a thread of the process is neither stopped nor dead.
-fn runs(pid: Pid) -> bool {
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_pid()));
-    let mut tasks = tasks.into_iter().flatten().flatten();
-    tasks.any(|task| {
-        let state = stat(&task.path()).and_then(|stat| stat.into_iter().next());
-        state.is_some_and(|state| !matches!(state.as_str(), "T" | "t" | "Z" | "X"))
-    })
-}
-
 /// The id of a child.
 pub(crate) fn pid(child: &Child) -> Pid {
     Pid::from_child(child)
@@ -91,11 +82,7 @@ pub(crate) fn signal(pid: Pid, signal: Signal) {
 ///
 /// The process group does not tell: database servers put each of their children into its own.
 pub(crate) fn descendants(ancestor: Pid) -> Vec<Pid> {
-    let parents: Vec<(Pid, Pid)> = std::fs::read_dir("/proc")
-        .expect("read /proc")
-        .flatten()
-        .filter_map(|entry| parent_of(&entry.path()))
-        .collect();
+    let parents = parents();
     let mut family = vec![ancestor];
     let mut next = 0;
     while let Some(&parent) = family.get(next) {
@@ -108,19 +95,4 @@ pub(crate) fn descendants(ancestor: Pid) -> Vec<Pid> {
         next += 1;
     }
     family.split_off(1)
-}
-
-/// The process behind a directory of `/proc`, and its parent.
-fn parent_of(process: &Path) -> Option<(Pid, Pid)> {
-    let pid: i32 = process.file_name()?.to_str()?.parse().ok()?;
-    let parent: i32 = stat(process)?.get(1)?.parse().ok()?;
-    Some((Pid::from_raw(pid)?, Pid::from_raw(parent)?))
-}
-
-/// What is known of a process or thread: its state, its parent, and more.
-fn stat(directory: &Path) -> Option<Vec<String>> {
-    let stat = std::fs::read_to_string(directory.join("stat")).ok()?;
-    // "pid (name) state parent ..", where the name may contain anything.
-    let (_, rest) = stat.rsplit_once(')')?;
-    Some(rest.split_whitespace().map(ToOwned::to_owned).collect())
 }

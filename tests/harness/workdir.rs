@@ -13,11 +13,15 @@ use crate::user::User;
 /// shared memory of killed PostgreSQL servers (line 7 of the pid file: its key and id).
 const GUARD: &str = r#"
 cat >/dev/null
+working_in() {
+  if [ -d /proc/self ]; then
+    find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*" | cut -d / -f 3
+  else
+    lsof -t -a -d cwd +D "$1"
+  fi
+}
 for signal in TERM KILL KILL; do
-  for process in $(find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*"); do
-    process="${process#/proc/}"
-    kill -$signal "${process%/cwd}"
-  done
+  kill -$signal $(working_in "$1")
   sleep 0.2
 done
 for file in "$1"/postgres-*/data/postmaster.pid; do

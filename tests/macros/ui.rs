@@ -11,16 +11,15 @@ use std::{
 
 use serde_json::Value;
 
-/// The compiler's wording changes between releases. The files were written by this one.
+/// The compiler's wording changes between releases. The files were written by this one. With another release, each
+/// mistake must still fail in its line, and with our message.
 const PINNED: &str = "rustc 1.95.";
 
 #[test]
 fn the_compiler_explains_each_mistake() {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let version = Command::new(&rustc).arg("--version").output().unwrap();
-    if !version.stdout.starts_with(PINNED.as_bytes()) {
-        return;
-    }
+    let pinned = version.stdout.starts_with(PINNED.as_bytes());
     let libraries = libraries();
     let scratch = tempfile::tempdir().unwrap();
     let mut different = Vec::new();
@@ -57,7 +56,17 @@ fn the_compiler_explains_each_mistake() {
         let expected = file.with_extension("stderr");
         if env::var_os("OUTBOX_WRITE_ERRORS").is_some() {
             fs::write(&expected, &printed).unwrap();
-        } else if fs::read_to_string(&expected).unwrap_or_default() != printed {
+        }
+        let expected = fs::read_to_string(&expected).unwrap();
+        let found = errors(&printed);
+        for (line, message) in errors(&expected) {
+            let own = own_words(message);
+            let matches = |text: &str| own.iter().all(|words| text.contains(words));
+            if !found.iter().any(|(at, text)| *at == line && matches(text)) {
+                different.push(format!("{line} does not fail with: {message}"));
+            }
+        }
+        if pinned && expected != printed {
             different.push(format!("{}:\n{printed}", file.display()));
         }
     }
@@ -68,6 +77,39 @@ fn the_compiler_explains_each_mistake() {
     );
 }
 
+/// The errors in what the compiler prints: each with its file and line, and its message.
+fn errors(printed: &str) -> Vec<(&str, &str)> {
+    let mut lines = printed.lines();
+    let mut errors = Vec::new();
+    while let Some(message) = lines.find(|line| line.starts_with("error")) {
+        let mut rest = lines.by_ref().take_while(|line| !line.is_empty());
+        if let Some(place) = rest.find_map(|line| line.trim_start().strip_prefix("--> ")) {
+            errors.push((
+                place.rsplit_once(':').map_or(place, |(line, _column)| line),
+                message,
+            ));
+        }
+    }
+    assert!(!errors.is_empty(), "{printed}");
+    errors
+}
+
+/// The parts of an error that this project writes. The compiler chooses the rest, including the names of types.
+fn own_words(error: &str) -> Vec<&str> {
+    let (kind, message) = error.split_once(": ").unwrap();
+    match kind {
+        // From a macro.
+        "error" if !message.starts_with("future cannot be sent") => vec![message],
+        // From an assertion in a constant.
+        "error[E0080]" => vec![message.trim_start_matches("evaluation panicked: ")],
+        // From `#[diagnostic::on_unimplemented]`.
+        "error[E0277]" if !message.starts_with("the trait bound") => {
+            message.split('`').step_by(2).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// The libraries that this test was built with, by name. A build for these files alone would take a minute.
 fn libraries() -> BTreeMap<String, PathBuf> {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -75,6 +117,7 @@ fn libraries() -> BTreeMap<String, PathBuf> {
         "test",
         "--workspace",
         "--all-features",
+        "--test=macros",
         "--no-run",
         "--message-format=json",
     ]);

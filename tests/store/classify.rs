@@ -4,7 +4,7 @@ use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use outbox::{BoxError, HandlerError, SeaOrm, StoreErrorKind};
 use outbox_core::store::{Pool, Store};
-use outbox_tests::{Database, MariaDb, MariaDbConfig, TestDatabase, on_every_database};
+use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, DbErr, RuntimeErr, TransactionError, TransactionTrait,
 };
@@ -131,7 +131,7 @@ on_every_database! {
                 run(&second, "SET LOCAL lock_timeout = '100ms'").await;
                 second.execute_unprepared("UPDATE things SET n = 2").await.expect_err("locked")
             }
-            Database::MariaDb => {
+            Database::MariaDb | Database::MySql => {
                 let second = db.connection.begin().await.expect("begin");
                 run(&second, "SET innodb_lock_wait_timeout = 1").await;
                 second.execute_unprepared("UPDATE things SET n = 2").await.expect_err("locked")
@@ -152,7 +152,7 @@ on_every_database! {
         let small = sea_orm::Database::connect(options).await.expect("connect");
         let short = match db.kind {
             Database::Postgres => "SET lock_timeout = '50ms'",
-            Database::MariaDb => "SET innodb_lock_wait_timeout = 1",
+            Database::MariaDb | Database::MySql => "SET innodb_lock_wait_timeout = 1",
             Database::Sqlite => "PRAGMA busy_timeout = 50",
         };
         run(&small, short).await;
@@ -231,11 +231,10 @@ on_every_database! {
 }
 
 /// Codes tell errors apart, not texts, which come in the server's language.
-#[tokio::test]
-async fn the_language_of_the_server_does_not_matter() {
-    let german = MariaDbConfig::default().setting("lc_messages", "de_DE");
-    let server = MariaDb::start_with(german).await;
-    let db = TestDatabase::on(Database::MariaDb, server.create_database().await).await;
+async fn the_language_of_the_server_does_not_matter(kind: Database) {
+    let german = MySqlConfig::default().setting("lc_messages", "de_DE");
+    let server = MySql::start_with(kind, german).await;
+    let db = TestDatabase::on(kind, server.create_database().await).await;
     let store = SeaOrm::new(db.connection.clone());
     let told = |error: DbErr| (store.classify(&error), error.to_string());
     let failing = async |sql: &str| {
@@ -297,3 +296,23 @@ async fn the_language_of_the_server_does_not_matter() {
     assert_eq!(new, [false], "copies are told");
     store.rollback(tx).await.expect("roll back");
 }
+
+test_on!(the_language_of_the_server_does_not_matter: mariadb, mysql);
+
+/// The server's message quotes the statement, so it is left out. The text in its place does not blame the data.
+async fn a_syntax_error_is_named(kind: Database) {
+    let db = kind.fresh().await;
+    for (sql, expected) in [
+        ("SELEKT 'hunter2'", "syntax error"),
+        ("SET hunter2 = 1", "is not shown"),
+    ] {
+        let error = db.connection.execute_unprepared(sql).await.expect_err(sql);
+        let text = outbox_seaorm::DatabaseError::from(&error).to_string();
+        assert!(
+            text.contains(expected) && !text.contains("hunter2"),
+            "{text}"
+        );
+    }
+}
+
+test_on!(a_syntax_error_is_named: mariadb, mysql);

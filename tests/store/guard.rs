@@ -61,7 +61,7 @@ on_every_database! {
             run(&nested[nested.len() - 1], "INSERT INTO things VALUES (2, 0)").await;
             let error = store.commit(tx).await.expect_err("nothing was committed");
             assert_eq!(error.kind(), StoreErrorKind::TransactionLost, "{error:?}");
-            if db.kind != Database::MariaDb {
+            if !db.kind.speaks_mysql() {
                 // Its locks are free although the nested transaction lives.
                 run(&db.connection, "INSERT INTO things VALUES (1, 0)").await;
                 run(&db.connection, "DELETE FROM things").await;

@@ -94,7 +94,7 @@ on_every_database! {
         store.hold(&lease, &rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect::<Vec<_>>(), false).await.expect("hold");
         run(&db.connection, match db.kind {
             Database::Postgres => "TRUNCATE outbox RESTART IDENTITY",
-            Database::MariaDb => "TRUNCATE TABLE outbox",
+            Database::MariaDb | Database::MySql => "TRUNCATE TABLE outbox",
             Database::Sqlite => "DELETE FROM sqlite_sequence WHERE name = 'outbox'",
         }).await;
         let first = publish(&store, &[record(None)]).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::StoreErrorKind;
 use outbox_core::store::{HeldReason, HoldMove, Pool, RelayStore, Store};
-use outbox_tests::{Database, MariaDb, MariaDbConfig, TestDatabase, on_every_database};
+use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
 use super::support::*;
@@ -122,7 +122,7 @@ on_every_database! {
                         true
                     }
                     Err(error) => {
-                        assert_eq!((db.kind, error.kind()), (Database::MariaDb, StoreErrorKind::Unavailable), "{error:?}");
+                        assert_eq!((db.kind.speaks_mysql(), error.kind()), (true, StoreErrorKind::Unavailable), "{error:?}");
                         drop(tx);
                         false
                     }
@@ -194,12 +194,12 @@ on_every_database! {
 
     /// Whatever the character set of the database and however lenient the session.
     async fn text_is_kept_whatever_the_defaults_are(db: TestDatabase) {
-        if db.kind == Database::MariaDb {
+        if db.kind.speaks_mysql() {
             run(&db.connection, "ALTER DATABASE CHARACTER SET latin1").await;
         }
         let store = store(&db).await;
         let tx = store.begin(Pool::User).await.expect("begin");
-        if db.kind == Database::MariaDb {
+        if db.kind.speaks_mysql() {
             run(&tx, "SET sql_mode = ''").await;
         }
         let mut record = record(Some("🦀"));
@@ -223,11 +223,10 @@ on_every_database! {
 }
 
 /// Statements are as large as the server accepts: here 1 MiB, the least that is usual.
-#[tokio::test(flavor = "multi_thread")]
-async fn batches_fit_into_the_servers_packets() {
-    let config = MariaDbConfig::default().setting("max-allowed-packet", "1M");
-    let server = MariaDb::start_with(config).await;
-    let db = TestDatabase::on(Database::MariaDb, server.create_database().await).await;
+async fn batches_fit_into_the_servers_packets(kind: Database) {
+    let config = MySqlConfig::default().setting("max-allowed-packet", "1M");
+    let server = MySql::start_with(kind, config).await;
+    let db = TestDatabase::on(kind, server.create_database().await).await;
     let store = store(&db).await;
     let mut records: Vec<_> = (0..12).map(|_| payload(vec![7; 450_000])).collect();
     // As large as fits, between others.
@@ -254,3 +253,5 @@ async fn batches_fit_into_the_servers_packets() {
     store.bring_back(&lease, &heads).await.expect("bring back");
     assert_eq!(read_ids(&store).await.len(), 613);
 }
+
+test_on!(batches_fit_into_the_servers_packets: mariadb, mysql);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use outbox::StoreErrorKind;
+use outbox::{SeaOrm, StoreErrorKind};
 use outbox_core::store::{HeldReason, Lease, LeaseStore, RelayStore};
-use outbox_tests::{TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 use uuid::Uuid;
 
 use super::support::*;
@@ -110,3 +110,45 @@ on_every_database! {
         assert!(!store.acquire(TARGET, Uuid::new_v4(), LENGTH).await.expect("acquire"));
     }
 }
+
+/// The relay's transactions limit how long their session may be idle. The application's pool does not keep that limit.
+async fn the_idle_limit_ends_with_its_transaction(kind: Database) {
+    let db = kind.fresh().await;
+    store(&db).await;
+    let pool = db.connect(1).await;
+    run(&pool, "SET SESSION wait_timeout = 1234").await;
+    let store = SeaOrm::builder(pool.clone())
+        .share_connections()
+        .build()
+        .expect("a store");
+    let rows = publish(&store, &[record(None)]).await;
+    let (lease, moves) = (
+        lease(&store).await,
+        [to_held(&rows[0], HeldReason::Retrying)],
+    );
+    let limit = async || number(&pool, "SELECT CAST(@@wait_timeout AS SIGNED)").await;
+    run(
+        &pool,
+        "CREATE TRIGGER spy BEFORE INSERT ON outbox_held FOR EACH ROW SET @seen = @@wait_timeout",
+    )
+    .await;
+
+    store.hold(&lease, &moves, false).await.expect("hold");
+    let seen = number(&pool, "SELECT CAST(@seen AS SIGNED)").await;
+    assert_eq!(seen.unsigned_abs(), lease.length.as_secs() / 2);
+    assert_eq!(limit().await, 1234, "after a commit");
+    store.release(&lease).await.expect("release");
+    store
+        .hold(&lease, &moves, false)
+        .await
+        .expect_err("no lease");
+    assert_eq!(limit().await, 1234, "after a rollback");
+    run(&pool, "DROP TABLE outbox_lease").await;
+    store
+        .hold(&lease, &moves, false)
+        .await
+        .expect_err("no table");
+    assert_eq!(limit().await, 1234, "after an error");
+}
+
+test_on!(the_idle_limit_ends_with_its_transaction: mariadb, mysql);

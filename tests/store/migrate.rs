@@ -17,7 +17,7 @@ pub async fn schema(db: &TestDatabase) -> Vec<String> {
             "SELECT table_name || '.' || column_name FROM information_schema.columns WHERE table_schema = 'public' \
             UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY 1"
         }
-        Database::MariaDb => {
+        Database::MariaDb | Database::MySql => {
             "SELECT CONCAT(table_name, '.', column_name, ' ', column_type, ' ', COALESCE(collation_name, '')) \
             FROM information_schema.columns WHERE table_schema = DATABASE() ORDER BY 1"
         }
@@ -174,14 +174,15 @@ on_every_database! {
 
     async fn no_right_to_create_is_needed_once_it_is_done(db: TestDatabase) {
         store(&db).await;
-        let name = outbox_tests::unique("user");
+        // MySQL allows 32 characters.
+        let name = &outbox_tests::unique("user")[..32];
         let restricted = match db.kind {
             Database::Postgres => {
                 run(&db.connection, &format!("CREATE ROLE {name} LOGIN")).await;
                 run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {name}")).await;
                 db.url.replacen("postgres@", &format!("{name}@"), 1)
             }
-            Database::MariaDb => {
+            Database::MariaDb | Database::MySql => {
                 run(&db.connection, &format!("CREATE USER {name}")).await;
                 run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON *.* TO {name}")).await;
                 db.url.replacen("root@", &format!("{name}@"), 1)
@@ -212,10 +213,11 @@ on_every_database! {
         let [found] = &hazards(build(&db.connection)).await[..] else { panic!("one wrong clock") };
         assert!(found.contains("differ by 3") && found.contains("seconds"), "{found}");
         clock.set(std::time::SystemTime::now());
-        let name = outbox_tests::unique("user");
+        // MySQL allows 32 characters.
+        let name = &outbox_tests::unique("user")[..32];
         let (create, tables, own) = match db.kind {
             Database::Postgres => (format!("CREATE ROLE {name} LOGIN"), "ALL TABLES IN SCHEMA public", "postgres@"),
-            Database::MariaDb => (format!("CREATE USER {name}"), "*.*", "root@"),
+            Database::MariaDb | Database::MySql => (format!("CREATE USER {name}"), "*.*", "root@"),
             Database::Sqlite => return, // It has no rights.
         };
         run(&db.connection, &create).await;
@@ -231,7 +233,7 @@ on_every_database! {
         if db.kind != Database::Sqlite {
             builder = builder.schema("MySchema");
         }
-        if db.kind == Database::MariaDb {
+        if db.kind.speaks_mysql() {
             run(&db.connection, "CREATE DATABASE IF NOT EXISTS `MySchema`").await;
         }
         let store = migrated(builder.build().expect("a store")).await;
@@ -240,7 +242,7 @@ on_every_database! {
         store.insert(&tx, "Group", &[record(None)]).await.expect("insert");
         store.commit(tx).await.expect("commit");
         assert_eq!(store.read("Group", &everything()).await.expect("read").len(), 1);
-        if db.kind == Database::MariaDb {
+        if db.kind.speaks_mysql() {
             run(&db.connection, "DROP DATABASE `MySchema`").await;
         }
         // Beside them, the default ones.

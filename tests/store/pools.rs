@@ -153,7 +153,7 @@ on_every_database! {
         let error = store.read(TARGET, &everything()).await.expect_err("locked");
         assert_eq!(error.kind(), StoreErrorKind::Unavailable);
         store.next_due(TARGET).await.expect("on another connection");
-        if db.kind == Database::MariaDb {
+        if db.kind.speaks_mysql() {
             run(&tx, "UNLOCK TABLES").await;
         }
         tx.rollback().await.expect("roll back");
@@ -185,7 +185,7 @@ on_every_database! {
         let strict = if db.kind == Database::Sqlite { "STRICT" } else { "" };
         let id = match db.kind {
             Database::Postgres => "UUID",
-            Database::MariaDb => "BINARY(16)",
+            Database::MariaDb | Database::MySql => "BINARY(16)",
             Database::Sqlite => "BLOB",
         };
         run(&db.connection, &format!("CREATE TABLE inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;

@@ -73,7 +73,7 @@ on_every_database! {
         }
         publishing.await.expect("published");
         assert!(consumers > 3, "{consumers}");
-        let complete = "SELECT COUNT(*) FROM queue_consumer AS c WHERE name LIKE 'c%' AND stored = 300 \
+        let complete = "SELECT COUNT(*) FROM queue_consumer AS c WHERE name LIKE 'c%' AND c.stored = 300 \
                         AND (SELECT COUNT(DISTINCT origin_seq) FROM queue_message AS m WHERE m.consumer = c.name AND m.seq <= 300) = 300";
         assert_eq!(number(&db.connection, complete).await, consumers);
     }
@@ -125,7 +125,7 @@ on_every_database! {
             let message = WireMessage { subject: subject.to_owned(), ..WireMessage::default() };
             publisher.publish(message).await.expect("stored");
         }
-        let stored = number(&db.connection, "SELECT stored FROM queue_consumer WHERE name = 'c'").await;
+        let stored = number(&db.connection, "SELECT c.stored FROM queue_consumer AS c WHERE name = 'c'").await;
         assert_eq!(stored, 2);
     }
 

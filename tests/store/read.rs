@@ -55,7 +55,7 @@ on_every_database! {
         let next = first + 20_000;
         let skip = match db.kind {
             Database::Postgres => format!("ALTER TABLE outbox ALTER COLUMN seq RESTART WITH {next}"),
-            Database::MariaDb => format!("ALTER TABLE outbox AUTO_INCREMENT = {next}"),
+            Database::MariaDb | Database::MySql => format!("ALTER TABLE outbox AUTO_INCREMENT = {next}"),
             Database::Sqlite => format!("UPDATE sqlite_sequence SET seq = {} WHERE name = 'outbox'", next - 1),
         };
         db.connection.execute_unprepared(&skip).await.expect("skipped");
@@ -189,7 +189,7 @@ on_every_database! {
         let seq = rows[2].seq;
         match db.kind {
             Database::Postgres => run(&db.connection, &format!("UPDATE outbox SET occurred_at = 'infinity' WHERE seq = {seq}")).await,
-            Database::MariaDb => run(&db.connection, &format!("UPDATE outbox SET ordering_key = X'ff00' WHERE seq = {seq}")).await,
+            Database::MariaDb | Database::MySql => run(&db.connection, &format!("UPDATE outbox SET ordering_key = X'ff00' WHERE seq = {seq}")).await,
             Database::Sqlite => run(&db.connection, &format!("UPDATE outbox SET event_type = CAST(X'ff61' AS TEXT), occurred_at = 9000000000000000000 WHERE seq = {seq}")).await,
         }
         let read = read(&store, everything()).await;
@@ -264,9 +264,11 @@ on_every_database! {
         let store = store(&db).await;
         // Every 32nd number is logged, and brings a transaction id with it; not the next ones.
         publish(&store, &[record(None)]).await;
-        run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.5); RETURN NEW; END'").await;
+        run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'").await;
         run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
         for records in [1, 2] {
+            let gate = store.begin(Pool::User).await.expect("begin");
+            run(&gate, "SELECT pg_advisory_xact_lock(1)").await;
             let writer = tokio::spawn({
                 let store = store.clone();
                 async move {
@@ -276,11 +278,14 @@ on_every_database! {
                     store.commit(tx).await.expect("commit");
                 }
             });
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = current_database()";
+            let waits = async || number(&db.connection, waits).await == 1;
+            outbox_tests::eventually("the writer has a number", Duration::from_secs(60), waits).await;
             let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
             assert!(probe.candidate > 0);
             probe = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
             assert!(!probe.passed && !writer.is_finished(), "the writer has a number and is not done");
+            store.rollback(gate).await.expect("roll back");
             writer.await.expect("the writer");
             passed(&store, probe).await;
         }

@@ -14,7 +14,7 @@ use super::{migrate::schema, support::*};
 fn version_1(kind: Database) -> &'static str {
     match kind {
         Database::Postgres => include_str!("version_1/postgres.sql"),
-        Database::MariaDb => include_str!("version_1/mysql.sql"),
+        Database::MariaDb | Database::MySql => include_str!("version_1/mysql.sql"),
         Database::Sqlite => include_str!("version_1/sqlite.sql"),
     }
 }

@@ -170,7 +170,7 @@ pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
             "gen_random_uuid()",
             "CREATE INDEX hand_unsent ON hand_outbox (seq) WHERE NOT sent",
         ),
-        Database::MariaDb => (
+        Database::MariaDb | Database::MySql => (
             "VARCHAR(255)",
             "MEDIUMBLOB",
             "DATETIME(6)",
@@ -205,7 +205,7 @@ pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
             db.execute_unprepared("VACUUM ANALYZE hand_outbox").await?;
             db.execute_unprepared("CHECKPOINT").await?;
         }
-        Database::MariaDb => {
+        Database::MariaDb | Database::MySql => {
             db.execute_unprepared("ANALYZE TABLE hand_outbox").await?;
         }
         Database::Sqlite => {}

@@ -129,7 +129,7 @@ impl Work {
                 let row = row(world, sql).await?;
                 [row.try_get_by_index(0)?, row.try_get_by_index(1)?]
             }
-            Database::MariaDb => {
+            Database::MariaDb | Database::MySql => {
                 let status = async |name| -> Outcome<i64> {
                     let sql = format!("SHOW GLOBAL STATUS LIKE '{name}'");
                     let value: String = row(world, &sql).await?.try_get_by_index(1)?;

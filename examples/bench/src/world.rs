@@ -6,7 +6,7 @@ use async_nats::jetstream::Context;
 use outbox::{Bus, JetStream, StreamSpec};
 use outbox_core::broker::PublishingBroker;
 use outbox_tests::{
-    Database, MariaDb, MariaDbConfig, NatsServer, Postgres, PostgresConfig, SqliteFile, connect,
+    Database, MySql, MySqlConfig, NatsServer, Postgres, PostgresConfig, SqliteFile, connect,
 };
 use sea_orm::{ConnectionTrait, DatabaseConnection, Statement, TransactionTrait};
 
@@ -32,7 +32,7 @@ pub(crate) struct World {
 /// Stopped when it is dropped.
 enum Server {
     Postgres(#[expect(dead_code, reason = "kept until the end")] Postgres),
-    MariaDb(#[expect(dead_code, reason = "kept until the end")] MariaDb),
+    MySql(#[expect(dead_code, reason = "kept until the end")] MySql),
     Sqlite(#[expect(dead_code, reason = "kept until the end")] SqliteFile),
 }
 
@@ -47,13 +47,13 @@ impl World {
                 let url = server.create_database().await;
                 (Server::Postgres(server), url)
             }
-            Database::MariaDb => {
-                let config = MariaDbConfig::default()
+            Database::MariaDb | Database::MySql => {
+                let config = MySqlConfig::default()
                     .durable()
                     .setting("innodb-buffer-pool-size", "512M");
-                let server = MariaDb::start_with(config).await;
+                let server = MySql::start_with(database, config).await;
                 let url = server.create_database().await;
-                (Server::MariaDb(server), url)
+                (Server::MySql(server), url)
             }
             Database::Sqlite => {
                 let file = SqliteFile::new();
@@ -64,7 +64,7 @@ impl World {
         let db = connect(&url, 10).await?;
         let id = match database {
             Database::Postgres => "BIGSERIAL PRIMARY KEY",
-            Database::MariaDb => "BIGINT AUTO_INCREMENT PRIMARY KEY",
+            Database::MariaDb | Database::MySql => "BIGINT AUTO_INCREMENT PRIMARY KEY",
             Database::Sqlite => "INTEGER PRIMARY KEY",
         };
         for table in [
@@ -96,6 +96,7 @@ impl World {
         match self.database {
             Database::Postgres => "PostgreSQL",
             Database::MariaDb => "MariaDB",
+            Database::MySql => "MySQL",
             Database::Sqlite => "SQLite",
         }
     }
@@ -142,7 +143,7 @@ impl World {
     pub(crate) async fn settle_down(&self) -> Outcome {
         let statements: &[&str] = match self.database {
             Database::Postgres => &["VACUUM ANALYZE outbox", "CHECKPOINT"],
-            Database::MariaDb => &["ANALYZE TABLE outbox"],
+            Database::MariaDb | Database::MySql => &["ANALYZE TABLE outbox"],
             Database::Sqlite => &["PRAGMA wal_checkpoint(TRUNCATE)"],
         };
         for statement in statements {

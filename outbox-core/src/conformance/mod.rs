@@ -99,6 +99,15 @@ impl<B: PublishingBroker> Setup<B> {
 }
 
 impl<B: SubscribingBroker> Setup<B> {
+    /// Subscribes with an ack wait that does not end during a test, so that only the test causes redeliveries.
+    async fn subscribe_without_expiry(&self, name: &str) -> B::Subscription {
+        let spec = ConsumerSpec {
+            ack_wait: Duration::from_secs(600),
+            ..self.spec(name)
+        };
+        self.broker.subscribe(&spec).await.expect("subscribe")
+    }
+
     async fn subscribe(&self, name: &str) -> B::Subscription {
         self.broker
             .subscribe(&self.spec(name))

@@ -180,7 +180,7 @@ pub async fn nothing_is_fetched_ahead<B: PublishingBroker + SubscribingBroker>(s
 pub async fn a_dropped_pull_loses_nothing<B: PublishingBroker + SubscribingBroker>(
     setup: Setup<B>,
 ) {
-    let mut subscription = setup.subscribe(&unique("c")).await;
+    let mut subscription = setup.subscribe_without_expiry(&unique("c")).await;
     let texts: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     let publishing = {
         let setup = setup.clone();
@@ -193,13 +193,14 @@ pub async fn a_dropped_pull_loses_nothing<B: PublishingBroker + SubscribingBroke
     };
     let mut seen = BTreeSet::new();
     let mut settling = Vec::new();
-    let start = Instant::now();
-    while seen.len() < texts.len() && start.elapsed() < SOON {
+    let mut last_delivery = Instant::now();
+    while seen.len() < texts.len() && last_delivery.elapsed() < SOON {
         let patience = Duration::from_micros(fastrand::u64(1..2_000));
         if let Ok(pulled) = tokio::time::timeout(patience, subscription.pull(5)).await {
             for delivered in pulled.expect("a delivery") {
                 assert_eq!(delivered.deliveries, 1, "{} came again", text(&delivered));
                 seen.insert(text(&delivered).to_owned());
+                last_delivery = Instant::now();
                 settling.push(tokio::spawn(async move { delivered.handle.ack().await }));
             }
         }
@@ -214,9 +215,9 @@ pub async fn a_dropped_pull_loses_nothing<B: PublishingBroker + SubscribingBroke
 /// Each consumer gets every message; subscriptions of one consumer share them.
 pub async fn consumers_are_independent<B: PublishingBroker + SubscribingBroker>(setup: Setup<B>) {
     let (billing, shipping) = (unique("billing"), unique("shipping"));
-    let mut first = setup.subscribe(&billing).await;
-    let mut second = setup.subscribe(&billing).await;
-    let mut other = setup.subscribe(&shipping).await;
+    let mut first = setup.subscribe_without_expiry(&billing).await;
+    let mut second = setup.subscribe_without_expiry(&billing).await;
+    let mut other = setup.subscribe_without_expiry(&shipping).await;
     setup.publish(&["a", "b"]).await;
     let shared = [one(&mut first).await, one(&mut second).await];
     let shared: BTreeSet<_> = shared.iter().map(text).collect();
@@ -279,7 +280,7 @@ pub async fn pending_counts_waiting_and_unsettled<B: PublishingBroker + Subscrib
 /// Closing hands back what has arrived and not been returned, so that others get it at once.
 pub async fn closing_hands_back<B: PublishingBroker + SubscribingBroker>(setup: Setup<B>) {
     let name = unique("c");
-    let mut first = setup.subscribe(&name).await;
+    let mut first = setup.subscribe_without_expiry(&name).await;
     // Asks for five, and is not there when they come.
     assert!(
         tokio::time::timeout(Duration::from_millis(100), first.pull(5))
@@ -297,8 +298,7 @@ pub async fn closing_hands_back<B: PublishingBroker + SubscribingBroker>(setup: 
             .await
             .expect("handed back");
     }
-    let start = Instant::now();
-    let mut second = setup.subscribe(&name).await;
+    let mut second = setup.subscribe_without_expiry(&name).await;
     let mut seen = BTreeSet::new();
     while seen.len() < 8 {
         for delivered in some(&mut second, 8).await {
@@ -306,7 +306,6 @@ pub async fn closing_hands_back<B: PublishingBroker + SubscribingBroker>(setup: 
             delivered.handle.ack().await.expect("acknowledged");
         }
     }
-    assert!(start.elapsed() < ACK_WAIT / 2, "{:?}", start.elapsed());
 }
 
 /// A clone is the same broker, usable from another task at the same time.

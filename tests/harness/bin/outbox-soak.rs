@@ -1,4 +1,4 @@
-//! Random faults for as long as asked: `outbox-soak postgres|mariadb|sqlite nats|database MINUTES [SEED]`. The second argument
+//! Random faults for as long as asked: `outbox-soak postgres|mariadb|mysql|sqlite nats|database MINUTES [SEED]`. The second argument
 //! says which broker the events go through.
 //!
 //! In rounds of two minutes: processes place orders, relay and ship while things break, then nothing
@@ -12,7 +12,7 @@ use std::{
 };
 
 use outbox_tests::{
-    Database, MariaDb, Postgres, TestDatabase,
+    Database, MySql, Postgres, TestDatabase,
     history::{Fault, Findings, Restart, Settings, Storm, World},
 };
 
@@ -20,7 +20,7 @@ const ROUND: Duration = Duration::from_secs(120);
 
 enum Server {
     Postgres(Postgres),
-    MariaDb(MariaDb),
+    MySql(MySql),
     File,
 }
 
@@ -28,7 +28,7 @@ impl Server {
     async fn restart(&self) {
         match self {
             Self::Postgres(server) => server.restart().await,
-            Self::MariaDb(server) => server.restart().await,
+            Self::MySql(server) => server.restart().await,
             Self::File => {}
         }
     }
@@ -40,7 +40,7 @@ async fn main() -> ExitCode {
     let nats = args.get(1).map(String::as_str) == Some("nats");
     let minutes = args.get(2).and_then(|minutes| minutes.parse::<f64>().ok());
     let (Some(kind), Some(minutes)) = (args.first(), minutes) else {
-        eprintln!("usage: outbox-soak postgres|mariadb|sqlite nats|database MINUTES [SEED]");
+        eprintln!("usage: outbox-soak postgres|mariadb|mysql|sqlite nats|database MINUTES [SEED]");
         return ExitCode::from(2);
     };
     let (server, db) = match kind.as_str() {
@@ -50,11 +50,16 @@ async fn main() -> ExitCode {
             let db = TestDatabase::on(Database::Postgres, url).await;
             (Server::Postgres(server), db)
         }
-        "mariadb" => {
-            let server = MariaDb::start().await;
+        name @ ("mariadb" | "mysql") => {
+            let kind = if name == "mysql" {
+                Database::MySql
+            } else {
+                Database::MariaDb
+            };
+            let server = MySql::start(kind).await;
             let url = server.create_database().await;
-            let db = TestDatabase::on(Database::MariaDb, url).await;
-            (Server::MariaDb(server), db)
+            let db = TestDatabase::on(kind, url).await;
+            (Server::MySql(server), db)
         }
         _ => (Server::File, Database::Sqlite.fresh().await),
     };

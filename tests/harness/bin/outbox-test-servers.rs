@@ -3,7 +3,8 @@
 use std::process::{Command, ExitCode};
 
 use outbox_tests::{
-    MARIADB_URL, MariaDb, NATS_URL, NatsServer, POSTGRES_URL, Postgres, TEMPLATES, templates,
+    Database, MARIADB_URL, MYSQL_URL, NATS_URL, POSTGRES_URL, TEMPLATES, is_enabled, shared_mysql,
+    shared_nats, shared_postgres, templates,
 };
 
 #[tokio::main]
@@ -13,15 +14,20 @@ async fn main() -> ExitCode {
         eprintln!("usage: outbox-test-servers COMMAND [ARGS..]");
         return ExitCode::from(2);
     };
-    let (postgres, mariadb, nats) =
-        tokio::join!(Postgres::start(), MariaDb::start(), NatsServer::start());
     let mut command = Command::new(&program);
     command
         .args(args)
         .env(TEMPLATES, templates())
-        .env(POSTGRES_URL, postgres.server().url())
-        .env(MARIADB_URL, mariadb.server().url())
-        .env(NATS_URL, nats.nats().url());
+        .env(POSTGRES_URL, shared_postgres().await.url())
+        .env(NATS_URL, shared_nats().await.url());
+    for (tool, variable, kind) in [
+        ("mariadb", MARIADB_URL, Database::MariaDb),
+        ("mysql", MYSQL_URL, Database::MySql),
+    ] {
+        if is_enabled(tool) {
+            command.env(variable, shared_mysql(kind).await.url());
+        }
+    }
     let status = tokio::task::spawn_blocking(move || command.status()).await;
     match status.expect("the command is waited for") {
         Ok(status) if status.success() => ExitCode::SUCCESS,

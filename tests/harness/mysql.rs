@@ -1,24 +1,31 @@
-//! MariaDB servers.
+//! MySQL and MariaDB servers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tokio::sync::OnceCell;
 
-use crate::startup::{find_program, restart, start_on_free_port};
+use crate::startup::{restart, start_on_free_port};
 use crate::user::User;
-use crate::{DatabaseServer, Recipe, ServerProcess, WorkDir, template};
+use crate::{Database, DatabaseServer, Recipe, ServerProcess, WorkDir, program, template};
 
 /// The variable that names the shared MariaDB server of a test run.
 pub const MARIADB_URL: &str = "OUTBOX_TEST_MARIADB_URL";
+/// The variable that names the shared MySQL server of a test run.
+pub const MYSQL_URL: &str = "OUTBOX_TEST_MYSQL_URL";
 
-/// The MariaDB server that the tests share: one of the run, or else one of this process.
-pub async fn shared_mariadb() -> &'static DatabaseServer {
-    static SHARED: OnceCell<(Option<MariaDb>, DatabaseServer)> = OnceCell::const_new();
-    let (_, server) = SHARED
-        .get_or_init(async || match std::env::var(MARIADB_URL) {
+/// The MySQL or MariaDB server that the tests share: one of the run, or else one of this process.
+pub async fn shared_mysql(kind: Database) -> &'static DatabaseServer {
+    static MARIADB: OnceCell<(Option<MySql>, DatabaseServer)> = OnceCell::const_new();
+    static MYSQL: OnceCell<(Option<MySql>, DatabaseServer)> = OnceCell::const_new();
+    let (shared, variable) = match kind {
+        Database::MariaDb => (&MARIADB, MARIADB_URL),
+        _ => (&MYSQL, MYSQL_URL),
+    };
+    let (_, server) = shared
+        .get_or_init(async || match std::env::var(variable) {
             Ok(url) => (None, DatabaseServer::new(url)),
             Err(_) => {
-                let own = MariaDb::start().await;
+                let own = MySql::start(kind).await;
                 let server = own.server().clone();
                 (Some(own), server)
             }
@@ -27,14 +34,14 @@ pub async fn shared_mariadb() -> &'static DatabaseServer {
     server
 }
 
-/// How a MariaDB server is set up.
+/// How a MySQL or MariaDB server is set up.
 #[derive(Clone, Debug, Default)]
-pub struct MariaDbConfig {
+pub struct MySqlConfig {
     durable: bool,
     settings: Vec<String>,
 }
 
-impl MariaDbConfig {
+impl MySqlConfig {
     /// Commits reach the disk (`innodb_flush_log_at_trx_commit = 1`), as in production; they
     /// survive only the server's own death by default, for speed.
     #[must_use]
@@ -56,13 +63,14 @@ impl MariaDbConfig {
             format!("--port={port}"),
             "--bind-address=127.0.0.1".to_owned(),
             // Relative to the data directory: no limit on the length of a path is met.
-            "--socket=mariadb.sock".to_owned(),
-            "--pid-file=mariadb.pid".to_owned(),
+            "--socket=server.sock".to_owned(),
+            "--pid-file=server.pid".to_owned(),
             "--max-connections=500".to_owned(),
-            "--skip-name-resolve".to_owned(),
             "--character-set-server=utf8mb4".to_owned(),
             "--collation-server=utf8mb4_unicode_ci".to_owned(),
             "--innodb-buffer-pool-size=64M".to_owned(),
+            // Each test creates fifteen tables.
+            format!("--innodb-file-per-table={}", u8::from(self.durable)),
             format!("--innodb-flush-log-at-trx-commit={flush}"),
         ];
         args.extend(self.settings.iter().cloned());
@@ -70,9 +78,9 @@ impl MariaDbConfig {
     }
 }
 
-/// A MariaDB server of its own for a test that breaks it; killed on drop.
+/// A private MySQL or MariaDB server for a test that breaks it; killed on drop.
 #[derive(Debug)]
-pub struct MariaDb {
+pub struct MySql {
     // Fields drop in order: the process ends before its directory goes.
     process: ServerProcess,
     _dir: WorkDir,
@@ -80,25 +88,30 @@ pub struct MariaDb {
     server: DatabaseServer,
 }
 
-impl MariaDb {
+impl MySql {
     /// Starts a server without data.
-    pub async fn start() -> Self {
-        Self::start_with(MariaDbConfig::default()).await
+    pub async fn start(kind: Database) -> Self {
+        Self::start_with(kind, MySqlConfig::default()).await
     }
 
     /// Starts a server that is set up as `config` says.
     ///
     /// # Panics
     ///
-    /// When MariaDB is not installed or does not start.
-    pub async fn start_with(config: MariaDbConfig) -> Self {
+    /// When the server is not installed or does not start.
+    pub async fn start_with(kind: Database, config: MySqlConfig) -> Self {
+        let (tool, name) = match kind {
+            Database::MariaDb => ("mariadb", "mariadbd"),
+            Database::MySql => ("mysql", "mysqld"),
+            _ => panic!("{kind:?} is neither MySQL nor MariaDB"),
+        };
         let user = User::unprivileged("mysql");
-        let dir = WorkDir::owned_by("mariadb", user);
-        let data = template::data_dir("mariadb", &dir, user, move |data| init(data, user)).await;
+        let dir = WorkDir::owned_by(tool, user);
+        let data = template::data_dir(tool, &dir, user, move |data| init(kind, data, user)).await;
         let recipe = |port| {
-            let mut recipe = Recipe::new(program("mariadbd"), dir.path());
+            let mut recipe = Recipe::new(program(tool, name), dir.path());
             recipe.user = user;
-            recipe.args(base_args(&data)).args(config.args(port))
+            recipe.args(base_args(kind, &data)).args(config.args(port))
         };
         let (process, port) = start_on_free_port(recipe, answers).await;
         Self {
@@ -161,27 +174,40 @@ async fn answers(port: u16) -> Result<(), String> {
 }
 
 /// What both the server and the making of its data directory need.
-fn base_args(data: &Path) -> [String; 4] {
+fn base_args(kind: Database, data: &Path) -> Vec<String> {
     let dir = data.parent().expect("a parent directory");
-    [
+    let mut args = vec![
         "--no-defaults".to_owned(),
         format!("--datadir={}", data.display()),
         // A starting server deletes the temporary tables that it finds, of whatever server.
         format!("--tmpdir={}", dir.display()),
-        "--innodb-log-file-size=32M".to_owned(),
-    ]
+    ];
+    let specific: &[&str] = match kind {
+        Database::MariaDb => &["--innodb-log-file-size=32M", "--skip-name-resolve"],
+        _ => &[
+            "--innodb-redo-log-capacity=32M",
+            "--mysqlx=OFF",
+            "--performance-schema=OFF",
+            // TLS is slow in a build without optimizations.
+            "--tls-version=",
+            // These threads spin, and take the processors from the tests.
+            "--innodb-log-writer-threads=OFF",
+        ],
+    };
+    args.extend(specific.iter().map(|&arg| arg.to_owned()));
+    args
 }
 
-fn init(data: &Path, user: Option<User>) {
-    let dir = data.parent().expect("a parent directory");
-    let mut recipe = Recipe::new(program("mariadb-install-db"), dir).args(base_args(data));
+/// Makes a data directory whose root has no password, for connections over TCP too.
+fn init(kind: Database, data: &Path, user: Option<User>) {
+    let (program, args): (_, &[&str]) = match kind {
+        Database::MariaDb => (
+            program("mariadb", "mariadb-install-db"),
+            &["--auth-root-authentication-method=normal", "--skip-test-db"],
+        ),
+        _ => (program("mysql", "mysqld"), &["--initialize-insecure"]),
+    };
+    let mut recipe = Recipe::new(program, data.parent().expect("a parent directory"));
     recipe.user = user;
-    // Root without a password, for connections over TCP too.
-    recipe = recipe.args(["--auth-root-authentication-method=normal", "--skip-test-db"]);
-    template::run(recipe.command());
-}
-
-fn program(name: &str) -> PathBuf {
-    find_program(name, &[])
-        .unwrap_or_else(|| panic!("no {name}: run tests/run, or apt-get install mariadb-server"))
+    template::run(recipe.args(base_args(kind, data)).args(args).command());
 }
