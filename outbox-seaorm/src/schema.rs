@@ -526,7 +526,7 @@ impl<'a> Component<'a> {
                         "INSERT INTO {queue} (name, subjects, {stored}, delivered) SELECT '{name}', '', 0, 0 {dual}\
                          WHERE NOT EXISTS (SELECT 1 FROM {queue} WHERE name = '{name}')",
                         queue = tables.queue_consumer,
-stored = dialect.stored()
+                        stored = dialect.stored()
                     )
                 });
                 queues.chain(counters).collect()

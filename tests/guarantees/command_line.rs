@@ -9,7 +9,7 @@ use std::{
 };
 
 use outbox::PublishOptions;
-use outbox_tests::{TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 use sea_orm::ConnectionTrait;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -294,3 +294,20 @@ async fn a_malformed_database_url_is_not_printed() {
         );
     }
 }
+
+/// A typing error makes the password a part of the name of the user or the database, which the server quotes.
+async fn a_password_in_the_wrong_place_is_not_printed(kind: Database) {
+    let url = kind.fresh().await.url;
+    for url in [
+        format!("{url}&password=hunter2"),
+        url.replace('@', ";hunter2@"),
+    ] {
+        let said = run(&url, None, "status").await;
+        assert!(
+            said.contains("DATABASE_URL") && !said.contains("hunter2"),
+            "{url}: {said}"
+        );
+    }
+}
+
+test_on!(a_password_in_the_wrong_place_is_not_printed: postgres, mariadb, mysql);

@@ -293,3 +293,17 @@ async fn a_loss_on_another_server_of_the_cluster_is_found() {
     assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
     relay.stop().await;
 }
+
+/// The stream is replaced between two events, so quickly that the relay sees no failure.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_replaced_under_a_busy_relay_is_filled_again() {
+    let shop = open(Database::Sqlite.fresh().await, |_| {}).await;
+    let jetstream = shop.nats.nats().jetstream().await;
+    let relay = shop.relay_with(keeping());
+    publish(&shop, 1..=3).await;
+    jetstream.delete_stream("SHOP").await.unwrap();
+    outbox_tests::create_stream(&jetstream, "SHOP", &["shop.>"]).await;
+    publish(&shop, 4..=20).await;
+    shop.await_published(1..=20).await;
+    relay.stop().await;
+}

@@ -131,6 +131,8 @@ impl Postgres {
         let recipe = |port| {
             let mut recipe = Recipe::new(program("postgres", "postgres"), dir.path());
             recipe.user = user;
+            // On macOS the server does not start without a locale.
+            recipe.envs.push(("LC_ALL".into(), "C".into()));
             // "Fast" shutdown: SIGTERM would wait for the clients.
             recipe.stop = Signal::INT;
             recipe

@@ -1,8 +1,8 @@
 //! Checks that a stream still has the last message that it has confirmed, before the relay relies on the stream.
 //!
-//! A stream loses its latest messages. New messages would hide the loss, and pruning would make it final. So both wait for
-//! this check. A new connection is not the only reason for a check: in a cluster, the stream's server can restart while
-//! the relay stays connected to another server.
+//! A stream can lose its latest messages. New messages would hide the loss, and pruning would make it final. So publishing
+//! and pruning wait for this check. A new connection is not the only reason for a check: in a cluster, the stream's server
+//! can restart while the relay stays connected to another server.
 
 use std::{
     collections::HashMap,
@@ -19,8 +19,8 @@ use crate::{
     telemetry::Chain,
 };
 
-/// How long a stream's answer is valid. No host boots in this time. A confirmation is an answer, too, so a busy stream
-/// gets no extra requests.
+/// How long a stream's answer is valid. A restart after a power failure takes longer. A confirmation is an answer, too,
+/// so a busy stream gets no extra requests.
 const VALID_FOR: Duration = Duration::from_millis(100);
 /// Subjects whose stream is remembered, at most.
 const MAX_SUBJECTS: usize = 10_000;
@@ -52,7 +52,34 @@ struct Answer {
     result: Result<(), String>,
 }
 
+impl Stream {
+    /// Whether the stream has passed its last check. `None` if a check is due.
+    fn passed(&self) -> Option<bool> {
+        self.answer.as_ref().map(|answer| answer.result.is_ok())
+    }
+}
+
 impl State {
+    /// After a failure, the subject's stream may be gone, and the subject may belong to another stream.
+    fn failed(&mut self, subject: &str) {
+        let name = self.stream_by_subject.remove(subject);
+        if let Some(stream) = name.and_then(|name| self.streams.get_mut(&name)) {
+            stream.answer.take_if(|answer| answer.result.is_ok());
+        }
+    }
+
+    /// Whether a confirmation can count without another check. A stream can be deleted and created again between two
+    /// messages. It then repeats its sequences.
+    fn is_expected(&mut self, receipt: &Receipt) -> bool {
+        let Some(stream) = self.streams.get_mut(&receipt.stream) else {
+            return true;
+        };
+        if !receipt.duplicate && receipt.sequence <= stream.last.sequence {
+            stream.answer = None;
+        }
+        stream.passed() == Some(true)
+    }
+
     fn watch(&mut self, message: Confirmed) -> &mut Stream {
         let stream = self.streams.entry(message.stream.as_str().into());
         let stream = stream.or_insert_with(|| Stream {
@@ -96,16 +123,16 @@ impl<P: Publisher> LossCheck<P> {
                 "the connection to the broker was lost",
             ));
         }
+        let unavailable = |reason| PublishFailure::new(FailureKind::Unavailable, reason);
         let published = match checked {
             Ok(()) => self.publisher.publish(message).await,
-            Err(reason) => Err(PublishFailure::new(FailureKind::Unavailable, reason)),
+            Err(reason) => Err(unavailable(reason)),
         };
+        let receipt = published.inspect_err(|_| self.state().failed(&subject))?;
+        if !self.state().is_expected(&receipt) {
+            self.check(&receipt.stream).await.map_err(unavailable)?;
+        }
         let mut state = self.state();
-        let Ok(receipt) = &published else {
-            // An operator may move the subject to another stream.
-            state.stream_by_subject.remove(&subject);
-            return published;
-        };
         if state.stream_by_subject.len() >= MAX_SUBJECTS {
             state.stream_by_subject.clear();
         }
@@ -122,7 +149,7 @@ impl<P: Publisher> LossCheck<P> {
             connection,
             result: Ok(()),
         });
-        published
+        Ok(receipt)
     }
 
     async fn check_subject(&self, subject: &str) -> Result<(), String> {
@@ -130,16 +157,25 @@ impl<P: Publisher> LossCheck<P> {
         if let Some(stream) = known {
             return self.check(&stream).await;
         }
-        let streams: Vec<_> = self.state().streams.keys().cloned().collect();
-        let results = join_all(streams.iter().map(|stream| self.check(stream))).await;
-        let Some(reason) = results.into_iter().find_map(Result::err) else {
+        let any_fails = self
+            .state()
+            .streams
+            .values()
+            .any(|stream| stream.passed() == Some(false));
+        if !any_fails && self.check_all().await.is_ok() {
             return Ok(());
-        };
+        }
         // A stream that does not answer must not stop the subjects of other streams.
         match timeout(self.timeout, self.publisher.stream_of(subject)).await {
             Ok(Some(stream)) => self.check(&stream).await,
-            _ => Err(reason),
+            _ => self.check_all().await,
         }
+    }
+
+    async fn check_all(&self) -> Result<(), String> {
+        let streams: Vec<_> = self.state().streams.keys().cloned().collect();
+        let results = join_all(streams.iter().map(|stream| self.check(stream))).await;
+        results.into_iter().collect()
     }
 
     /// Returns the reason if the relay cannot rely on the stream now.

@@ -25,7 +25,7 @@ pub(super) async fn send(store: &SeaOrm, news: News) -> Result<(), StoreError> {
     store.query(SEND, statement).await.map(drop)
 }
 
-/// Why a connection does not listen, or no longer.
+/// Why the listener has ended.
 enum End {
     Pooled,
     Disconnected,

@@ -146,7 +146,7 @@ async fn write(
         });
         let (chunk, rest) = rows.split_at(store.dialect().chunk(fit.count().max(1)));
         let statement = statement(chunk);
-        // No other await may come between the two, or a concurrent statement of the caller could end the transaction.
+        // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
         let open = is_open(store, tx).await;
         if !open.map_err(|error| failed(INSERT, &error))? {
             return Err(ended());

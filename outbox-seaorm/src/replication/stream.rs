@@ -35,7 +35,8 @@ const MAX_BYTES: usize = 32 << 20;
 const MAX_LOG_BYTES: u64 = 128 << 20;
 /// A slot is also replaced at this age, because it keeps VACUUM from cleaning the system catalogs.
 const MAX_SLOT_AGE: Duration = Duration::from_secs(600);
-/// How often the relay sends a heartbeat. PostgreSQL then asks for a reply only when it shuts down.
+/// How often the relay sends a heartbeat. PostgreSQL then asks for a reply only when it shuts down, unless its
+/// `wal_sender_timeout` is two seconds or less.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Where to connect.

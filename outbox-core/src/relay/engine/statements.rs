@@ -249,9 +249,13 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         {
             self.busy.prune = true;
             let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-            let (check, end) = (Arc::clone(&self.loss_check), self.end_checks.clone());
+            let (check, end) = (Arc::downgrade(&self.loss_check), self.end_checks.clone());
             let prune = async move {
                 let streams = store.kept_streams(&target).await?;
+                // Not earlier: a slow statement must not keep the publisher alive after the lease has ended.
+                let Some(check) = check.upgrade() else {
+                    return Ok(Pruned::default());
+                };
                 let checks = join_all(streams.iter().map(|stream| check.check(stream)));
                 let checked = end.run_until_cancelled(checks).await.unwrap_or_default();
                 drop(check);
