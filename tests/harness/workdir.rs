@@ -68,7 +68,7 @@ static ROOT: LazyLock<Root> = LazyLock::new(|| {
 /// Where the root is made: in memory where there is room, since PostgreSQL then creates a database
 /// ten times faster.
 fn parent() -> PathBuf {
-    const ROOM: u64 = 4 << 30;
+    const ROOM: u64 = 8 << 30;
     if let Some(chosen) = std::env::var_os(DATA_DIR) {
         return chosen.into();
     }
