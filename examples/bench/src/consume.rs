@@ -11,7 +11,7 @@ use std::{
 
 use async_nats::jetstream::{AckKind, consumer::pull};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all};
-use outbox::{Consumer, HandlerError, JetStream, Relay, State, handler, handlers};
+use outbox::{Bus, Consumer, HandlerError, JetStream, Relay, State, handler, handlers};
 use outbox_core::{
     broker::{ConsumerSpec, History, StartAt, SubscribingBroker},
     store::{InboxStore, MessageKey},
@@ -45,7 +45,7 @@ impl Handled {
 }
 
 #[handler(consumer = "nothing")]
-async fn nothing(_: Placed, handled: State<Handled>) -> Result<(), HandlerError> {
+pub(crate) async fn nothing(_: Placed, handled: State<Handled>) -> Result<(), HandlerError> {
     handled.add(1);
     Ok(())
 }
@@ -62,7 +62,7 @@ pub(crate) async fn insert(
 }
 
 #[handler(consumer = "insert-batches")]
-async fn insert_batches(
+pub(crate) async fn insert_batches(
     placed: Vec<Placed>,
     tx: &DatabaseTransaction,
     handled: State<Handled>,
@@ -87,10 +87,26 @@ async fn insert_batches_singly(
     Ok(())
 }
 
+/// Removes what an earlier measurement has left.
+async fn reset(world: &World) -> Outcome {
+    for table in ["inbox", "inbox_attempt", "effects", "queue_claim"] {
+        world.empty(table).await?;
+    }
+    for sql in [
+        "DELETE FROM queue_message WHERE consumer NOT IN ('', 'absent')",
+        "DELETE FROM queue_consumer WHERE name NOT IN ('', '/letters', 'absent')",
+    ] {
+        world.db.execute_unprepared(sql).await?;
+    }
+    if world.database == Database::Postgres {
+        world.db.execute_unprepared("VACUUM queue_message").await?;
+    }
+    Ok(())
+}
+
 /// Messages a second until all are handled and acknowledged.
 pub(crate) async fn ours(world: &World, consumer: Consumer, messages: usize) -> Outcome<f64> {
-    world.empty("inbox").await?;
-    world.empty("effects").await?;
+    reset(world).await?;
     let jetstream = world.jetstream().await;
     let stream = jetstream.get_stream(STREAM).await?;
     let _ = stream.delete_consumer(consumer.name()).await;
@@ -119,14 +135,17 @@ pub(crate) async fn in_database(
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
-    world.empty("inbox").await?;
-    world.empty("effects").await?;
-    for sql in [
-        "DELETE FROM queue_message WHERE consumer NOT IN ('', 'absent')",
-        "DELETE FROM queue_consumer WHERE name NOT IN ('', '/letters', 'absent')",
-    ] {
-        world.db.execute_unprepared(sql).await?;
-    }
+    in_database_of(&world.bus, world, consumer, messages).await
+}
+
+/// The same through another bus on the world's database.
+pub(crate) async fn in_database_of(
+    bus: &Bus,
+    world: &World,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    reset(world).await?;
     let handled = Handled::default();
     // A new consumer first gets its copies of all messages.
     let spec = ConsumerSpec {
@@ -138,7 +157,7 @@ pub(crate) async fn in_database(
         history: History::Unknown,
     };
     world.bus.broker().subscribe(&spec).await?;
-    let runtime = world.bus.runtime().without_relay().state(handled.clone());
+    let runtime = bus.runtime().without_relay().state(handled.clone());
     let began = Instant::now();
     let running = runtime.consumer(consumer).start().await?;
     while handled.0.load(Ordering::Relaxed) < messages {

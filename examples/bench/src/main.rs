@@ -3,12 +3,14 @@
 //! `cargo run --release -p outbox-bench -- --help` says how. Ratios are what counts: database, broker
 //! and framework share one machine, and what a figure is compared with was measured in the same round.
 
+mod baseline;
 mod consume;
 mod drain;
 mod event;
 mod growth;
 mod idle;
 mod latency;
+mod modes;
 mod operators;
 mod ordered;
 mod peers;
@@ -33,16 +35,17 @@ pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
 outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--rows N]
-             [--peers PROGRAM] [--json FILE] [--plot FILE]
+             [--peers PROGRAM] [--baseline PROGRAM] [--json FILE] [--plot FILE]
 
 Scenarios, all by default: publish drain growth consume queue ordered latency processes replication steady
-           idle operators traces
+           modes idle operators traces
            for a profiler: relay (nothing but drains), handler (nothing but handlers)
 --database  where the tables are; may be given several times (default: postgres)
 --rounds    how often each thing is measured (default: 7)
 --rows      rows of a drain, and messages of a consumer (default: 100000)
 --peers     compares the broker in the database with other libraries, on PostgreSQL. PROGRAM is the one
             that examples/bench/peers builds
+--baseline  compares each figure with that of PROGRAM, another build of this benchmark
 --json      writes every value of every round
 --plot      draws the ratios";
 
@@ -54,6 +57,7 @@ pub(crate) struct Plan {
     pub(crate) rounds: usize,
     pub(crate) rows: usize,
     pub(crate) peers: Option<PathBuf>,
+    baseline: Option<PathBuf>,
     json: Option<PathBuf>,
     plot: Option<PathBuf>,
 }
@@ -66,6 +70,7 @@ impl Plan {
             rounds: 7,
             rows: 100_000,
             peers: None,
+            baseline: None,
             json: None,
             plot: None,
         };
@@ -85,6 +90,10 @@ impl Plan {
                 Arg::Long("rounds") => plan.rounds = arguments.value()?.parse()?,
                 Arg::Long("rows") => plan.rows = arguments.value()?.parse()?,
                 Arg::Long("peers") => plan.peers = Some(arguments.value()?.into()),
+                Arg::Long("baseline") => {
+                    let program = arguments.value()?;
+                    plan.baseline = (!program.is_empty()).then(|| program.into());
+                }
                 Arg::Long("json") => plan.json = Some(arguments.value()?.into()),
                 Arg::Long("plot") => plan.plot = Some(arguments.value()?.into()),
                 Arg::Value(name) => plan.scenarios.push(name.string()?),
@@ -123,62 +132,11 @@ fn main() -> Outcome {
         return Ok(());
     };
     on_disk()?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    // Everything measured is spawned: what `block_on` drives itself pays for its wake-ups.
-    runtime.block_on(run(plan))
-}
-
-async fn run(plan: Plan) -> Outcome {
-    let mut report = Report::default();
-    for &database in &plan.databases {
-        let world = World::start(database).await?;
-        if plan.wants("publish") {
-            publish::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("drain") {
-            drain::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.scenarios.iter().any(|name| name == "relay") {
-            drain::alone(&world, &plan).await?;
-        }
-        if plan.scenarios.iter().any(|name| name == "handler") {
-            consume::alone(&world, &plan).await?;
-        }
-        if plan.wants("growth") {
-            growth::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("consume") {
-            consume::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("queue") {
-            consume::queued(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("ordered") {
-            ordered::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("latency") {
-            latency::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("processes") {
-            latency::between_processes(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("replication") {
-            replication::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("steady") {
-            steady::measure(&world, &plan, &mut report).await?;
-        }
-        if plan.wants("idle") {
-            idle::measure(&world, &mut report).await?;
-        }
-        if plan.wants("operators") {
-            operators::measure(&world, &plan, &mut report).await?;
-        }
-        // Once, since a process has one subscriber.
-        if plan.wants("traces") && plan.databases.first() == Some(&database) {
-            traces::measure(&world, &plan, &mut report).await?;
-        }
-    }
+    let report = match &plan.baseline {
+        Some(program) => baseline::compare(program, &plan)?,
+        // Everything measured is spawned: what `block_on` drives itself pays for its wake-ups.
+        None => tokio::runtime::Runtime::new()?.block_on(run(&plan))?,
+    };
     if let Some(path) = &plan.json {
         std::fs::write(path, report.json()?)?;
     }
@@ -186,4 +144,61 @@ async fn run(plan: Plan) -> Outcome {
         std::fs::write(path, plot::draw(&report))?;
     }
     Ok(())
+}
+
+async fn run(plan: &Plan) -> Outcome<Report> {
+    let mut report = Report::default();
+    for &database in &plan.databases {
+        let world = World::start(database).await?;
+        if plan.wants("publish") {
+            publish::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("drain") {
+            drain::measure(&world, plan, &mut report).await?;
+        }
+        if plan.scenarios.iter().any(|name| name == "relay") {
+            drain::alone(&world, plan).await?;
+        }
+        if plan.scenarios.iter().any(|name| name == "handler") {
+            consume::alone(&world, plan).await?;
+        }
+        if plan.wants("growth") {
+            growth::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("consume") {
+            consume::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("modes") {
+            modes::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("queue") {
+            consume::queued(&world, plan, &mut report).await?;
+        }
+        if plan.wants("ordered") {
+            ordered::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("latency") {
+            latency::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("processes") {
+            latency::between_processes(&world, plan, &mut report).await?;
+        }
+        if plan.wants("replication") {
+            replication::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("steady") {
+            steady::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("idle") {
+            idle::measure(&world, &mut report).await?;
+        }
+        if plan.wants("operators") {
+            operators::measure(&world, plan, &mut report).await?;
+        }
+        // Once, since a process has one subscriber.
+        if plan.wants("traces") && plan.databases.first() == Some(&database) {
+            traces::measure(&world, plan, &mut report).await?;
+        }
+    }
+    Ok(report)
 }

@@ -1,6 +1,6 @@
 //! What was measured, as a table and as JSON.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, usage};
 
@@ -21,12 +21,12 @@ impl Default for Report {
 }
 
 /// One thing that was measured in each round.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Figure {
     pub(crate) scenario: String,
     pub(crate) database: String,
     pub(crate) name: String,
-    pub(crate) unit: &'static str,
+    pub(crate) unit: String,
     /// One value a round.
     pub(crate) values: Vec<f64>,
     /// The same as multiples of others of the same round.
@@ -34,19 +34,19 @@ pub(crate) struct Figure {
 }
 
 /// A figure as a multiple of another, round by round.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Ratio {
     pub(crate) of: String,
     pub(crate) values: Vec<f64>,
 }
 
 impl Figure {
-    pub(crate) fn new(database: &str, scenario: &str, name: &str, unit: &'static str) -> Self {
+    pub(crate) fn new(database: &str, scenario: &str, name: &str, unit: &str) -> Self {
         Self {
             scenario: scenario.to_owned(),
             database: database.to_owned(),
             name: name.to_owned(),
-            unit,
+            unit: unit.to_owned(),
             values: Vec::new(),
             against: Vec::new(),
         }
@@ -55,6 +55,21 @@ impl Figure {
     pub(crate) fn of(mut self, values: Vec<f64>) -> Self {
         self.values = values;
         self
+    }
+
+    /// Whether `other` measures the same thing.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        self.scenario == other.scenario
+            && self.database == other.database
+            && self.name == other.name
+    }
+
+    /// Adds the rounds of `later`.
+    pub(crate) fn append(&mut self, later: Self) {
+        self.values.extend(later.values);
+        for (ratio, later) in self.against.iter_mut().zip(later.against) {
+            ratio.values.extend(later.values);
+        }
     }
 
     /// Compares with values of the same rounds.
