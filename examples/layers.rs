@@ -1,31 +1,26 @@
-//! Layers around a handler: tower's own, and one that writes in the handler's transaction.
+//! A whole stack of layers: tower's own, the inbox, and two from async functions.
 //!
 //! ```text
 //! cargo run --example layers
 //! ```
 //!
-//! Needs only Rust. The database and the broker run in the process.
+//! Needs only Rust. The database is SQLite in memory.
 
 #![allow(unreachable_pub, reason = "SeaORM's entities are public")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outbox::{
-    Backoff, BoxError, Bus, Context, Delivery, DeliveryOutcome, HandledDelivery, HandlerError,
-    IntegrationEvent, MemoryBroker, TransactionService, TransactionalDelivery, handler, handlers,
+    BoxError, Bus, Context, Delivery, DeliveryOutcome, HandledDelivery, HandlerError, InboxLayer,
+    IntegrationEvent, PublishOptions, TransactionalDelivery, handler, handlers,
+    middleware::{self, Next},
 };
 use sea_orm::{
     ActiveValue::Set, Database, DatabaseTransaction, PaginatorTrait, entity::prelude::*,
 };
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
-use tower::{
-    ServiceExt,
-    layer::layer_fn,
-    service_fn,
-    timeout::TimeoutLayer,
-    util::{MapFutureLayer, MapRequestLayer},
-};
+use tokio::{sync::mpsc, time::sleep};
+use tower::{ServiceBuilder, timeout::TimeoutLayer};
 
 mod audit {
     use sea_orm::entity::prelude::*;
@@ -48,43 +43,57 @@ struct OrderPlaced {
     item: String,
 }
 
-#[handler(consumer = "packing", backoff = Backoff::fixed(Duration::from_millis(100)))]
-async fn pack(event: OrderPlaced, cx: Context) -> Result<(), HandlerError> {
-    println!("         handler: packs the {}", event.item);
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.orders.cancelled")]
+struct OrderCancelled {
+    item: String,
+}
+
+#[handler(consumer = "shipping")]
+async fn ship(
+    event: OrderPlaced,
+    _tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    println!("      handler: ships the {}", event.item);
     if event.item == "piano" && cx.attempt() == 1 {
         sleep(Duration::from_secs(60)).await;
     }
     Ok(())
 }
 
-/// Prints what became of a delivery.
-async fn print_outcome(
-    delivery: impl Future<Output = Result<DeliveryOutcome, BoxError>>,
-) -> Result<DeliveryOutcome, BoxError> {
-    let started = Instant::now();
-    let result = delivery.await;
-    let outcome = match &result {
-        Ok(outcome) if outcome.is_duplicate() => "a duplicate".to_owned(),
-        Ok(_) => "committed".to_owned(),
-        Err(error) => format!("rolled back: {error}"),
-    };
-    println!("   {outcome} after {:?}", started.elapsed());
+#[handler(consumer = "shipping")]
+async fn cancel(event: OrderCancelled) -> Result<(), HandlerError> {
+    println!("      handler: cancels the {}", event.item);
+    Ok(())
+}
+
+/// Around the inbox: sees each delivery, and each failure as an `Err`.
+async fn log(delivery: Delivery, next: Next) -> Result<DeliveryOutcome, BoxError> {
+    println!("   log: attempt {}", delivery.attempt());
+    let result = next.run(delivery).await;
+    match &result {
+        Ok(outcome) => println!("   log: {:?}", outcome.messages()),
+        Err(error) => println!("   log: rolled back: {error}"),
+    }
     result
 }
 
-/// Writes a row for the message. The row commits with the handler's own work.
-async fn write_audit(
+/// Inside the inbox: sees only new messages. Its row commits with the handler's work.
+async fn audit(
     delivery: TransactionalDelivery,
-    next: TransactionService,
+    next: Next<TransactionalDelivery>,
 ) -> Result<HandledDelivery, BoxError> {
-    let tx: &DatabaseTransaction = delivery.tx().ok_or("there is no SeaORM transaction")?;
+    let handled = next.run(delivery).await?;
+    let cx = handled.context();
     let row = audit::ActiveModel {
-        message_id: Set(delivery.context().message_id()),
+        message_id: Set(cx.message_id()),
         ..Default::default()
     };
-    row.insert(tx).await?;
-    println!("      audit: writes a row in the handler's transaction");
-    next.oneshot(delivery).await
+    // The handler's transaction. For `cancel`, which has none, it begins now.
+    row.insert(cx.begin().await?).await?;
+    println!("      audit: writes a row");
+    Ok(handled)
 }
 
 #[tokio::main]
@@ -95,36 +104,53 @@ async fn main() -> Result<(), BoxError> {
     let bus = Bus::new(db.clone());
     bus.migrate().await?;
 
-    // A layer wraps those that are added before it.
-    let consumer = handlers![pack]
-        // Around the inbox: they see each delivery.
-        .layer(MapRequestLayer::new(|delivery: Delivery| {
-            println!("   delivery: attempt {}", delivery.attempt());
-            delivery
-        }))
-        .layer(MapFutureLayer::new(print_outcome))
-        // In the transaction: they do not see duplicates.
-        .layer_in_transaction(TimeoutLayer::new(Duration::from_millis(200)))
-        .layer_in_transaction(layer_fn(|next: TransactionService| {
-            service_fn(move |delivery| write_audit(delivery, next.clone()))
-        }));
-    let broker = MemoryBroker::new();
-    let runtime = bus.runtime().broker(broker.clone()).consumer(consumer);
-    let running = runtime.start().await?;
+    // Only `ship` has the time-out. Without `InboxLayer`, the stack does not compile.
+    let timeout = TimeoutLayer::new(Duration::from_millis(200));
+    let shipping = handlers![ship.layer(timeout), cancel].stack(|router| {
+        ServiceBuilder::new()
+            .concurrency_limit(8)
+            .layer(InboxLayer::new(&bus))
+            .layer(middleware::from_fn(audit))
+            .service(router)
+    });
 
-    println!("1. A kettle is packed.");
-    let kettle = place_order(&bus, "kettle").await?;
-    sleep(Duration::from_secs(1)).await;
+    // These layers wrap all consumers. The first one tells `main` of each success.
+    let (success, mut successes) = mpsc::unbounded_channel();
+    let layers = ServiceBuilder::new()
+        .map_response(move |outcome| {
+            let _ = success.send(());
+            outcome
+        })
+        .layer(middleware::from_fn(log));
+    let running = bus
+        .runtime()
+        .consumer(shipping)
+        .layer(layers)
+        .start()
+        .await?;
+
+    println!("1. A kettle is shipped.");
+    let (id, kettle) = (
+        Uuid::now_v7(),
+        OrderPlaced {
+            item: "kettle".into(),
+        },
+    );
+    publish(&bus, id, &kettle).await?;
+    successes.recv().await;
 
     println!("\n2. The same message arrives again. The inbox drops it.");
-    broker.duplicate(kettle);
-    sleep(Duration::from_secs(1)).await;
+    publish(&bus, id, &kettle).await?;
+    successes.recv().await;
 
-    println!(
-        "\n3. A piano takes too long. The time-out rolls back, and the message is tried again."
-    );
-    place_order(&bus, "piano").await?;
-    sleep(Duration::from_secs(1)).await;
+    println!("\n3. A piano takes too long. The time-out rolls back, and the message is retried.");
+    let item = "piano".to_owned();
+    publish(&bus, Uuid::now_v7(), &OrderPlaced { item }).await?;
+    successes.recv().await;
+
+    println!("\n4. The kettle is cancelled, by a handler without a transaction.");
+    publish(&bus, Uuid::now_v7(), &OrderCancelled { item: kettle.item }).await?;
+    successes.recv().await;
 
     running.stop().await?;
     let rows = audit::Entity::find().count(&db).await?;
@@ -132,10 +158,9 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn place_order(bus: &Bus, item: &str) -> Result<Uuid, BoxError> {
+async fn publish(bus: &Bus, id: Uuid, event: &impl IntegrationEvent) -> Result<(), BoxError> {
     let tx = bus.begin().await?;
-    let item = item.to_owned();
-    let message_id = bus.publish(&tx, &OrderPlaced { item }).await?;
-    tx.commit().await?;
-    Ok(message_id)
+    bus.publish_with(&tx, event, PublishOptions::new().id(id))
+        .await?;
+    Ok(tx.commit().await?)
 }

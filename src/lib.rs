@@ -41,7 +41,8 @@ pub use outbox_seaorm::{
 // Handling.
 pub use outbox_core::{
     Backoff, Consumer, ConsumerError, Context, Envelope, FromDelivery, HandlerCall, HandlerError,
-    HandlerErrorKind, HandlerOptions, Headers, Rejection, Requirements, State, VersionError,
+    HandlerErrorKind, HandlerOptions, Headers, MissingVersions, Rejection, Requirements, State,
+    Unavailable, VersionError,
     broker::{Origin, StartAt},
     handlers,
 };
@@ -49,16 +50,14 @@ pub use outbox_macros::handler;
 
 // Layers.
 pub use outbox_core::{
-    BoxError, BoxedService, Delivery, DeliveryError, DeliveryErrorKind, DeliveryLayer,
-    DeliveryOutcome, DeliveryService, HandledDelivery, TransactionLayer, TransactionService,
-    TransactionalDelivery,
+    BoxError, Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, HandledDelivery,
+    InboxLayer, TransactionalDelivery, middleware,
 };
 
 // Running.
 pub use outbox_core::{
     Broker, ConsumerState, ConsumerStatus, DeadKeyPolicy, DispatchError, Dispatched, Health,
-    HealthReport, MemoryBroker, RelayOptions, RelayState, RelayStatus, Running, RuntimeError,
-    Stopped,
+    HealthReport, RelayOptions, RelayState, RelayStatus, Running, RuntimeError, Stopped,
     broker::{BrokerError, BrokerErrorKind},
 };
 #[cfg(feature = "nats")]

@@ -1,4 +1,4 @@
-//! The brokers behave as the trait says: JetStream on a real server, and the one in the process.
+//! The brokers behave as the trait says: JetStream on a real server, and the one in the database.
 
 use outbox_core::{
     broker::{Publisher, PublishingBroker, WireMessage},
@@ -6,19 +6,6 @@ use outbox_core::{
 };
 use outbox_tests::unique;
 use uuid::Uuid;
-
-/// Both brokers store a repeated message once.
-async fn a_repeat_is_recognised<B: PublishingBroker>(setup: Setup<B>) {
-    let publisher = setup.broker.publisher().await.expect("a publisher");
-    let message = WireMessage {
-        id: Some(Uuid::new_v4()),
-        subject: format!("{}.orders.placed", setup.prefix),
-        ..WireMessage::default()
-    };
-    let first = publisher.publish(message.clone()).await.expect("published");
-    let again = publisher.publish(message).await.expect("published");
-    assert_eq!((first.duplicate, again.duplicate), (false, true));
-}
 
 mod jetstream {
     use outbox_nats::{JetStream, StreamSpec};
@@ -41,24 +28,16 @@ mod jetstream {
 
     #[tokio::test]
     async fn a_repeat_is_recognised() {
-        super::a_repeat_is_recognised(setup().await).await;
-    }
-}
-
-mod memory {
-    use outbox_core::MemoryBroker;
-
-    use super::*;
-
-    async fn setup() -> Setup<MemoryBroker> {
-        Setup::new(MemoryBroker::new(), unique("conf"))
-    }
-
-    outbox_core::broker_conformance!(setup);
-
-    #[tokio::test]
-    async fn a_repeat_is_recognised() {
-        super::a_repeat_is_recognised(setup().await).await;
+        let setup = setup().await;
+        let publisher = setup.broker.publisher().await.expect("a publisher");
+        let message = WireMessage {
+            id: Some(Uuid::new_v4()),
+            subject: format!("{}.orders.placed", setup.prefix),
+            ..WireMessage::default()
+        };
+        let first = publisher.publish(message.clone()).await.expect("published");
+        let again = publisher.publish(message).await.expect("published");
+        assert_eq!((first.duplicate, again.duplicate), (false, true));
     }
 }
 

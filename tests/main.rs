@@ -3,6 +3,7 @@
 
 mod broker;
 mod conformance;
+mod consume;
 mod faults;
 mod guarantees;
 #[path = "harness/tests.rs"]

@@ -16,5 +16,5 @@ groups:
       - alert: HandlersFail
         for: 10m
         expr: |
-          sum by (consumer, type) (rate(outbox_deliveries_total{result="retry"}[10m]))
+          sum by (consumer, type) (rate(outbox_deliveries_total{result=~"retry|unavailable"}[10m]))
             > 0.1 * sum by (consumer, type) (rate(outbox_deliveries_total[10m]))

@@ -45,6 +45,45 @@ pub struct Envelope<T> {
 }
 
 impl<T> Envelope<T> {
+    /// The envelope of a new message in a unit test.
+    pub(crate) fn for_tests(payload: T) -> Self {
+        let id = Uuid::now_v7();
+        Self {
+            id,
+            event_type: "test".to_owned(),
+            version: 1,
+            subject: "test".to_owned(),
+            source: "test".to_owned(),
+            key: None,
+            occurred_at: SystemTime::now(),
+            correlation_id: id.to_string(),
+            causation_id: None,
+            trace: TraceContext::default(),
+            content_type: "application/json".to_owned(),
+            headers: Headers::new(),
+            payload,
+        }
+    }
+
+    /// A copy with another payload.
+    pub(crate) fn with_payload<U>(&self, payload: U) -> Envelope<U> {
+        Envelope {
+            id: self.id,
+            event_type: self.event_type.clone(),
+            version: self.version,
+            subject: self.subject.clone(),
+            source: self.source.clone(),
+            key: self.key.clone(),
+            occurred_at: self.occurred_at,
+            correlation_id: self.correlation_id.clone(),
+            causation_id: self.causation_id.clone(),
+            trace: self.trace.clone(),
+            content_type: self.content_type.clone(),
+            headers: self.headers.clone(),
+            payload,
+        }
+    }
+
     /// Replaces the payload.
     pub fn map<U>(self, f: impl FnOnce(T) -> U) -> Envelope<U> {
         let Self {

@@ -10,6 +10,7 @@ pub mod broker;
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 pub mod error;
+pub mod middleware;
 pub mod store;
 pub mod subject;
 pub mod wire;
@@ -25,7 +26,6 @@ mod envelope;
 mod event;
 mod handler;
 mod headers;
-mod memory;
 mod pauses;
 mod policy;
 mod relay;
@@ -39,20 +39,19 @@ pub use admin::{
 };
 pub use broker::Broker;
 pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
-pub use consumer::{
-    BoxedService, Consumer, ConsumerError, ConsumerState, ConsumerStatus, Delivery, DeliveryError,
-    DeliveryErrorKind, DeliveryLayer, DeliveryOutcome, DeliveryService, HandledDelivery,
-    TransactionLayer, TransactionService, TransactionalDelivery,
-};
+pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};
 pub use envelope::{Envelope, TraceContext};
 pub use error::BoxError;
 pub use event::{IntegrationEvent, OrderingKey};
 pub use handler::{
-    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, Rejection,
-    Requirements, State, VersionError,
+    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions,
+    MissingVersions, Rejection, Requirements, State, Unavailable, VersionError,
 };
 pub use headers::Headers;
-pub use memory::{MemoryBroker, MemoryHandle, MemoryPublisher, MemorySubscription};
+pub use middleware::{
+    Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, HandledDelivery, InboxLayer,
+    TransactionalDelivery,
+};
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
@@ -68,19 +67,24 @@ pub mod __private {
         option::Option::{self, None, Some},
         primitive::{bool, str, u8, u16},
         result::Result::{self, Err, Ok},
+        task::{Context as TaskContext, Poll},
         vec::Vec,
     };
 
     pub use serde::{Serialize, de::DeserializeOwned};
+    pub use tower::Service;
 
     pub use crate::{
         envelope::Envelope,
         error::DecodeError,
         event::{IntegrationEvent, OrderingKey},
         handler::{
-            About, AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
-            HandlerCall, HandlerError, HandlerFuture, HandlerOptions, HandlerReturn, Requirements,
-            check,
+            AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
+            HandlerCall, HandlerError, HandlerFuture, HandlerInfo, HandlerOptions, HandlerReturn,
+            Requirements, check,
+        },
+        middleware::{
+            DeliveryError, HandledDelivery, ServiceFuture, TransactionalDelivery, call_handler,
         },
     };
 

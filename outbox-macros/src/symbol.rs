@@ -23,12 +23,20 @@ pub(crate) const HANDLER: &str = "handler";
 pub(crate) const CONSUMER: &str = "consumer";
 pub(crate) const MAX_ATTEMPTS: &str = "max_attempts";
 pub(crate) const MAX_CRASHES: &str = "max_crashes";
+pub(crate) const MAX_WAIT: &str = "max_wait";
 pub(crate) const BACKOFF: &str = "backoff";
 pub(crate) const TIMEOUT: &str = "timeout";
 
 /// All options of `#[handler(..)]`.
-pub(crate) const HANDLER_OPTIONS: &[&str] =
-    &[CONSUMER, MAX_ATTEMPTS, MAX_CRASHES, BACKOFF, TIMEOUT, CRATE];
+pub(crate) const HANDLER_OPTIONS: &[&str] = &[
+    CONSUMER,
+    MAX_ATTEMPTS,
+    MAX_CRASHES,
+    MAX_WAIT,
+    BACKOFF,
+    TIMEOUT,
+    CRATE,
+];
 
 /// Options of a whole consumer. They are methods of `Consumer`.
 pub(crate) const CONSUMER_OPTIONS: &[&str] = &[

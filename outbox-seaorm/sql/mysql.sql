@@ -9,7 +9,7 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
     target VARCHAR(64) NOT NULL,
     seq BIGINT,
-    reason VARCHAR(16) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     due_at DATETIME(6) NOT NULL,
     attempts INT NOT NULL,
     first_error TEXT,
@@ -45,6 +45,7 @@ CREATE TABLE IF NOT EXISTS `inbox` (
     consumer VARCHAR(255) NOT NULL,
     processed_at DATETIME(6) NOT NULL,
     fingerprint BINARY(16),
+    transaction_id BIGINT,
     PRIMARY KEY (message_id, consumer),
     KEY `inbox_processed` (processed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
@@ -64,6 +65,9 @@ CREATE TABLE IF NOT EXISTS `inbox_attempt` (
     last_start BINARY(16),
     exclusive_until DATETIME(6),
     last_end BINARY(16),
+    waits INT,
+    waiting_since DATETIME(6),
+    transaction_ended INT,
     PRIMARY KEY (message_id, consumer),
     KEY `inbox_attempt_changed` (changed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
@@ -160,7 +164,7 @@ CREATE TABLE IF NOT EXISTS `queue_dead` (
     origin_seq BIGINT NOT NULL,
     stored_at BIGINT NOT NULL,
     replays INT NOT NULL,
-    reason VARCHAR(16) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     error TEXT NOT NULL,
     first_error TEXT NOT NULL,
     attempts BIGINT NOT NULL,
@@ -232,3 +236,19 @@ CREATE TABLE IF NOT EXISTS `outbox_replay` (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
 INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 9, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 9) AND NOT EXISTS (SELECT t.holder FROM `outbox_lease` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.taken_at FROM `outbox_lease` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.per_minute FROM `outbox_lease` AS t WHERE 1 = 0);
+
+CREATE TABLE IF NOT EXISTS `inbox_tombstone` (
+    consumer VARCHAR(255) NOT NULL,
+    fingerprint BINARY(16) NOT NULL,
+    origin_stream VARCHAR(255) NOT NULL,
+    origin_seq BIGINT NOT NULL,
+    stored_at BIGINT NOT NULL,
+    dead_at DATETIME(6) NOT NULL,
+    PRIMARY KEY (consumer, fingerprint)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+ALTER TABLE `queue_dead` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL;
+
+ALTER TABLE `outbox_held` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL;
+
+INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 10, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM `inbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM `inbox_attempt` AS t WHERE 1 = 0);

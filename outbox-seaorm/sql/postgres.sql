@@ -46,6 +46,7 @@ CREATE TABLE IF NOT EXISTS "inbox" (
     consumer TEXT COLLATE "C" NOT NULL,
     processed_at TIMESTAMPTZ(6) NOT NULL,
     fingerprint UUID,
+    transaction_id BIGINT,
     PRIMARY KEY (message_id, consumer)
 );
 
@@ -66,6 +67,9 @@ CREATE TABLE IF NOT EXISTS "inbox_attempt" (
     last_start UUID,
     exclusive_until TIMESTAMPTZ(6),
     last_end UUID,
+    waits INTEGER,
+    waiting_since TIMESTAMPTZ(6),
+    transaction_ended INTEGER,
     PRIMARY KEY (message_id, consumer)
 );
 
@@ -248,3 +252,15 @@ CREATE TABLE IF NOT EXISTS "outbox_replay" (
 );
 
 INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 9, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 9) AND NOT EXISTS (SELECT t.holder FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.taken_at FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.per_minute FROM "outbox_lease" AS t WHERE 1 = 0);
+
+CREATE TABLE IF NOT EXISTS "inbox_tombstone" (
+    consumer TEXT COLLATE "C" NOT NULL,
+    fingerprint UUID NOT NULL,
+    origin_stream TEXT COLLATE "C" NOT NULL,
+    origin_seq BIGINT NOT NULL,
+    stored_at BIGINT NOT NULL,
+    dead_at TIMESTAMPTZ(6) NOT NULL,
+    PRIMARY KEY (consumer, fingerprint)
+);
+
+INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);

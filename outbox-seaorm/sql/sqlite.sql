@@ -48,6 +48,7 @@ CREATE TABLE IF NOT EXISTS "inbox" (
     consumer TEXT NOT NULL,
     processed_at INTEGER NOT NULL,
     fingerprint BLOB,
+    transaction_id INTEGER,
     PRIMARY KEY (message_id, consumer)
 ) STRICT, WITHOUT ROWID;
 
@@ -68,6 +69,9 @@ CREATE TABLE IF NOT EXISTS "inbox_attempt" (
     last_start BLOB,
     exclusive_until INTEGER,
     last_end BLOB,
+    waits INTEGER,
+    waiting_since INTEGER,
+    transaction_ended INTEGER,
     PRIMARY KEY (message_id, consumer)
 ) STRICT, WITHOUT ROWID;
 
@@ -238,3 +242,15 @@ CREATE TABLE IF NOT EXISTS "outbox_replay" (
 ) STRICT, WITHOUT ROWID;
 
 INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 9, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 9) AND NOT EXISTS (SELECT t.holder FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.taken_at FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.per_minute FROM "outbox_lease" AS t WHERE 1 = 0);
+
+CREATE TABLE IF NOT EXISTS "inbox_tombstone" (
+    consumer TEXT NOT NULL,
+    fingerprint BLOB NOT NULL,
+    origin_stream TEXT NOT NULL,
+    origin_seq INTEGER NOT NULL,
+    stored_at INTEGER NOT NULL,
+    dead_at INTEGER NOT NULL,
+    PRIMARY KEY (consumer, fingerprint)
+) STRICT, WITHOUT ROWID;
+
+INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);

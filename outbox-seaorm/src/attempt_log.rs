@@ -5,16 +5,16 @@
 
 use outbox_core::{
     error::StoreError,
-    failpoint::Failpoint,
-    store::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore},
+    store::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, Statement, Value};
+use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     clock::{duration_micros, moment},
-    error::{DatabaseError, cause, failed},
+    coalesce::Step,
+    error::{DatabaseError, cause},
     rows,
     text::clip,
 };
@@ -36,7 +36,11 @@ impl AttemptStore for SeaOrm {
         Ok(AttemptLog {
             attempts: count(0),
             open_starts: count(1),
-            lone_starts: count(2),
+            isolated_starts: count(2),
+            waits: count(8),
+            transaction_ended: count(9) > 0,
+            running: count(10) > 0,
+            waiting_since: rows::int(row, 11).map(moment),
             uncounted: count(3),
             first_error: rows::text(row, 4),
             last_error: rows::text(row, 5),
@@ -45,17 +49,25 @@ impl AttemptStore for SeaOrm {
         })
     }
 
-    async fn open_start(
+    async fn start_attempt(
         &self,
         consumer: &str,
         id: Uuid,
         start: &AttemptStart,
     ) -> Result<bool, StoreError> {
+        let step = Step::Start(start.exclusive_for);
+        if start.first
+            && self
+                .coalesced(OPEN, step, consumer, [(id, start.start)])
+                .await
+        {
+            return Ok(true);
+        }
         self.write(OPEN, &record_start(self, consumer, id, start))
             .await
     }
 
-    async fn renew_start(
+    async fn renew_attempt(
         &self,
         consumer: &str,
         id: Uuid,
@@ -65,7 +77,7 @@ impl AttemptStore for SeaOrm {
         self.execute(OPEN, write.update).await.map(drop)
     }
 
-    async fn end_start(
+    async fn finish_attempt(
         &self,
         consumer: &str,
         id: Uuid,
@@ -76,28 +88,19 @@ impl AttemptStore for SeaOrm {
         self.attempt_log(consumer, id).await
     }
 
-    async fn clear_in(
-        &self,
-        tx: &DatabaseTransaction,
-        consumer: &str,
-        id: Uuid,
-    ) -> Result<(), StoreError> {
-        let sql = format!(
-            "DELETE FROM {} WHERE message_id = ? AND consumer = ?",
-            self.tables().attempt
-        );
-        let statement = self.sql(&sql, vec![id.into(), consumer.into()]);
-        tx.execute_raw(statement)
-            .await
-            .map_err(|error| failed(CLEAR, &error))?;
-        Failpoint::after(|| format!("{CLEAR}: DELETE with the effect")).passed();
-        Ok(())
-    }
-
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError> {
+        if let Some(own) = own
+            && self
+                .coalesced(CLEAR, Step::Clear, consumer, [(id, own)])
+                .await
+        {
+            return Ok(());
+        }
+        // A copy must not erase that the original has to become a dead letter.
+        let keep_ended = own.map_or("", |_| " AND transaction_ended IS NULL");
         let sql = format!(
             "DELETE FROM {} WHERE message_id = ? AND consumer = ? \
-             AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?)",
+             AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?){keep_ended}",
             self.tables().attempt,
             self.now()
         );
@@ -107,9 +110,13 @@ impl AttemptStore for SeaOrm {
 }
 
 impl SeaOrm {
-    /// Changes a row of the attempt log, or inserts it if there is none. `false` if there is one that must not
+    /// Changes a row, or inserts it if there is none. `false` if there is one that must not
     /// be changed.
-    async fn write(&self, operation: &'static str, write: &Write) -> Result<bool, StoreError> {
+    pub(crate) async fn write(
+        &self,
+        operation: &'static str,
+        write: &Write,
+    ) -> Result<bool, StoreError> {
         // Another process may insert the row in between; then the second UPDATE finds it.
         for statement in [&write.update, &write.insert, &write.update] {
             match self.execute(operation, statement.clone()).await {
@@ -125,23 +132,22 @@ impl SeaOrm {
 }
 
 /// The UPDATE of a row, and the INSERT if there is none.
-struct Write {
-    update: Statement,
-    insert: Statement,
+pub(crate) struct Write {
+    pub(crate) update: Statement,
+    pub(crate) insert: Statement,
 }
 
 fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     let (dialect, now) = (store.dialect(), store.now());
-    // A start that is still exclusive is running, so it is no crash.
-    let crashed = |starts| format!("CASE WHEN exclusive_until > {now} THEN 0 ELSE {starts} END");
     let sql = format!(
-        "SELECT attempts, {}, {}, uncounted, first_error, last_error, \
-         CASE WHEN first_failed_at IS NOT NULL THEN {} END, CASE WHEN last_failed_at IS NOT NULL THEN {} END \
+        "SELECT attempts, open_starts, lone_starts, uncounted, first_error, last_error, \
+         CASE WHEN first_failed_at IS NOT NULL THEN {} END, CASE WHEN last_failed_at IS NOT NULL THEN {} END, \
+         waits, transaction_ended, CASE WHEN exclusive_until > {now} THEN 1 ELSE 0 END, \
+         CASE WHEN waiting_since IS NOT NULL THEN {} END \
          FROM {} WHERE message_id = ? AND consumer = ?",
-        crashed("open_starts"),
-        crashed("lone_starts"),
         dialect.micros("first_failed_at"),
         dialect.micros("last_failed_at"),
+        dialect.micros("waiting_since"),
         store.tables().attempt
     );
     store.sql(&sql, vec![id.into(), consumer.into()])
@@ -150,7 +156,7 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
 /// Records a start, unless another one is exclusive.
 fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) -> Write {
     let (now, later) = (store.now(), store.later());
-    let (lone, own): (Value, Value) = (i32::from(start.lone).into(), start.start.into());
+    let (lone, own): (Value, Value) = (i32::from(start.isolated).into(), start.start.into());
     // NULL without a time: "until now" would keep out a start that waited for this one's lock, as its now is earlier.
     let exclusive = Some(start.exclusive_for).filter(|time| !time.is_zero());
     let exclusive: Value = exclusive.map(duration_micros).into();
@@ -183,23 +189,45 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
 /// Records an end. If pruning or an operator has removed the row, the new row has this end only.
 fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Write {
     let now = store.now();
-    let (counted, opened) = (i32::from(end.counted), i32::from(end.opened));
-    let lone = i32::from(end.opened && end.lone);
+    let counted = i32::from(matches!(
+        end.charge,
+        Charge::Attempt | Charge::TransactionEnded
+    ));
+    let lone = i32::from(end.opened && end.isolated);
+    // The end of an isolated start closes all open starts.
+    let opened = if lone == 1 {
+        i32::MAX
+    } else {
+        end.opened.into()
+    };
+    let ended: Value = (end.charge == Charge::TransactionEnded).then_some(1).into();
+    let (uncounted, waits) = match end.charge {
+        Charge::Attempt | Charge::TransactionEnded => ("0", None),
+        Charge::Uncounted => ("uncounted + 1", None),
+        Charge::Wait(waits) => ("uncounted", i32::try_from(waits).ok()),
+        Charge::Nothing => ("uncounted", None),
+    };
     let (own, error): (Value, Value) = (end.start.into(), clip(end.error.as_deref()).into());
+    let waiting_since = if end.charge == Charge::Wait(1) {
+        &now
+    } else {
+        "NULL"
+    };
     let failed_at = if end.error.is_some() { &now } else { "NULL" };
-    let uncounted = if end.counted { "0" } else { "uncounted + 1" };
     let update = format!(
-        "attempts = attempts + ?, \
+        "attempts = attempts + ?, waits = COALESCE(?, waits), transaction_ended = COALESCE(?, transaction_ended), \
          open_starts = CASE WHEN open_starts > ? THEN open_starts - ? ELSE 0 END, \
          lone_starts = CASE WHEN lone_starts > ? THEN lone_starts - ? ELSE 0 END, \
          uncounted = {uncounted}, first_error = COALESCE(first_error, ?), last_error = COALESCE(?, last_error), \
          first_failed_at = COALESCE(first_failed_at, {failed_at}), \
          last_failed_at = COALESCE({failed_at}, last_failed_at), \
          exclusive_until = CASE WHEN last_start = ? THEN NULL ELSE exclusive_until END, \
-         last_end = ?, changed_at = {now}"
+         waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ?, changed_at = {now}"
     );
     let changed = vec![
         counted.into(),
+        waits.into(),
+        ended.clone(),
         opened.into(),
         opened.into(),
         lone.into(),
@@ -211,11 +239,18 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Wri
     ];
     let inserted = [
         ("attempts", "?", Some(counted.into())),
-        ("uncounted", "?", Some((1 - counted).into())),
+        (
+            "uncounted",
+            "?",
+            Some(i32::from(end.charge == Charge::Uncounted).into()),
+        ),
+        ("waits", "?", Some(waits.into())),
+        ("transaction_ended", "?", Some(ended)),
         ("first_error", "?", Some(error.clone())),
         ("last_error", "?", Some(error)),
         ("first_failed_at", failed_at, None),
         ("last_failed_at", failed_at, None),
+        ("waiting_since", waiting_since, None),
         ("last_end", "?", Some(own.clone())),
     ];
     let condition = "(last_end IS NULL OR last_end <> ?)";

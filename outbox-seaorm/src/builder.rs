@@ -59,7 +59,7 @@ impl SeaOrm {
 ///     .schema("messaging")
 ///     .prefix("shop_")
 ///     .target("analytics")
-///     .consumer_connections(20)
+///     .max_connections(20)
 ///     .build()?;
 /// # Ok(()) }
 /// ```
@@ -110,16 +110,16 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// The maximum number of connections for handlers. Default 10. Each running handler with a transaction needs one.
-    /// So set this a little higher than the sum of the consumers' `concurrency`.
-    pub fn consumer_connections(mut self, connections: u32) -> Self {
-        self.limits.consumers = connections.max(1);
-        self
-    }
-
-    /// The maximum number of connections for the relay and for outbox's own statements. Default 3.
-    pub fn system_connections(mut self, connections: u32) -> Self {
-        self.limits.system = connections.max(1);
+    /// The maximum number of connections that outbox opens in addition to your pool. Default 14, at least 3.
+    ///
+    /// One connection detects outages and receives notifications. A third of the others, from 1 to 3, are for the relay
+    /// and for outbox's own statements. The rest is for handlers: by default 10. Logical replication needs one more.
+    ///
+    /// Idle connections are closed within a minute, down to at most 4. On SQLite they stay open.
+    pub fn max_connections(mut self, connections: u32) -> Self {
+        let pooled = connections.max(3) - 1;
+        self.limits.system = (pooled / 3).clamp(1, 3);
+        self.limits.consumers = pooled - self.limits.system;
         self
     }
 
@@ -137,7 +137,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// Uses your pool for everything, instead of opening more connections. Handlers that hang can then block the relay.
+    /// Uses your pool for everything, instead of opening more connections. Handlers get at most half of the pool.
     /// On MySQL, if a handler ignores the error of a deadlock, each of its later statements commits separately.
     pub fn share_connections(mut self) -> Self {
         self.limits.shared = true;
@@ -228,6 +228,7 @@ impl SeaOrmBuilder {
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
                 hints: Hints::default(),
+                coalesced: parking_lot::Mutex::default(),
                 #[cfg(feature = "replication")]
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]

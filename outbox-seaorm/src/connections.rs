@@ -3,12 +3,13 @@
 use std::{
     any::Any,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use sea_orm::{DatabaseConnection, DatabaseConnectionType};
 #[cfg(feature = "mysql")]
 use sqlx::mysql::MySqlConnectOptions;
@@ -22,6 +23,9 @@ use tokio::{sync::MutexGuard, time::Instant};
 /// How long a statement waits for SQLite's only writer to end.
 #[cfg(feature = "sqlite")]
 const SQLITE_BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Our connections are closed after they were not needed for so long. sqlx looks once per such period.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How many connections of its own a store may open, and how long it waits.
 #[derive(Debug, Clone, Copy)]
@@ -53,8 +57,12 @@ pub(crate) struct Connections {
     consumers: Mutex<Option<Derived>>,
     system: Mutex<Option<Derived>>,
     writer: Option<tokio::sync::Mutex<()>>,
+    /// When a handler last waited for `writer`.
+    handlers_turn: Mutex<Option<Instant>>,
     abandoned: Mutex<Option<Instant>>,
     outdated: AtomicBool,
+    /// Since when the handlers' pool is observed, and the fewest idle connections that it had since.
+    spare: Mutex<(Instant, usize)>,
 }
 
 /// A pool and the options of the user's pool that it was derived from.
@@ -73,8 +81,10 @@ impl Connections {
             consumers: Mutex::default(),
             system: Mutex::default(),
             writer,
+            handlers_turn: Mutex::default(),
             abandoned: Mutex::default(),
             outdated: AtomicBool::new(false),
+            spare: Mutex::new((Instant::now(), 0)),
         }
     }
 
@@ -90,7 +100,65 @@ impl Connections {
 
     /// The handlers' connections.
     pub(crate) fn consumers(&self) -> DatabaseConnection {
-        self.derived(&self.consumers, self.limits.consumers)
+        let pool = self.derived(&self.consumers, self.limits.consumers, "handlers");
+        if !self.limits.shared {
+            self.close_spare(&pool);
+        }
+        pool
+    }
+
+    /// sqlx uses idle connections in turn. So one message per second would keep all of them from their idle time-out.
+    fn close_spare(&self, pool: &DatabaseConnection) {
+        let mut spare = self.spare.lock();
+        spare.1 = spare.1.min(size(pool).idle);
+        if spare.0.elapsed() > IDLE_TIMEOUT {
+            close_idle(pool, spare.1.saturating_sub(1));
+            *spare = (Instant::now(), usize::MAX);
+        }
+    }
+
+    /// The handlers' pool, if the system's pool is exhausted and handlers use less than half of theirs.
+    ///
+    /// Only on PostgreSQL: on MySQL, the handlers' connections have autocommit off.
+    pub(crate) fn overflow(&self) -> Option<DatabaseConnection> {
+        let in_use = |pool: &DatabaseConnection| {
+            let PoolSize { open, idle, .. } = size(pool);
+            (open as usize).saturating_sub(idle)
+        };
+        let is_needed = !self.limits.shared
+            && self.user.get_database_backend() == sea_orm::DbBackend::Postgres
+            && in_use(&self.system()) >= self.limits.system as usize;
+        is_needed
+            .then(|| self.consumers())
+            .filter(|pool| in_use(pool) < self.limits.consumers as usize / 2)
+    }
+
+    /// How many connections handlers can have at the same time.
+    pub(crate) fn handler_budget(&self) -> u32 {
+        if self.limits.shared {
+            (size(&self.user).max / 2).max(1)
+        } else {
+            self.limits.consumers
+        }
+    }
+
+    /// How many connections this process has, and how many it can need. Both include the user's pool.
+    pub(crate) fn usage(&self) -> (u32, u32) {
+        const MONITOR: u32 = 1;
+        let user = size(&self.user);
+        if self.limits.shared {
+            return (user.open, user.max);
+        }
+        let open = |slot: &Mutex<Option<Derived>>| {
+            slot.lock()
+                .as_ref()
+                .map_or(0, |derived| size(&derived.pool).open)
+        };
+        (
+            user.open + open(&self.consumers) + open(&self.system) + MONITOR,
+            user.max
+                .saturating_add(self.limits.consumers + self.limits.system + MONITOR),
+        )
     }
 
     /// How many there are at most.
@@ -100,7 +168,7 @@ impl Connections {
 
     /// The connections of the relay, the attempt log, probes and pruning.
     pub(crate) fn system(&self) -> DatabaseConnection {
-        self.derived(&self.system, self.limits.system)
+        self.derived(&self.system, self.limits.system, "system")
     }
 
     /// How many there are at most.
@@ -116,6 +184,18 @@ impl Connections {
             Some(writer) => Some(writer.lock().await),
             None => None,
         }
+    }
+
+    /// Whether the next handler has to wait behind the other writers of SQLite. Changing the writer takes a millisecond or
+    /// more, so quick handlers keep their turn for a while.
+    pub(crate) fn handlers_must_queue(&self) -> bool {
+        const TIME_SLICE: Duration = Duration::from_millis(100);
+        let mut turn = self.handlers_turn.lock();
+        let is_over = turn.is_none_or(|since| since.elapsed() > TIME_SLICE);
+        if is_over {
+            *turn = Some(Instant::now());
+        }
+        is_over
     }
 
     /// Waits for `work` as long as a statement may take, and `longer`. On SQLite for ever: it has no
@@ -150,10 +230,7 @@ impl Connections {
     /// Makes new pools for what is to come; what still runs on the old ones keeps them. Not again
     /// soon: a server that is only slow must not be flooded with connections.
     pub(crate) fn abandon(&self) {
-        let mut abandoned = self
-            .abandoned
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut abandoned = self.abandoned.lock();
         if self.writer.is_some()
             || abandoned.is_some_and(|at| at.elapsed() < self.limits.statement_timeout)
         {
@@ -161,7 +238,7 @@ impl Connections {
         }
         *abandoned = Some(Instant::now());
         for slot in [&self.consumers, &self.system] {
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *slot.lock() = None;
         }
     }
 
@@ -173,21 +250,21 @@ impl Connections {
 
     fn renew_now(&self) {
         if self.limits.shared {
-            close_idle(&self.user);
+            close_idle(&self.user, usize::MAX);
         }
         for slot in [&self.consumers, &self.system] {
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *slot.lock() = None;
         }
     }
 
-    fn derived(&self, slot: &Mutex<Option<Derived>>, size: u32) -> DatabaseConnection {
+    fn derived(&self, slot: &Mutex<Option<Derived>>, size: u32, role: &str) -> DatabaseConnection {
         if self.outdated.swap(false, Ordering::AcqRel) {
             self.renew_now();
         }
         if self.limits.shared {
             return self.user.clone();
         }
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.lock();
         // The user's pool may have got new options meanwhile, such as a rotated password.
         let from = connect_options(&self.user);
         if let Some(derived) = slot
@@ -196,15 +273,64 @@ impl Connections {
         {
             return derived.pool.clone();
         }
-        let pool = derive(&self.user, size, self.limits.acquire_timeout);
+        let pool = derive(&self.user, size, role, self.limits.acquire_timeout);
         slot.insert(Derived { pool, from }).pool.clone()
     }
 }
 
-/// Closes the idle connections.
-fn close_idle(user: &DatabaseConnection) {
-    fn close<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) {
-        let mut idle: Vec<_> = std::iter::from_fn(|| pool.try_acquire()).collect();
+#[derive(Default)]
+struct PoolSize {
+    open: u32,
+    idle: usize,
+    max: u32,
+}
+
+fn size(pool: &DatabaseConnection) -> PoolSize {
+    fn of<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) -> PoolSize {
+        PoolSize {
+            open: pool.size(),
+            idle: pool.num_idle(),
+            max: pool.options().get_max_connections(),
+        }
+    }
+    match &pool.inner {
+        #[cfg(feature = "postgres")]
+        DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
+            of(pool.get_postgres_connection_pool())
+        }
+        #[cfg(feature = "mysql")]
+        DatabaseConnectionType::SqlxMySqlPoolConnection(_) => of(pool.get_mysql_connection_pool()),
+        #[cfg(feature = "sqlite")]
+        DatabaseConnectionType::SqlxSqlitePoolConnection(_) => {
+            of(pool.get_sqlite_connection_pool())
+        }
+        _ => PoolSize::default(),
+    }
+}
+
+/// The user's options for one of our connections. Its `application_name` is `outbox`, `role`, and the user's name.
+#[cfg(feature = "postgres")]
+pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
+    let options = PgConnectOptions::clone(&user.connect_options());
+    let name = format!(
+        "outbox {role} {}",
+        options.get_application_name().unwrap_or_default()
+    );
+    options
+        .application_name(name.trim_end())
+        .disable_statement_logging()
+}
+
+/// Closes up to `count` idle connections.
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "mysql")),
+    allow(unused_variables)
+)]
+fn close_idle(user: &DatabaseConnection, count: usize) {
+    fn close<DB: sqlx::Database>(pool: &sqlx::Pool<DB>, count: usize) {
+        let mut idle: Vec<_> = std::iter::from_fn(|| pool.try_acquire())
+            .take(count)
+            .collect();
         for connection in &mut idle {
             connection.close_on_drop();
         }
@@ -212,11 +338,11 @@ fn close_idle(user: &DatabaseConnection) {
     match &user.inner {
         #[cfg(feature = "postgres")]
         DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
-            close(user.get_postgres_connection_pool());
+            close(user.get_postgres_connection_pool(), count);
         }
         #[cfg(feature = "mysql")]
         DatabaseConnectionType::SqlxMySqlPoolConnection(_) => {
-            close(user.get_mysql_connection_pool());
+            close(user.get_mysql_connection_pool(), count);
         }
         // SQLite prepares statements again automatically, and a database in memory ends with its last connection.
         _ => {}
@@ -238,6 +364,11 @@ fn options<DB: sqlx::Database>(
         .clone()
         .max_connections(size)
         .min_connections(0)
+        .idle_timeout(
+            user.options()
+                .get_idle_timeout()
+                .map_or(IDLE_TIMEOUT, |idle| idle.min(IDLE_TIMEOUT)),
+        )
         .test_before_acquire(false);
     match timeout {
         Some(timeout) => options.acquire_timeout(timeout),
@@ -245,13 +376,18 @@ fn options<DB: sqlx::Database>(
     }
 }
 
-fn derive(user: &DatabaseConnection, size: u32, timeout: Option<Duration>) -> DatabaseConnection {
+#[cfg_attr(not(feature = "postgres"), allow(unused_variables))]
+fn derive(
+    user: &DatabaseConnection,
+    size: u32,
+    role: &str,
+    timeout: Option<Duration>,
+) -> DatabaseConnection {
     match &user.inner {
         #[cfg(feature = "postgres")]
         DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
             let user = user.get_postgres_connection_pool();
-            let connect =
-                PgConnectOptions::clone(&user.connect_options()).disable_statement_logging();
+            let connect = postgres_options(user, role);
             let pool = options(user, size, timeout).connect_lazy_with(connect);
             sea_orm::SqlxPostgresConnector::from_sqlx_postgres_pool(pool)
         }

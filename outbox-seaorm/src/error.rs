@@ -10,6 +10,10 @@ use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr, TransactionError};
 
 use crate::text::clip;
 
+/// sqlx hides why it could not connect.
+const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
+    at its connection limit (`max_connections`, `CONNECTION LIMIT`)";
+
 /// What the database or its driver reported, as the source of a
 /// [`StoreError`](outbox_core::error::StoreError).
 ///
@@ -66,9 +70,7 @@ impl From<&DbErr> for DatabaseError {
             DbErr::Conn(RuntimeErr::SqlxError(error))
             | DbErr::Exec(RuntimeErr::SqlxError(error))
             | DbErr::Query(RuntimeErr::SqlxError(error)) => Self::of_driver(error.as_ref()),
-            DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => {
-                Self::text("no connection of the pool became free in time")
-            }
+            DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => Self::text(NO_CONNECTION),
             DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed) => {
                 Self::text("the pool is closed")
             }
@@ -109,9 +111,7 @@ impl DatabaseError {
             sqlx::Error::Protocol(_) => {
                 Self::text("the connection is out of step with its protocol")
             }
-            sqlx::Error::PoolTimedOut => {
-                Self::text("no connection of the pool became free in time")
-            }
+            sqlx::Error::PoolTimedOut => Self::text(NO_CONNECTION),
             sqlx::Error::PoolClosed => Self::text("the pool is closed"),
             sqlx::Error::WorkerCrashed => Self::text("the connection's thread ended"),
             sqlx::Error::BeginFailed => Self::text("BEGIN did not begin a transaction"),

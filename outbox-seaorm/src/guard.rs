@@ -63,8 +63,9 @@ pub(crate) async fn begin(
 pub(crate) async fn begin_unguarded(
     db: DatabaseConnection,
     most: u32,
+    isolation: Option<IsolationLevel>,
 ) -> Result<DatabaseTransaction, StoreError> {
-    let begun = begin_alive(db, most, None).await;
+    let begun = begin_alive(db, most, isolation).await;
     let tx = begun.map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
     Ok(tx)

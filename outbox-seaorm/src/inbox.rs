@@ -8,7 +8,7 @@ use std::{
 use outbox_core::{
     error::StoreError,
     failpoint::Failpoint,
-    store::{Identity, InboxStore, MessageKey, Pool, Pruned, Recorded, Store as _},
+    store::{Identity, InboxStore, InboxWriter, MessageKey, Pool, Pruned, Recorded, Store as _},
 };
 use sea_orm::{
     ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, QueryResult, Statement,
@@ -18,13 +18,16 @@ use uuid::Uuid;
 use crate::{
     Clock, ManualClock, SeaOrm,
     clock::{duration_micros, moment, to_duration},
-    dialect::{Column, Items, binds},
+    coalesce::Step,
+    connection_limit,
+    dialect::{Column, Items, binds, padded},
     error::{failed, is_duplicate},
     rows,
     tables::{Table, Tables},
 };
 
 pub(crate) const RECORD: &str = "record a message in the inbox";
+const RECORD_AFTER: &str = "record a handled message in the inbox";
 const LOOK_UP: &str = "look messages up in the inbox";
 const PRUNE: &str = "prune the inbox";
 const HANDLED: &str = "look for what a consumer has handled";
@@ -33,10 +36,10 @@ impl InboxStore for SeaOrm {
     async fn record(
         &self,
         tx: &DatabaseTransaction,
-        consumer: &str,
+        writer: InboxWriter<'_>,
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
-        let recorded = record(self, tx, consumer, messages).await;
+        let recorded = record(self, tx, writer, messages).await;
         let recorded = recorded.map_err(|error| failed(RECORD, &error))?;
         Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
         Ok(recorded)
@@ -45,31 +48,54 @@ impl InboxStore for SeaOrm {
     /// The guard and the row of a single message take one round trip.
     async fn begin_recorded(
         &self,
-        consumer: &str,
+        writer: InboxWriter<'_>,
         messages: &[MessageKey],
     ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
         let message = match messages {
             // In the text of a statement a NUL character would end it.
-            [message] if !consumer.contains('\0') => *message,
+            [message] if !writer.consumer.contains('\0') => *message,
             _ => {
                 let tx = self.begin(Pool::Consumer).await?;
-                let recorded = self.record(&tx, consumer, messages).await?;
+                let recorded = self.record(&tx, writer, messages).await?;
                 return Ok((tx, recorded));
             }
         };
-        let tx = self.begin_handling().await?;
-        let guard = self.handling_guard();
-        let row = (message.id(), message.fingerprint());
-        let recorded = async {
-            if insert_guarded(self, &tx, guard, consumer, row).await? {
-                return Ok(Recorded::New);
-            }
-            let recorded = record(self, &tx, consumer, &[message]).await?;
-            Ok(recorded.first().copied().unwrap_or(Recorded::Before))
-        };
+        let tx = self.begin_handling(None).await?;
+        let recorded = record_guarded(self, &tx, self.handling_guard(), writer, message);
         let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
         Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
         Ok((tx, vec![recorded]))
+    }
+
+    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+        self.coalesced(
+            RECORD_AFTER,
+            Step::Record,
+            consumer,
+            messages.iter().map(row).collect::<Vec<_>>(),
+        )
+        .await
+    }
+
+    async fn is_committed(
+        &self,
+        writer: InboxWriter<'_>,
+        message: MessageKey,
+    ) -> Result<bool, StoreError> {
+        let statement = written_by(self, "SELECT 1", writer, &[message]);
+        Ok(!self.query(LOOK_UP, statement).await?.is_empty())
+    }
+
+    fn handler_connections(&self) -> usize {
+        self.inner.connections.handler_budget() as usize
+    }
+
+    fn has_single_writer(&self) -> bool {
+        self.dialect().backend() == DbBackend::Sqlite
+    }
+
+    async fn check_connection_limit(&self) -> Result<Option<String>, StoreError> {
+        connection_limit::check(self).await
     }
 
     async fn look_up(
@@ -77,6 +103,10 @@ impl InboxStore for SeaOrm {
         consumer: &str,
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
+        let rows: Vec<_> = messages.iter().map(row).collect();
+        if self.coalesced(LOOK_UP, Step::IsNew, consumer, rows).await {
+            return Ok(vec![Recorded::New; messages.len()]);
+        }
         let ids = messages
             .iter()
             .flat_map(|message| [message.id(), message.id_in_source()]);
@@ -87,12 +117,12 @@ impl InboxStore for SeaOrm {
         let known = |message: &MessageKey| match found.get(&message.id()) {
             None => Recorded::New,
             Some(recorded) => match message.compare(*recorded) {
-                Identity::Same => Recorded::Before,
+                Identity::Same => Recorded::Duplicate,
                 Identity::OtherContent => Recorded::ReusedId,
                 Identity::OtherSource => match found.get(&message.id_in_source()) {
                     None => Recorded::New,
                     Some(recorded) if message.compare(*recorded) == Identity::Same => {
-                        Recorded::Before
+                        Recorded::Duplicate
                     }
                     Some(_) => Recorded::ReusedId,
                 },
@@ -194,7 +224,7 @@ fn by_id(rows: &[QueryResult]) -> HashMap<Uuid, Option<Uuid>> {
 async fn record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    consumer: &str,
+    writer: InboxWriter<'_>,
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, DbErr> {
     let mut recorded = vec![None; messages.len()];
@@ -213,9 +243,9 @@ async fn record(
         if rows.is_empty() {
             break;
         }
-        let fresh = insert(store, tx, consumer, &rows).await?;
+        let fresh = insert(store, tx, writer, &rows).await?;
         let old = rows.iter().zip(&fresh).filter(|(_, fresh)| !**fresh);
-        let mut there = match store.fingerprints(consumer, old.map(|((id, _), _)| *id)) {
+        let mut there = match store.fingerprints(writer.consumer, old.map(|((id, _), _)| *id)) {
             Some(statement) => by_id(&tx.query_all_raw(statement).await?),
             None => HashMap::new(),
         };
@@ -234,12 +264,12 @@ async fn record(
                 others.insert(row.0);
             }
             recorded[index] = match identity {
-                Identity::Same => Some(Recorded::Before),
+                Identity::Same => Some(Recorded::Duplicate),
                 Identity::OtherContent => Some(Recorded::ReusedId),
                 Identity::OtherSource => None,
             };
         }
-        keep(store, tx, consumer, &others).await?;
+        keep(store, tx, writer.consumer, &others).await?;
     }
     let unknown = Recorded::ReusedId;
     Ok(recorded
@@ -255,7 +285,7 @@ async fn record(
 async fn insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    consumer: &str,
+    writer: InboxWriter<'_>,
     rows: &[(Uuid, Uuid)],
 ) -> Result<Vec<bool>, DbErr> {
     let (ids, fingerprints): (Vec<Uuid>, Vec<Uuid>) = rows.iter().copied().unzip();
@@ -264,7 +294,11 @@ async fn insert(
         Column::new("fingerprint", Items::Ids(fingerprints)),
         Column::new(
             "consumer",
-            Items::Texts(vec![consumer.to_owned(); rows.len()]),
+            Items::Texts(vec![writer.consumer.to_owned(); rows.len()]),
+        ),
+        Column::new(
+            "transaction_id",
+            Items::Numbers(vec![writer.transaction; rows.len()]),
         ),
         Column::constant("processed_at", store.now()),
     ];
@@ -288,7 +322,7 @@ async fn insert(
         fresh.push(false);
     } else {
         for row in rows {
-            fresh.extend(Box::pin(insert(store, tx, consumer, &[*row])).await?);
+            fresh.extend(Box::pin(insert(store, tx, writer, &[*row])).await?);
         }
     }
     Ok(fresh)
@@ -302,14 +336,60 @@ fn is_new(inserted: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
     }
 }
 
-/// Sets the guard of a transaction and inserts a row, in one round trip: statements without parameters can go together.
-pub(crate) async fn insert_guarded(
+/// Runs the statements of `guard`, and records one message.
+pub(crate) async fn record_guarded(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    guard: &'static str,
-    consumer: &str,
+    guard: &str,
+    writer: InboxWriter<'_>,
+    message: MessageKey,
+) -> Result<Recorded, DbErr> {
+    if insert_guarded(store, tx, guard, writer, row(&message)).await? {
+        return Ok(Recorded::New);
+    }
+    let recorded = record(store, tx, writer, &[message]).await?;
+    Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
+}
+
+fn row(message: &MessageKey) -> (Uuid, Uuid) {
+    (message.id(), message.fingerprint())
+}
+
+/// A statement that begins with `verb`, for the rows that `writer` has written for `messages`.
+pub(crate) fn written_by(
+    store: &SeaOrm,
+    verb: &str,
+    writer: InboxWriter<'_>,
+    messages: &[MessageKey],
+) -> Statement {
+    let list = binds(padded(messages).count());
+    let sql = format!(
+        "{verb} FROM {} WHERE consumer = ? AND transaction_id = ? AND message_id IN ({list}, {list}) AND fingerprint IN ({list})",
+        store.tables().inbox
+    );
+    let mut values = vec![writer.consumer.into(), writer.transaction.into()];
+    for column in [
+        MessageKey::id,
+        MessageKey::id_in_source,
+        MessageKey::fingerprint,
+    ] {
+        values.extend(padded(messages).map(|message| column(message).into()));
+    }
+    store.sql(&sql, values)
+}
+
+/// Sets the guard of a transaction and inserts a row, in one round trip: statements without parameters can go together.
+async fn insert_guarded(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    guard: &str,
+    writer: InboxWriter<'_>,
     (id, fingerprint): (Uuid, Uuid),
 ) -> Result<bool, DbErr> {
+    let InboxWriter {
+        consumer,
+        transaction,
+    } = writer;
     let (values, conflict) = match store.dialect().backend() {
         DbBackend::Postgres => {
             // In an `E''` string, a backslash is always an escape character.
@@ -327,12 +407,13 @@ pub(crate) async fn insert_guarded(
         // SQLite has no round trip to save.
         _ => {
             tx.execute_unprepared(guard).await?;
-            return Ok(insert(store, tx, consumer, &[(id, fingerprint)]).await? == [true]);
+            return Ok(insert(store, tx, writer, &[(id, fingerprint)]).await? == [true]);
         }
     };
     let (inbox, now) = (&store.tables().inbox, store.now());
     let sql = format!(
-        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, processed_at) VALUES ({values}, {now}) {conflict}"
+        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, transaction_id, processed_at) \
+         VALUES ({values}, {transaction}, {now}) {conflict}"
     );
     is_new(tx.execute_unprepared(&sql).await)
 }
@@ -377,9 +458,19 @@ async fn old_rows(
     let epoch = ManualClock::new(SystemTime::UNIX_EPOCH);
     let from = dialect.later(&dialect.now(&Clock::Manual(epoch)), "?");
     let until = dialect.later(&store.now(), "?");
+    let Tables {
+        inbox, tombstone, ..
+    } = store.tables();
+    let not_dead = if table == inbox {
+        format!(
+            "AND NOT EXISTS (SELECT 1 FROM {tombstone} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
+        )
+    } else {
+        String::new()
+    };
     let sql = format!(
-        "SELECT message_id, consumer, {} FROM {table} WHERE {column} >= {from} AND {column} < {until} \
-         AND ({column} > {from} OR (message_id, consumer) > (?, ?)) \
+        "SELECT message_id, consumer, {} FROM {table} AS t WHERE {column} >= {from} AND {column} < {until} \
+         AND ({column} > {from} OR (message_id, consumer) > (?, ?)) {not_dead} \
          ORDER BY {column}, message_id, consumer LIMIT ?",
         dialect.micros(column),
     );

@@ -29,6 +29,9 @@ mod guard;
 mod hints;
 mod in_flight;
 
+mod batches;
+mod coalesce;
+mod connection_limit;
 mod inbox;
 mod migrate;
 mod ordered;
@@ -40,8 +43,8 @@ mod queue;
 mod replication;
 mod retry;
 mod rows;
-mod savepoints;
 mod schema;
+mod shared_transaction;
 mod store;
 mod system_transaction;
 mod tables;
@@ -49,6 +52,7 @@ mod tables;
 #[doc(hidden)]
 pub mod testing;
 mod text;
+mod tombstones;
 mod transaction;
 mod uncancelled;
 mod versions;

@@ -1,13 +1,12 @@
 //! Writing events in transactions, and what else each process asks of its store.
 
-use std::{convert::Infallible, error::Error, pin::pin, time::Duration};
+use std::{convert::Infallible, error::Error, time::Duration};
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{OpenTx, OutboxRecord, Pool, Store},
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
-use tokio::time::timeout;
 
 use crate::{
     error::{self, failed, is_outdated, refused},
@@ -18,9 +17,6 @@ use crate::{
     store::{SeaOrm, overdue},
     transaction::Transaction,
 };
-
-/// How long a transaction on SQLite keeps its turn while it begins.
-const TURN: Duration = Duration::from_secs(1);
 
 impl Store for SeaOrm {
     type Tx = DatabaseTransaction;
@@ -54,33 +50,13 @@ impl Store for SeaOrm {
     async fn begin(&self, pool: Pool) -> Result<DatabaseTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
         if pool != Pool::Consumer {
-            let store = self.clone();
-            let begin = async move {
-                let connections = &store.inner.connections;
-                let mut begun = pin!(guard::begin(
-                    connections.user().clone(),
-                    store.dialect().guard(false)
-                ));
-                let turn = async {
-                    let _writer = connections.writer().await;
-                    begun.as_mut().await
-                };
-                // Not for longer: the relay needs its turn, too, and this may wait for a connection.
-                match timeout(TURN, turn).await {
-                    Ok(begun) => begun,
-                    Err(_) => begun.await,
-                }
-            };
-            if self.dialect().backend() != DbBackend::Sqlite {
-                return begin.await;
-            }
-            // In a separate task. Otherwise a caller that stops polling would block the relay's writes.
-            return tokio::spawn(begin).await.unwrap_or_else(|_| {
-                let message = "the tokio runtime has ended, or the database driver panicked";
-                Err(refused(StoreErrorKind::Unavailable, guard::BEGIN, message))
-            });
+            let (db, guard) = (
+                self.inner.connections.user().clone(),
+                self.dialect().guard(false),
+            );
+            return self.in_turn(move || guard::begin(db.clone(), guard)).await;
         }
-        let tx = self.begin_handling().await?;
+        let tx = self.begin_handling(None).await?;
         let guarded = guard::set(tx, self.handling_guard());
         let guarded = self
             .inner

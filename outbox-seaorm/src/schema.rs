@@ -198,6 +198,31 @@ fn versions<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     }
 }
 
+/// `stored_at` is in nanoseconds since 1970.
+fn tombstones<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
+    let Types {
+        id,
+        long_name,
+        number,
+        time,
+        ..
+    } = types;
+    Definition {
+        table: &tables.tombstone,
+        columns: format!(
+            "consumer {long_name} NOT NULL,
+    fingerprint {id} NOT NULL,
+    origin_stream {long_name} NOT NULL,
+    origin_seq {number} NOT NULL,
+    stored_at {number} NOT NULL,
+    dead_at {time} NOT NULL"
+        ),
+        key: Some("consumer, fingerprint"),
+        indexes: &[],
+        options: types.keyed_table,
+    }
+}
+
 fn journal<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     let Types {
         serial,
@@ -390,6 +415,10 @@ fn added<'a>(types: &Types, tables: &'a Tables) -> Vec<Added<'a>> {
         (&tables.lease, REPLAYS, "holder", *long_name),
         (&tables.lease, REPLAYS, "taken_at", *time),
         (&tables.lease, REPLAYS, "per_minute", *number),
+        (&tables.inbox, TOMBSTONES, "transaction_id", *number),
+        (&tables.attempt, TOMBSTONES, "waits", *count),
+        (&tables.attempt, TOMBSTONES, "waiting_since", *time),
+        (&tables.attempt, TOMBSTONES, "transaction_ended", *count),
     ];
     for (_, table) in tables.outboxes() {
         added.push((table, 2, "attempts", *count));
@@ -468,6 +497,8 @@ const ORDERED: i32 = 7;
 const JOURNAL: i32 = 8;
 /// The version of the shared tables that adds replays of many dead letters, and what is known of an active relay.
 const REPLAYS: i32 = 9;
+/// The version of the shared tables that adds tombstones, and the transaction of an inbox row.
+const TOMBSTONES: i32 = 10;
 
 impl<'a> Component<'a> {
     fn all(tables: &'a Tables) -> Vec<Self> {
@@ -493,6 +524,7 @@ impl<'a> Component<'a> {
                 shared(ORDERED),
                 shared(JOURNAL),
                 shared(REPLAYS),
+                shared(TOMBSTONES),
             ])
             .collect()
     }
@@ -536,6 +568,16 @@ impl<'a> Component<'a> {
                 .into_iter()
                 .flat_map(create)
                 .collect(),
+            (None, TOMBSTONES) => {
+                let mut statements = create(tombstones(types, tables));
+                if dialect.backend() == DbBackend::MySql {
+                    let reason = types.reason;
+                    let widen =
+                        |table| format!("ALTER TABLE {table} MODIFY reason {reason} NOT NULL");
+                    statements.extend([&tables.queue_dead, &tables.held].map(widen));
+                }
+                statements
+            }
             (None, ORDERED) => {
                 let mut statements = create(versions(types, tables));
                 if dialect.backend() != DbBackend::MySql {

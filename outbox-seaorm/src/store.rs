@@ -1,7 +1,9 @@
 //! The store: what its clones share, and how its own statements run.
 
 use std::{
+    collections::HashMap,
     fmt,
+    pin::pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -13,14 +15,18 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
+use parking_lot::Mutex;
 use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, QueryResult, Statement,
-    Value,
+    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
+    QueryResult, Statement, Value,
 };
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use uuid::Uuid;
 
 #[cfg(feature = "replication")]
 use crate::replication::Replication;
 use crate::{
+    batches::Batches,
     clock::Clock,
     connections::Connections,
     dialect::{self, Dialect},
@@ -52,6 +58,9 @@ pub struct SeaOrm {
     pub(crate) inner: Arc<Inner>,
 }
 
+/// Rows of two ids that wait for one statement.
+pub(crate) type CoalescingQueue = Batches<(SeaOrm, (Uuid, Uuid)), bool>;
+
 pub(crate) struct Inner {
     pub(crate) dialect: &'static dyn Dialect,
     /// Whether the server of the MySQL dialect is MariaDB. Known after the first publish.
@@ -65,6 +74,8 @@ pub(crate) struct Inner {
     /// Those to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) hints: Hints,
+    /// One per consumer and statement.
+    pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
     #[cfg(feature = "replication")]
     pub(crate) replication: Replication,
     #[cfg(feature = "testing")]
@@ -195,13 +206,70 @@ pub(crate) fn overdue(operation: &'static str) -> StoreError {
 
 impl SeaOrm {
     /// Begins a transaction on the handlers' connections, whose guard is still to be set.
-    pub(crate) async fn begin_handling(&self) -> Result<DatabaseTransaction, StoreError> {
+    pub(crate) async fn begin_handling(
+        &self,
+        isolation: Option<IsolationLevel>,
+    ) -> Result<DatabaseTransaction, StoreError> {
         let connections = &self.inner.connections;
-        let begun = guard::begin_unguarded(connections.consumers(), connections.most_consumers());
+        let (db, most) = (connections.consumers(), connections.most_consumers());
+        let begin = move || guard::begin_unguarded(db.clone(), most, isolation);
+        let begun = async {
+            if connections.handlers_must_queue() {
+                self.in_turn(begin).await
+            } else {
+                begin().await
+            }
+        };
         let begun = connections
             .bounded(connections.acquire_timeout(), begun)
             .await;
         begun.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
+    }
+
+    /// Runs `begin`. On SQLite, the writers of this process begin in the order of their arrival, and wait for the write
+    /// lock for as long as for a connection.
+    pub(crate) async fn in_turn<F>(
+        &self,
+        begin: impl Fn() -> F + Send + 'static,
+    ) -> Result<DatabaseTransaction, StoreError>
+    where
+        F: Future<Output = Result<DatabaseTransaction, StoreError>> + Send,
+    {
+        /// A turn ends after this time. A writer that waits for a connection must not block the connection's owner.
+        const TURN: Duration = Duration::from_secs(1);
+        const PAUSE: Duration = Duration::from_millis(5);
+        if self.dialect().backend() != DbBackend::Sqlite {
+            return begin().await;
+        }
+        let store = self.clone();
+        // In a separate task. Otherwise a caller that stops polling would block the relay's writes.
+        let waiting = tokio::spawn(async move {
+            let connections = &store.inner.connections;
+            let deadline =
+                Instant::now() + connections.acquire_timeout().min(Duration::from_hours(24));
+            loop {
+                let turn = timeout_at(deadline, connections.writer()).await;
+                let mut beginning = pin!(begin());
+                let in_time = timeout(TURN, &mut beginning).await;
+                drop(turn);
+                let begun = match in_time {
+                    Ok(begun) => begun,
+                    Err(_) => beginning.await,
+                };
+                match begun {
+                    Err(error)
+                        if error.kind() == StoreErrorKind::Busy && Instant::now() < deadline =>
+                    {
+                        sleep(PAUSE).await
+                    }
+                    begun => return begun,
+                }
+            }
+        });
+        waiting.await.unwrap_or_else(|_| {
+            let message = "the tokio runtime has ended, or the database driver panicked";
+            Err(refused(StoreErrorKind::Unavailable, guard::BEGIN, message))
+        })
     }
 
     /// What guards a transaction on the handlers' connections.

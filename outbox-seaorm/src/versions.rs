@@ -42,28 +42,25 @@ impl VersionStore for SeaOrm {
         tx: &DatabaseTransaction,
         consumer: &str,
         entity: &str,
+        applied: u64,
         version: u64,
     ) -> Result<(), StoreError> {
         let table = &self.tables().version;
         let version = i64::try_from(version).unwrap_or(i64::MAX);
-        for sql in [
-            format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
-            format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
-        ] {
-            let values = vec![version.into(), consumer.into(), entity.into()];
-            match tx.execute_raw(self.sql(&sql, values)).await {
-                Ok(done) if done.rows_affected() > 0 => break,
-                Ok(_) => {}
-                Err(error) if is_duplicate(&error) => {
-                    return Err(refused(
-                        StoreErrorKind::Busy,
-                        RECORD,
-                        "another transaction was first",
-                    ));
-                }
-                Err(error) => return Err(failed(RECORD, &error)),
-            }
+        // A missing row was not locked. If another transaction has inserted it since, the INSERT fails.
+        let sql = match applied {
+            0 => format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
+            _ => format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
+        };
+        let values = vec![version.into(), consumer.into(), entity.into()];
+        match tx.execute_raw(self.sql(&sql, values)).await {
+            Ok(_) => Ok(()),
+            Err(error) if is_duplicate(&error) => Err(refused(
+                StoreErrorKind::Busy,
+                RECORD,
+                "another transaction was first",
+            )),
+            Err(error) => Err(failed(RECORD, &error)),
         }
-        Ok(())
     }
 }

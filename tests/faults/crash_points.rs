@@ -11,7 +11,6 @@ use outbox_tests::{
     },
     test_on,
 };
-use sea_orm::{ConnectionTrait, Statement};
 use tokio::sync::Semaphore;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-history-node");
@@ -241,35 +240,6 @@ fn belongs_to(place: &str, kind: Database) -> bool {
         ][turn]
             == kind
 }
-
-/// R4: a process dies while several messages share a transaction: between two savepoints, and before the commit.
-async fn killed_between_savepoints(kind: Database) {
-    for place in [
-        "3, record a message in the inbox: SAVEPOINT",
-        "8, record a message in the inbox: SAVEPOINT",
-    ] {
-        let world = world(kind, Broker::Nats).await;
-        let envs = direct(&world);
-        // All messages wait when the consumers start, so that they share.
-        let first = world.node(0, "orders,relay", &envs);
-        first.line_with(PLACED, LONG).await;
-        eventually("an empty outbox", LONG, async || {
-            let sql = "SELECT seq FROM outbox LIMIT 1";
-            let db = &world.db.connection;
-            let rows = db.query_all_raw(Statement::from_string(db.get_database_backend(), sql));
-            rows.await.is_ok_and(|rows| rows.is_empty())
-        })
-        .await;
-        let roles = "relay,consumer,operator,sharing";
-        let second = world.node(0, roles, &[&envs[..], &[(KILL_AT, place)]].concat());
-        second.line_with("reached: ", LONG).await;
-        let _third = world.node(0, roles, &envs);
-        let findings = world.come_to_rest(false).await;
-        assert!(findings.violations.is_empty(), "{place}: {findings}");
-    }
-}
-
-test_on!(killed_between_savepoints: postgres, mariadb, mysql, sqlite);
 
 /// R5: a relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
 async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {

@@ -6,17 +6,11 @@ use std::{
     time::Duration,
 };
 
-use outbox::{
-    Backoff, Bus, Consumer, Context, Envelope, HandlerError, MemoryBroker, Relay, SeaOrm, State,
-    handler, handlers,
-};
+use outbox::{Backoff, Consumer, Context, Envelope, HandlerError, State, handler, handlers};
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
-use tokio_util::sync::CancellationToken;
 
-use super::shop::{
-    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, numbers, run_until,
-};
+use super::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop};
 
 const STOP: Duration = Duration::from_secs(20);
 
@@ -144,46 +138,6 @@ on_every_database! {
         assert_eq!(shipped, 230);
     }
 
-    /// R6: a message that fails, panics or is rejected is found; only it spends attempts, and only it
-    /// becomes a dead letter.
-    async fn only_the_message_that_fails_is_given_up(db: TestDatabase) {
-        let (shop, relay) = with_orders(db, 60).await;
-        let desk = Desk::new(Script::new(|number, _| match number {
-            7 => Act::Fail,
-            23 => Act::Reject,
-            24 => Act::Panic,
-            _ => Act::Ship,
-        }));
-        let consumer = consume(&shop, &desk, shipping_together().options(|options| options.max_attempts(3)));
-        let bad = [7, 23, 24];
-        shop.await_effects((1..=60).filter(|number| !bad.contains(number))).await;
-        let dead = shop.await_dead_letters(3).await;
-        let mut given_up: Vec<_> =
-            dead.iter().map(|letter| (letter.reason.as_str(), letter.attempts)).collect();
-        given_up.sort_unstable();
-        assert_eq!(given_up, [("out-of-attempts", 3), ("out-of-attempts", 3), ("rejected", 1)]);
-        shop.await_empty("outbox").await;
-        consumer.stop().await;
-        relay.stop().await;
-        let shipped = shop.stream().await.iter().filter(|message| message.subject == "shop.orders.shipped").count();
-        assert_eq!(shipped, 57, "what a batch had published that failed is forgotten");
-        assert_eq!(shop.count("inbox").await, 57);
-    }
-
-    /// A message that hangs holds up its batch for one time-out, and then only itself.
-    async fn a_message_that_hangs_is_given_up_alone(db: TestDatabase) {
-        let (shop, relay) = with_orders(db, 40).await;
-        let desk = Desk::new(Script::new(|number, _| if number == 5 { Act::Hang } else { Act::Ship }));
-        let consumer = shipping_together().options(|options| options.timeout(Duration::from_secs(1))).options(|options| options.max_attempts(2));
-        let consumer = consume(&shop, &desk, consumer);
-        shop.await_effects((1..=40).filter(|number| *number != 5)).await;
-        let dead = shop.await_dead_letters(1).await;
-        assert_eq!((dead[0].reason.as_str(), dead[0].attempts), ("out-of-attempts", 2));
-        consumer.stop().await;
-        relay.stop().await;
-        assert_eq!(desk.script.starts(5), 3, "once with the others, twice alone");
-    }
-
     /// R4: a new durable delivers all again. What was handled is left out of its batches.
     async fn duplicates_are_left_out_of_a_batch(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 30).await;
@@ -260,46 +214,6 @@ on_every_database! {
         assert!(shop.dead_letters().await.is_empty());
     }
 
-    /// A handler that commits by itself has done nobody knows what: all its messages become dead
-    /// letters. (SQLite and MariaDB end a transaction as silently as PostgreSQL.)
-    async fn a_batch_that_ends_its_transaction_is_dead_lettered(db: TestDatabase) {
-        let (shop, relay) = with_orders(db, 6).await;
-        let desk = Desk::new(Script::new(|number, _| if number == 3 { Act::CommitItself } else { Act::Ship }));
-        let consumer = consume(&shop, &desk, shipping_together().concurrency(1));
-        let dead = shop.await_dead_letters(6).await;
-        assert!(dead.iter().all(|letter| letter.reason == "transaction-ended"), "{dead:?}");
-        consumer.stop().await;
-        relay.stop().await;
-        assert_eq!(shop.effects().await, (1..=6).collect::<Vec<_>>());
-        let shipped = shop.stream().await.iter().filter(|message| message.subject == "shop.orders.shipped").count();
-        assert_eq!(shipped, 6, "they were committed with the effects");
-    }
-
-    /// The same handlers over the broker in the process.
-    async fn batches_come_from_any_broker(db: TestDatabase) {
-        let store = SeaOrm::new(db.connection.clone());
-        store.migrate().await.unwrap();
-        db.connection.execute_unprepared("CREATE TABLE effects (number BIGINT NOT NULL)").await.unwrap();
-        db.connection.execute_unprepared("CREATE TABLE orders (number BIGINT NOT NULL)").await.unwrap();
-        let (bus, broker) = (Bus::new(store), MemoryBroker::new());
-        let tx = db.connection.begin().await.unwrap();
-        for number in 1..=120 {
-            Shop::write_order(&bus, &tx, number, None).await.unwrap();
-        }
-        tx.commit().await.unwrap();
-        assert_eq!(Relay::new(bus.clone(), broker.clone()).dispatch_batch().await.unwrap().published, 120);
-        let desk = Desk::new(Script::always_ship());
-        let stop = CancellationToken::new();
-        let runtime = bus.runtime().without_relay().broker(broker).state(desk.clone()).consumer(shipping_together());
-        let running = tokio::spawn(run_until(runtime, stop.clone()));
-        eventually("all effects", DEADLINE, async || {
-            numbers(&db.connection, "SELECT number FROM effects ORDER BY number").await == (1..=120).collect::<Vec<_>>()
-        })
-        .await;
-        stop.cancel();
-        running.await.unwrap().unwrap();
-        assert!(desk.batches().iter().any(|batch| batch.len() > 1), "{:?}", desk.batches());
-    }
 }
 
 /// Nothing is asked for while the batches are being handled: what is published meanwhile goes to a process

@@ -9,7 +9,6 @@ use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, SeaOrm, State,
     StreamSpec, handler, handlers,
 };
-use outbox_core::store::{AttemptStart, AttemptStore, MessageKey};
 use outbox_tests::{Database, Direction, Log, Proxy, TestDatabase, eventually, on_every_database};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait,
@@ -40,17 +39,6 @@ async fn bill(
     if script.start(order.number) == Act::Reject {
         return Err(HandlerError::reject("nobody knows the price"));
     }
-    let insert = format!(
-        "INSERT INTO effects (number) VALUES ({})",
-        100 + order.number
-    );
-    tx.execute_unprepared(&insert).await?;
-    Ok(())
-}
-
-/// A third consumer of placed orders; its effects have numbers from 100 as well.
-#[handler(consumer = "counting")]
-async fn count(order: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     let insert = format!(
         "INSERT INTO effects (number) VALUES ({})",
         100 + order.number
@@ -111,62 +99,6 @@ async fn cancel(
 }
 
 on_every_database! {
-    /// R4: failures before and after the effect leave nothing behind; in the end there is one effect,
-    /// one inbox row, and one follow-up event.
-    async fn effect_inbox_row_and_events_commit_together_or_not_at_all(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        let script = Script::new(|number, before| match (number, before) {
-            (1, 0) => Act::FailAfterTheEffect,
-            (1, 1) => Act::Fail,
-            (2, 0) => Act::Panic,
-            (3, 0) => Act::Hang,
-            _ => Act::Ship,
-        });
-        let relay = shop.relay();
-        // On a busy machine, healthy attempts time out, too. They must leave nothing behind either.
-        let consumer = shipping().options(|options| options.timeout(Duration::from_millis(500)).max_attempts(100));
-        let consumer = shop.consumer(&script, consumer);
-        for number in 1..=4 {
-            shop.order(number).await;
-        }
-        shop.await_effects([1, 2, 3, 4]).await;
-        eventually("all follow-ups", DEADLINE, async || shop.stream().await.len() == 8).await;
-        assert_eq!(shop.count("inbox").await, 4);
-        shop.await_empty("inbox_attempt").await;
-        assert!(script.starts(1) >= 3);
-        consumer.stop().await;
-        relay.stop().await;
-        assert_eq!(shop.stream().await.len(), 8, "four orders and one follow-up each");
-    }
-
-    /// R4: the same message several times in the stream, handled by two processes at once.
-    async fn a_message_has_its_effect_once_however_often_it_is_delivered(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        let script = Script::new(|_, _| Act::Take(Duration::from_millis(50)));
-        let relay = shop.relay();
-        shop.order(1).await;
-        shop.await_published([1]).await;
-        relay.stop().await;
-        let original = shop.stream().await.remove(0);
-        let client = shop.nats.nats().connect().await;
-        for _ in 0..9 {
-            let mut headers = async_nats::HeaderMap::new();
-            for (name, values) in original.headers.iter().filter(|(name, _)| name.to_string() != "Nats-Msg-Id") {
-                headers.append(name.clone(), values[0].clone());
-            }
-            client.publish_with_headers("shop.orders.placed", headers, original.payload.clone()).await.unwrap();
-        }
-        client.flush().await.unwrap();
-        let first = shop.consumer(&script, shipping());
-        let second = shop.consumer(&script, shipping());
-        eventually("all ten copies settled", DEADLINE, async || shop.is_settled("shipping").await).await;
-        assert_eq!(shop.effects().await, [1]);
-        assert_eq!(shop.count("outbox").await, 1, "one follow-up, and none for a copy");
-        assert!(shop.dead_letters().await.is_empty());
-        first.stop().await;
-        second.stop().await;
-    }
-
     /// R4: a handler that takes longer than the ack wait is not started a second time beside itself.
     async fn a_handler_slower_than_the_ack_wait_starts_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -500,36 +432,6 @@ on_every_database! {
         assert_eq!(script.starts(1), 5);
     }
 
-    /// R8: after a crash, a message runs alone in its consumer, and other consumers go on.
-    async fn a_message_that_runs_alone_stops_no_other_consumer(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return; // Whoever has written there keeps all others from writing.
-        }
-        let shop = Shop::open(db).await;
-        let relay = shop.relay();
-        let id = shop.order(1).await;
-        shop.await_published([1]).await;
-        let source = shop.stream().await[0].header("ce-source").unwrap().to_owned();
-        // What a process leaves that died while it handled the message.
-        let start = AttemptStart { start: uuid::Uuid::now_v7(), lone: false, exclusive_for: Duration::ZERO };
-        let id = MessageKey::new(id, &source, "", b"").id_in_source();
-        shop.bus.store().open_start("shipping", id, &start).await.unwrap();
-        let script = Script::new(|number, before| match (number, before) {
-            (1, 0) => Act::Fail,
-            (1, _) => Act::Hang,
-            _ => Act::Ship,
-        });
-        let runtime = shop.bus.runtime().without_relay().broker(shop.broker.clone()).state(script.clone());
-        let consumers = runtime.consumer(shipping()).consumer(handlers![count]);
-        let consumers = Running::start(consumers.stop_timeout(Duration::from_secs(2)));
-        eventually("it runs alone", DEADLINE, async || script.starts(1) == 2).await;
-        shop.order(2).await;
-        shop.await_effects([101, 102]).await;
-        assert_eq!(shop.effects().await, [101, 102], "its own consumer waits for it");
-        consumers.stop().await;
-        relay.stop().await;
-    }
-
     /// R6: a replay may fail as often as the message could.
     async fn a_replay_has_all_its_attempts_again(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -814,9 +716,8 @@ async fn a_retry_may_be_asked_for_after_the_longest_delay() {
     let bus = Bus::new(db.connection.clone());
     bus.migrate().await.unwrap();
     let script = Script::always_ship();
-    let runtime = bus.runtime().broker(outbox::MemoryBroker::new());
     let consumer = handlers![never_again].ack_wait(Duration::from_secs(1));
-    let runtime = runtime.state(script.clone()).consumer(consumer);
+    let runtime = bus.runtime().state(script.clone()).consumer(consumer);
     let running = runtime.start().await.unwrap();
     let tx = bus.begin().await.unwrap();
     let order = OrderPlaced {

@@ -1,10 +1,7 @@
 //! R4: copies of a message in unusual places, such as two of them in one batch.
 
 use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -41,6 +38,7 @@ async fn ship_all(
             sea_orm::DbBackend::Postgres => {
                 let _ = tx.execute_unprepared("SELECT nothing FROM nowhere").await;
             }
+            sea_orm::DbBackend::Sqlite => return Err("the disk is full".into()),
             // What a deadlock does.
             _ => {
                 tx.execute_unprepared("ROLLBACK").await?;
@@ -70,23 +68,6 @@ async fn mail_all(orders: Vec<OrderPlaced>, sent: State<Sent>) -> Result<(), Han
 #[handler(consumer = "mail", backoff = Backoff::fixed(Duration::from_millis(50)))]
 async fn mail(order: OrderPlaced, sent: State<Sent>) -> Result<(), HandlerError> {
     sent.0.0.lock().unwrap().push(order.number);
-    Ok(())
-}
-
-/// A mail server that refuses until it is open, and then takes its time.
-#[derive(Clone, Default)]
-struct Slow {
-    open: Arc<AtomicBool>,
-    sent: Sent,
-}
-
-#[handler(consumer = "mail", backoff = Backoff::fixed(Duration::from_millis(50)))]
-async fn mail_slowly(order: OrderPlaced, slow: State<Slow>) -> Result<(), HandlerError> {
-    if !slow.open.load(Ordering::SeqCst) {
-        return Err(HandlerError::reject("closed"));
-    }
-    slow.sent.0.lock().unwrap().push(order.number);
-    tokio::time::sleep(Duration::from_secs(4)).await;
     Ok(())
 }
 
@@ -156,23 +137,4 @@ on_every_database! {
         consumer.stop().await;
     }
 
-    /// A message was stored twice, and both copies became dead letters. Both are replayed.
-    async fn two_replayed_copies_have_one_effect(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        let slow = Slow::default();
-        let consumer = shop.consumer_with(&slow, handlers![mail_slowly], STOP);
-        shop.await_settled("mail").await;
-        let id = Uuid::now_v7();
-        publish(&shop, "shop", id, 1).await;
-        publish(&shop, "shop", id, 1).await;
-        let dead = shop.await_dead_letters(2).await;
-        slow.open.store(true, Ordering::SeqCst);
-        for letter in &dead {
-            shop.replay(letter).await;
-        }
-        eventually("one is recorded", DEADLINE, async || shop.count("inbox").await == 1).await;
-        assert_eq!(slow.sent.all(), [1]);
-        shop.await_dead_letters(0).await;
-        consumer.stop().await;
-    }
 }

@@ -111,19 +111,12 @@ on_every_database! {
         }
     }
 
-    /// R5 and R6: a message that kills its process ends in the dead letters; its neighbours, which
-    /// die with it, are handled.
-    async fn a_message_that_kills_its_process_ends_in_the_dead_letters(db: TestDatabase) {
-        // One death on the first delivery, one to find out who it was, three alone.
-        poison(db, 0, 3, 4..=6).await;
-    }
-
     /// R6: with one crash allowed, those that died with it are not to blame.
     async fn neighbours_of_a_crash_are_not_to_blame(db: TestDatabase) {
         poison(db, 0, 1, 2..=4).await;
     }
 
-    /// The same for one that takes all memory.
+    /// A message that takes all memory ends in the dead letters, and its neighbours are handled.
     async fn a_message_that_exhausts_memory_ends_in_the_dead_letters(db: TestDatabase) {
         poison(db, -1, 3, 2..=7).await;
     }

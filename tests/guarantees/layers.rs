@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
+use outbox::middleware::DeliveryService;
 use outbox::{BoxError, Delivery};
-use outbox_core::DeliveryService;
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 use tokio::sync::Notify;
 use tower::{
@@ -22,7 +22,7 @@ use super::shop::{Act, DEADLINE, Script, Shop, shipping};
 
 /// Tries a delivery again at once, each time in a transaction of its own.
 #[derive(Debug, Clone)]
-struct Again(u32);
+pub(crate) struct Again(pub(crate) u32);
 
 impl<R> tower::retry::Policy<Delivery, R, BoxError> for Again {
     type Future = std::future::Ready<()>;

@@ -20,7 +20,7 @@ async fn lose_the_transaction(
 }
 
 on_every_database! {
-    /// R6: what comes after the lost transaction is committed, but the attempts are not forgotten.
+    /// R6: a lost transaction does not take the attempts with it.
     async fn a_handler_that_always_loses_its_transaction_ends_in_a_dead_letter(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::always_ship();
@@ -28,7 +28,9 @@ on_every_database! {
         let relay = shop.relay();
         shop.order(1).await;
         let letters = shop.await_dead_letters(1).await;
-        assert_eq!((letters[0].attempts, script.starts(1)), (3, 3));
+        // Only MySQL and MariaDB do not commit the later statements, so only there a retry is safe.
+        let attempts = if shop.db.kind.speaks_mysql() { 3 } else { 1 };
+        assert_eq!((letters[0].attempts, script.starts(1)), (attempts, attempts));
         consumer.stop().await;
         relay.stop().await;
     }

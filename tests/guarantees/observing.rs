@@ -7,8 +7,8 @@ use std::{
 
 use outbox::{
     Backoff, Bus, Clock, Context, DeadKeyPolicy, DeadLetterFilter, DeadLetterId, HandlerError,
-    IntegrationEvent, ManualClock, MemoryBroker, PublishOptions, RelayState, SeaOrm, TraceContext,
-    handler, handlers,
+    IntegrationEvent, ManualClock, PublishOptions, RelayState, SeaOrm, TraceContext, handler,
+    handlers,
 };
 use outbox_core::store::{
     AttemptStart, AttemptStore, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store,
@@ -172,14 +172,14 @@ on_every_database! {
             let tx = store.begin(Pool::Consumer).await.unwrap();
             let key = |_| MessageKey::new(uuid::Uuid::now_v7(), "shop", "shop.orders.placed", b"{}");
             let keys: Vec<_> = (0..1500).map(key).collect();
-            store.record(&tx, "shipping", &keys).await.unwrap();
+            store.record(&tx, crate::store::support::writer("shipping"), &keys).await.unwrap();
             store.commit(tx).await.unwrap();
-            let start = AttemptStart { start: uuid::Uuid::now_v7(), lone: false, exclusive_for: Duration::ZERO };
-            store.open_start("shipping", keys[0].id_in_source(), &start).await.unwrap();
+            let start = AttemptStart { start: uuid::Uuid::now_v7(), first: false, isolated: false, exclusive_for: Duration::ZERO };
+            store.start_attempt("shipping", keys[0].id_in_source(), &start).await.unwrap();
             clock.advance(Duration::from_secs(86_400) * days);
         }
         let stop = tokio_util::sync::CancellationToken::new();
-        let runtime = Bus::new(store).runtime().without_relay().broker(MemoryBroker::new()).state(Script::always_ship()).consumer(shipping());
+        let runtime = Bus::new(store).runtime().without_relay().state(Script::always_ship()).consumer(shipping());
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         let count = async |table: &str| {
             let sql = format!("SELECT COUNT(*) AS number FROM {table}");

@@ -85,7 +85,8 @@ on_every_database! {
         assert_eq!(shop.count("inbox").await, 0);
         mailer.answers.add_permits(5);
         shop.await_settled("mail").await;
-        assert_eq!((shop.count("inbox").await, shop.count("inbox_attempt").await), (5, 0));
+        assert_eq!(shop.count("inbox").await, 5);
+        shop.await_empty("inbox_attempt").await;
         assert_eq!(mailer.asked(), 5);
         consumer.stop().await;
         relay.stop().await;
@@ -142,7 +143,8 @@ on_every_database! {
         let copy = jetstream.publish_with_headers(original.subject, headers, original.payload);
         copy.await.unwrap().await.unwrap();
         shop.await_settled("mail").await;
-        assert_eq!((mailer.asked(), shop.count("inbox_attempt").await), (1, 0));
+        shop.await_empty("inbox_attempt").await;
+        assert_eq!(mailer.asked(), 1);
         consumer.stop().await;
         relay.stop().await;
     }

@@ -9,7 +9,8 @@ use outbox_tests::{
 use sea_orm::ConnectionTrait;
 
 use super::shop::{
-    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, numbers, relay, shipping,
+    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay,
+    shipping,
 };
 
 fn codes(overview: &Overview) -> Vec<&'static str> {
@@ -97,8 +98,9 @@ on_every_database! {
             tx.commit().await.unwrap();
         }
         // A relay of a broker that is not there keeps its lease.
-        let nobody = outbox::MemoryBroker::new();
-        nobody.set_offline(true);
+        let nats = NatsServer::start().await;
+        let nobody = connect(&nats).await;
+        nats.kill();
         let lease = relay().lease_duration(Duration::from_secs(3600));
         let running = Running::start(bus.runtime().broker(nobody).relay(lease));
         await_problems("an active relay", &bus, &broker, &["target-without-relay"]).await;
@@ -204,7 +206,7 @@ async fn an_overview_survives_its_database() {
     let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
     let bus = Bus::new(db.connection.clone());
     let nats = NatsServer::start().await;
-    let broker = super::shop::connect(&nats).await;
+    let broker = connect(&nats).await;
     assert_eq!(codes(&bus.overview(&broker).await), ["schema"]);
     bus.migrate().await.unwrap();
     server.kill();

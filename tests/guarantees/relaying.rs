@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use outbox::{
     Backoff, Bus, Clock, DeadLetterFilter, DispatchError, IntegrationEvent, ManualClock,
-    MemoryBroker, PublishOptions, Relay, RelayOptions, RelayState, SeaOrm,
+    PublishOptions, Relay, RelayOptions, RelayState, SeaOrm,
 };
 use outbox_core::store::HeldReason;
 use outbox_tests::{
@@ -442,7 +442,7 @@ async fn everything_works_over_one_sqlite_connection() {
         let store = SeaOrm::new(db.clone());
         store.migrate().await.unwrap();
         let bus = Bus::new(store);
-        let broker = MemoryBroker::new();
+        let broker = bus.broker();
         let script = Script::new(|number, before| match (number % 10, before) {
             (7, _) => Act::Reject,
             (3, 0) => Act::Fail,

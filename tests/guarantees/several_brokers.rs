@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outbox::{Bus, MemoryBroker, SeaOrm};
+use outbox::{Bus, SeaOrm};
 use outbox_tests::{
     NatsServer, StoredMessage, TestDatabase, chain, eventually, on_every_database, read_stream,
 };
@@ -70,9 +70,8 @@ async fn a_route_that_leads_nowhere_is_refused() {
         let refused = bus.runtime().start().await.unwrap_err();
         assert!(chain(&refused).contains(reason), "{refused:?}");
     }
-    let runtime = Bus::new(store)
-        .runtime()
-        .target("default", MemoryBroker::new());
+    let bus = Bus::new(store);
+    let runtime = bus.runtime().target("default", bus.broker());
     assert!(
         runtime
             .start()
@@ -89,7 +88,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let (partner, away) = (NatsServer::start().await, NatsServer::start().await);
         let (to_partner, to_away) = (connect(&partner).await, connect(&away).await);
-        let memory = MemoryBroker::new();
+        let analytics = NatsServer::start().await;
         away.kill();
         let store = SeaOrm::builder(shop.db.connection.clone())
             .target("partner")
@@ -101,18 +100,14 @@ on_every_database! {
         let targets = ["default", "partner", "analytics", "away"];
         let bus = Bus::builder(store.clone()).route("shop.orders.*", targets).build();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
-        let runtime = runtime.target("partner", to_partner).target("analytics", memory.clone());
+        let runtime = runtime.target("partner", to_partner).target("analytics", connect(&analytics).await);
         let running = Running::start(runtime.target("away", to_away.clone()));
         place(&shop, &bus, 1..=ORDERS).await;
         let in_shop = await_orders("the shop's broker", ORDERS, async || shop.stream().await).await;
         let of_partner = async || read_stream(&partner.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the partner's broker", ORDERS, of_partner).await, in_shop);
-        let in_memory = eventually("the broker in memory", DEADLINE, async || {
-            let ids: BTreeSet<_> = memory.messages().iter().filter_map(|message| Some(message.id?.to_string())).collect();
-            if ids.len() as i64 == ORDERS { Ok(ids) } else { Err(format!("{ids:?}")) }
-        })
-        .await;
-        assert_eq!(in_memory, in_shop);
+        let of_analytics = async || read_stream(&analytics.nats().jetstream().await, "SHOP").await;
+        assert_eq!(await_orders("the analytics broker", ORDERS, of_analytics).await, in_shop);
         assert_eq!(shop.count("outbox_away").await + shop.count("outbox_held WHERE target = 'away'").await, ORDERS);
         eventually("health names the broker that is away", DEADLINE, async || {
             let problems = running.health.report().problems;

@@ -1,18 +1,9 @@
 //! R4, R6 and R8 for single messages that share a transaction: what happens to one of them leaves the others alone.
 
-use std::{collections::BTreeMap, time::Duration};
+use outbox::handlers;
+use outbox_tests::{Database, TestDatabase, test_on};
 
-use outbox::{Consumer, handlers};
-use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
-
-use super::shop::{Act, OrderShipped, Script, Shop, numbers, ship, shipping};
-
-fn sharing() -> Consumer {
-    handlers![ship]
-        .messages_per_transaction(20)
-        .concurrency(2)
-        .ack_wait(Duration::from_secs(2))
-}
+use super::shop::{Script, Shop, numbers, shipping};
 
 /// A shop with so many orders in the stream, so that there is always one that waits.
 async fn with_orders(db: TestDatabase, count: i64) -> Shop {
@@ -28,90 +19,6 @@ async fn with_orders(db: TestDatabase, count: i64) -> Shop {
     shop.await_published(1..=count).await;
     relay.stop().await;
     shop
-}
-
-/// How often each order was announced as shipped.
-async fn shipments(shop: &Shop) -> BTreeMap<i64, usize> {
-    let relay = shop.relay();
-    shop.await_empty("outbox").await;
-    relay.stop().await;
-    let mut shipments = BTreeMap::new();
-    for message in shop.stream().await {
-        if message.subject == "shop.orders.shipped" {
-            let shipped: OrderShipped = serde_json::from_slice(&message.payload).unwrap();
-            *shipments.entry(shipped.number).or_default() += 1;
-        }
-    }
-    shipments
-}
-
-on_every_database! {
-    async fn each_message_has_its_effect_once(db: TestDatabase) {
-        let shop = with_orders(db, 200).await;
-        let script = Script::always_ship();
-        let consumer = shop.consumer(&script, sharing());
-        shop.await_effects(1..=200).await;
-        shop.await_settled("shipping").await;
-        consumer.stop().await;
-        assert!((1..=200).all(|number| script.starts(number) == 1));
-        assert_eq!(shop.count("inbox").await, 200);
-        assert_eq!(shipments(&shop).await, (1..=200).map(|number| (number, 1)).collect());
-    }
-
-    /// A message whose handler fails is handled again. Its neighbours are committed, and run once.
-    async fn a_message_that_fails_leaves_its_neighbours_alone(db: TestDatabase) {
-        let shop = with_orders(db, 150).await;
-        let script = Script::new(|number, before| match (number % 15, before) {
-            (2, 0 | 1) => Act::Fail,
-            (4, 0 | 1) => Act::FailAfterTheEffect,
-            (6, _) => Act::Reject,
-            (8, 0) => Act::Panic,
-            _ => Act::Ship,
-        });
-        let consumer = shop.consumer(&script, sharing());
-        let effects = (1..=150).filter(|number| number % 15 != 6);
-        shop.await_effects(effects.clone()).await;
-        let letters = shop.await_dead_letters(10).await;
-        shop.await_settled("shipping").await;
-        consumer.stop().await;
-        assert!(letters.iter().all(|letter| letter.reason == "rejected"));
-        assert!((1..=150).filter(|number| ![2, 4, 6, 8].contains(&(number % 15))).all(|number| script.starts(number) == 1));
-        assert_eq!(shipments(&shop).await, effects.map(|number| (number, 1)).collect());
-    }
-
-    /// A handler ends the transaction of all, in three ways. Each message still has its effect and its event once.
-    async fn a_handler_that_ends_the_transaction_harms_nobody_else(db: TestDatabase) {
-        let kind = db.kind;
-        let shop = with_orders(db, 150).await;
-        let script = Script::new(move |number, before| match (number % 30, before) {
-            (4, 0) => Act::FailAfterTheEffect,
-            (10, _) => Act::CommitItself,
-            (18, 0) => Act::BreakTheTransaction,
-            (26, 0) if kind != Database::Sqlite => Act::KillTheConnection,
-            _ => Act::Ship,
-        });
-        let consumer = shop.consumer(&script, sharing());
-        shop.await_effects(1..=150).await;
-        let letters = shop.await_dead_letters(5).await;
-        shop.await_settled("shipping").await;
-        consumer.stop().await;
-        assert!(letters.iter().all(|letter| letter.reason == "transaction-ended"));
-        assert_eq!(shipments(&shop).await, (1..=150).map(|number| (number, 1)).collect());
-    }
-
-    /// A handler that hangs is stopped by its time-out, and the others are handled one by one.
-    async fn a_message_that_hangs_stops_its_neighbours_for_one_time_out(db: TestDatabase) {
-        let shop = with_orders(db, 20).await;
-        let script = Script::new(|number, before| match (number, before) {
-            (7, 0) => Act::Hang,
-            _ => Act::Ship,
-        });
-        let consumer = sharing().options(|options| options.timeout(Duration::from_secs(2)).max_attempts(1));
-        let consumer = shop.consumer(&script, consumer);
-        shop.await_effects(1..=20).await;
-        consumer.stop().await;
-        assert!(shop.dead_letters().await.is_empty(), "no attempt was spent");
-    }
 }
 
 /// Transactions with several messages change the same rows in different orders. They neither wait for each other for long

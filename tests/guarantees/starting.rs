@@ -510,8 +510,7 @@ async fn a_runtime_that_is_dropped_says_that_it_stops() {
     let db = Database::Sqlite.fresh().await;
     let bus = Bus::new(db.connection.clone());
     bus.migrate().await.unwrap();
-    let runtime = bus.runtime().broker(outbox::MemoryBroker::new());
-    let running = runtime.start().await.unwrap();
+    let running = bus.runtime().start().await.unwrap();
     let stopping = running.stopping();
     drop(running);
     let told = tokio::time::timeout(Duration::from_secs(5), stopping).await;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, MemoryBroker, RelayOptions};
+use outbox::{Bus, RelayOptions};
 use outbox_tests::{Database, Log, Postgres, TestDatabase, eventually, on_every_database};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::LevelFilter;
@@ -96,7 +96,7 @@ fn a_program_that_ends_without_a_stop_reports_no_panic() {
 async fn a_dropped_runtime_says_so() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
     let (log, _guard) = Log::of_this_thread(LevelFilter::WARN);
-    let start = || shop.bus.runtime().broker(MemoryBroker::new()).start();
+    let start = || shop.bus.runtime().start();
     start().await.unwrap().stop().await.unwrap();
     assert_eq!(log.lines(), [""]);
     drop(start().await.unwrap());

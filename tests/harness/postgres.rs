@@ -57,7 +57,7 @@ impl PostgresConfig {
             "listen_addresses=127.0.0.1".to_owned(),
             // Relative to the data directory: no limit on the length of a path is met.
             "unix_socket_directories=.".to_owned(),
-            "max_connections=200".to_owned(),
+            "max_connections=300".to_owned(),
             "shared_buffers=64MB".to_owned(),
             // In files of the data directory, which go with it.
             "dynamic_shared_memory_type=mmap".to_owned(),

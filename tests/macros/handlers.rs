@@ -8,7 +8,7 @@ use std::{
 
 use outbox::{
     __private::Handler, Backoff, Bus, Context, Envelope, FromDelivery, HandlerCall, HandlerError,
-    HandlerErrorKind, HandlerOptions, MemoryBroker, Requirements, State, handler, handlers,
+    HandlerErrorKind, HandlerOptions, Requirements, State, handler, handlers,
 };
 use sea_orm::{Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
@@ -276,10 +276,7 @@ async fn a_start_without_the_state_of_an_argument_is_refused() {
     let bus = Bus::new(Database::connect("sqlite::memory:").await.unwrap());
     bus.migrate().await.unwrap();
     let start = async |runtime: outbox::Runtime| {
-        let started = runtime
-            .broker(MemoryBroker::new())
-            .consumer(handlers![with_an_extractor])
-            .start();
+        let started = runtime.consumer(handlers![with_an_extractor]).start();
         started.await.map(drop).map_err(|error| error.to_string())
     };
     let refused = start(bus.runtime().state(Mailer(""))).await.unwrap_err();

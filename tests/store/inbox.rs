@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, StoreErrorKind};
 use outbox_core::store::{
-    AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, InboxStore, MessageKey, Pool,
-    Pruned, Recorded, Store,
+    AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore, MessageKey,
+    Pool, Pruned, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -20,12 +20,16 @@ async fn record_one(store: &SeaOrm, consumer: &str, ids: &[Uuid]) -> Vec<bool> {
     fresh
 }
 
-fn end(opened: bool, lone: bool, counted: bool, error: Option<&str>) -> AttemptEnd {
+fn end(opened: bool, isolated: bool, counted: bool, error: Option<&str>) -> AttemptEnd {
     AttemptEnd {
         start: Uuid::now_v7(),
         opened,
-        lone,
-        counted,
+        isolated,
+        charge: if counted {
+            Charge::Attempt
+        } else {
+            Charge::Uncounted
+        },
         error: error.map(str::to_owned),
     }
 }
@@ -221,7 +225,7 @@ on_every_database! {
         let (store, clock) = store_with_clock(&db).await;
         let id = Uuid::now_v7();
         assert_eq!(store.attempt_log("a", id).await.expect("the attempt log"), AttemptLog::default());
-        let log = store.end_start("a", id, &end(false, false, true, Some("first 🦀"))).await.expect("end");
+        let log = store.finish_attempt("a", id, &end(false, false, true, Some("first 🦀"))).await.expect("end");
         let first_failed_at = Some(clock.now());
         assert_eq!(log, AttemptLog {
             attempts: 1,
@@ -234,19 +238,20 @@ on_every_database! {
         store.start("a", id, false).await.expect("open");
         store.start("a", id, true).await.expect("open");
         let log = store.attempt_log("a", id).await.expect("the attempt log");
-        assert_eq!((log.attempts, log.open_starts, log.lone_starts), (1, 2, 1));
+        assert_eq!((log.attempts, log.open_starts, log.isolated_starts), (1, 2, 1));
         clock.advance(MINUTE);
-        let log = store.end_start("a", id, &end(true, true, false, Some("busy"))).await.expect("end");
-        assert_eq!((log.attempts, log.open_starts, log.lone_starts, log.uncounted), (1, 1, 0, 1));
-        let log = store.end_start("a", id, &end(false, false, false, None)).await.expect("end");
+        let log = store.finish_attempt("a", id, &end(true, true, false, Some("busy"))).await.expect("end");
+        assert_eq!((log.attempts, log.open_starts, log.isolated_starts, log.uncounted), (1, 0, 0, 1));
+        store.start("a", id, false).await.expect("open");
+        let log = store.finish_attempt("a", id, &end(false, false, false, None)).await.expect("end");
         assert_eq!((log.uncounted, log.open_starts), (2, 1), "nothing had been opened");
         assert_eq!((log.first_error.as_deref(), log.last_error.as_deref()), (Some("first 🦀"), Some("busy")));
         assert_eq!((log.first_failed_at, log.last_failed_at), (first_failed_at, Some(clock.now())));
-        let log = store.end_start("a", id, &end(true, false, true, Some(&"é".repeat(3000)))).await.expect("end");
+        let log = store.finish_attempt("a", id, &end(true, false, true, Some(&"é".repeat(3000)))).await.expect("end");
         assert_eq!((log.attempts, log.open_starts, log.uncounted), (2, 0, 0), "a counted end ends the row");
         assert_eq!(log.last_error, Some("é".repeat(998) + "…"));
-        let log = store.end_start("a", id, &end(true, true, true, None)).await.expect("end");
-        assert_eq!((log.open_starts, log.lone_starts), (0, 0), "never below zero");
+        let log = store.finish_attempt("a", id, &end(true, true, true, None)).await.expect("end");
+        assert_eq!((log.open_starts, log.isolated_starts), (0, 0), "never below zero");
         assert_eq!(store.attempt_log("b", id).await.expect("the attempt log"), AttemptLog::default());
         store.clear("b", id, None).await.expect("nothing to clear is no error");
         store.clear("a", id, None).await.expect("clear");
@@ -259,18 +264,18 @@ on_every_database! {
         for opened in [false, true] {
             let id = Uuid::now_v7();
             for attempt in 1..=3 {
-                let start = AttemptStart { start: Uuid::now_v7(), lone: true, exclusive_for: Duration::ZERO };
+                let start = AttemptStart { start: Uuid::now_v7(), first: false, isolated: true, exclusive_for: Duration::ZERO };
                 let end = AttemptEnd { start: start.start, ..end(opened, opened, true, Some("failed")) };
                 for _ in 0..3 {
                     if opened {
-                        assert!(store.open_start("a", id, &start).await.expect("open"));
+                        assert!(store.start_attempt("a", id, &start).await.expect("open"));
                         let log = store.attempt_log("a", id).await.expect("the attempt log");
-                        assert_eq!((log.open_starts, log.lone_starts), (1, 1));
+                        assert_eq!((log.open_starts, log.isolated_starts), (1, 1));
                     }
                 }
                 for _ in 0..3 {
-                    let log = store.end_start("a", id, &end).await.expect("end");
-                    assert_eq!((log.attempts, log.open_starts, log.lone_starts), (attempt, 0, 0));
+                    let log = store.finish_attempt("a", id, &end).await.expect("end");
+                    assert_eq!((log.attempts, log.open_starts, log.isolated_starts), (attempt, 0, 0));
                 }
             }
         }
@@ -280,22 +285,22 @@ on_every_database! {
     async fn an_exclusive_start_keeps_others_out(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
         let id = Uuid::now_v7();
-        let exclusive = || AttemptStart { start: Uuid::now_v7(), lone: false, exclusive_for: MINUTE };
+        let exclusive = || AttemptStart { start: Uuid::now_v7(), first: false, isolated: false, exclusive_for: MINUTE };
         let (first, second, third) = (exclusive(), exclusive(), exclusive());
-        assert!(store.open_start("a", id, &first).await.expect("open"));
-        assert!(!store.open_start("a", id, &second).await.expect("open"));
-        assert!(store.open_start("b", id, &second).await.expect("open"), "of another consumer");
-        assert_eq!(store.attempt_log("a", id).await.expect("the attempt log").open_starts, 0);
+        assert!(store.start_attempt("a", id, &first).await.expect("open"));
+        assert!(!store.start_attempt("a", id, &second).await.expect("open"));
+        assert!(store.start_attempt("b", id, &second).await.expect("open"), "of another consumer");
+        assert!(store.attempt_log("a", id).await.expect("the attempt log").running);
         clock.advance(MINUTE / 2);
-        store.renew_start("a", id, &first).await.expect("renew");
+        store.renew_attempt("a", id, &first).await.expect("renew");
         clock.advance(MINUTE * 3 / 4);
-        assert!(!store.open_start("a", id, &second).await.expect("open"), "it was renewed");
+        assert!(!store.start_attempt("a", id, &second).await.expect("open"), "it was renewed");
         clock.advance(MINUTE);
-        assert!(store.open_start("a", id, &second).await.expect("open"), "it has expired");
+        assert!(store.start_attempt("a", id, &second).await.expect("open"), "it has expired");
         let over = AttemptEnd { start: second.start, ..end(true, false, true, None) };
-        let log = store.end_start("a", id, &over).await.expect("end");
+        let log = store.finish_attempt("a", id, &over).await.expect("end");
         assert_eq!((log.attempts, log.open_starts), (1, 1), "the first one never ended");
-        assert!(store.open_start("a", id, &third).await.expect("open"), "the second one has ended");
+        assert!(store.start_attempt("a", id, &third).await.expect("open"), "the second one has ended");
     }
 
     /// Of two starts at the same moment, the second one waits for a lock, and its time can be before that of the first.
@@ -316,25 +321,25 @@ on_every_database! {
         let key = |source, payload: &str| MessageKey::new(id, source, "placed", payload.as_bytes());
         let (shop, billing, other) = (key("shop", "1"), key("billing", "1"), key("shop", "2"));
         let record = async |keys: &[MessageKey]| {
-            let (tx, recorded) = store.begin_recorded("a", keys).await.expect("begin");
+            let (tx, recorded) = store.begin_recorded(writer("a"), keys).await.expect("begin");
             store.commit(tx).await.expect("commit");
             recorded
         };
-        use Recorded::{Before, New, ReusedId};
+        use Recorded::{Duplicate, New, ReusedId};
         assert_eq!(store.look_up("a", &[shop, billing]).await.expect("look up"), [New, New]);
         assert_eq!(record(&[shop]).await, [New]);
-        assert_eq!(store.look_up("a", &[shop, billing, other]).await.expect("look up"), [Before, New, ReusedId]);
+        assert_eq!(store.look_up("a", &[shop, billing, other]).await.expect("look up"), [Duplicate, New, ReusedId]);
         assert_eq!(record(&[billing]).await, [New]);
-        assert_eq!(record(&[billing]).await, [Before]);
+        assert_eq!(record(&[billing]).await, [Duplicate]);
         assert_eq!(record(&[other]).await, [ReusedId]);
         assert_eq!(record(&[other.apart()]).await, [New]);
-        assert_eq!(record(&[other.apart()]).await, [Before]);
-        assert_eq!(record(&[shop, billing, other]).await, [Before, Before, ReusedId]);
+        assert_eq!(record(&[other.apart()]).await, [Duplicate]);
+        assert_eq!(record(&[shop, billing, other]).await, [Duplicate, Duplicate, ReusedId]);
         let id = Uuid::now_v7();
         let key = |source, payload: &str| MessageKey::new(id, source, "placed", payload.as_bytes());
         let together = [key("a", "1"), key("b", "1"), key("a", "1"), key("a", "2"), key("b", "1")];
-        assert_eq!(record(&together).await, [New, New, Before, ReusedId, Before]);
-        assert_eq!(store.look_up("a", &together).await.expect("look up"), [Before, Before, Before, ReusedId, Before]);
+        assert_eq!(record(&together).await, [New, New, Duplicate, ReusedId, Duplicate]);
+        assert_eq!(store.look_up("a", &together).await.expect("look up"), [Duplicate, Duplicate, Duplicate, ReusedId, Duplicate]);
     }
 
     /// Two sources use one id, and the row of the first one gets old. The message of the second one stays known.
@@ -343,7 +348,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         let record = async |source| {
             let key = MessageKey::new(id, source, "placed", b"{}");
-            let (tx, recorded) = store.begin_recorded("a", &[key]).await.expect("begin");
+            let (tx, recorded) = store.begin_recorded(writer("a"), &[key]).await.expect("begin");
             store.commit(tx).await.expect("commit");
             recorded[0]
         };
@@ -352,7 +357,7 @@ on_every_database! {
         assert_eq!(record("billing").await, Recorded::New);
         clock.advance(MINUTE);
         store.prune_some(2 * MINUTE, 100).await.expect("prune");
-        assert_eq!(record("billing").await, Recorded::Before);
+        assert_eq!(record("billing").await, Recorded::Duplicate);
     }
 
     async fn starts_are_counted_one_by_one(db: TestDatabase) {
@@ -366,35 +371,18 @@ on_every_database! {
             start.await.expect("a task").expect("open");
         }
         let log = store.attempt_log("a", id).await.expect("the attempt log");
-        assert_eq!((log.open_starts, log.lone_starts), (10, 5));
-    }
-
-    async fn clearing_is_part_of_the_success(db: TestDatabase) {
-        let store = store(&db).await;
-        let id = Uuid::now_v7();
-        store.end_start("a", id, &end(false, false, true, None)).await.expect("end");
-        for commit in [false, true] {
-            let tx = store.begin(Pool::Consumer).await.expect("begin");
-            store.clear_in(&tx, "a", id).await.expect("clear");
-            if commit {
-                store.commit(tx).await.expect("commit");
-            } else {
-                store.rollback(tx).await.expect("roll back");
-            }
-            let attempts = store.attempt_log("a", id).await.expect("the attempt log").attempts;
-            assert_eq!(attempts, u32::from(!commit));
-        }
+        assert_eq!((log.open_starts, log.isolated_starts), (10, 5));
     }
 
     async fn pruning_is_bounded_and_goes_by_time(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
         let old: Vec<Uuid> = (0..25).map(|_| Uuid::new_v4()).collect();
         record_one(&store, "a", &old).await;
-        store.end_start("a", old[0], &end(false, false, true, None)).await.expect("end");
+        store.finish_attempt("a", old[0], &end(false, false, true, None)).await.expect("end");
         clock.advance(10 * MINUTE);
         let new: Vec<Uuid> = (0..5).map(|_| Uuid::now_v7()).collect();
         record_one(&store, "a", &new).await;
-        store.end_start("a", new[0], &end(false, false, true, None)).await.expect("end");
+        store.finish_attempt("a", new[0], &end(false, false, true, None)).await.expect("end");
         assert_eq!(store.prune_some(11 * MINUTE, 100).await.expect("prune"), 0);
         assert_eq!(store.prune_some(5 * MINUTE, 10).await.expect("prune"), 11, "ten and a row of the attempt log");
         assert_eq!(store.prune_some(5 * MINUTE, 10).await.expect("prune"), 10);
@@ -412,7 +400,7 @@ on_every_database! {
             record_one(&store, "b", &ids).await;
             record_one(&store, "a", &ids[..12]).await;
             for consumer in ["a", "b"] {
-                store.end_start(consumer, ids[0], &end(false, false, true, None)).await.expect("end");
+                store.finish_attempt(consumer, ids[0], &end(false, false, true, None)).await.expect("end");
             }
             clock.advance(MINUTE);
         }
@@ -444,11 +432,10 @@ on_every_database! {
         }
         let (store, clock) = store_with_clock(&db).await;
         record_one(&store, "a", &[Uuid::now_v7(), Uuid::now_v7()]).await;
-        store.end_start("a", Uuid::now_v7(), &end(false, false, true, None)).await.expect("end");
+        store.finish_attempt("a", Uuid::now_v7(), &end(false, false, true, None)).await.expect("end");
         clock.advance(10 * MINUTE);
         let slow = store.begin(Pool::Consumer).await.expect("begin");
         store.record_ids(&slow, "a", &[Uuid::now_v7()]).await.expect("record");
-        store.clear_in(&slow, "a", Uuid::now_v7()).await.expect("clear");
         let soon = Duration::from_secs(3);
         let pruned = tokio::time::timeout(soon, store.prune_some(MINUTE, 100)).await.expect("it waits");
         assert_eq!(pruned.expect("prune"), 3);

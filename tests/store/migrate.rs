@@ -94,7 +94,7 @@ on_every_database! {
         store(&alone).await;
         assert_eq!(together, schema(&alone).await);
         let migrations = number(&db.connection, "SELECT COUNT(*) FROM outbox_migration").await;
-        assert_eq!(migrations, 10, "eight versions of the shared tables, two of the outbox");
+        assert_eq!(migrations, 11, "nine versions of the shared tables, two of the outbox");
         use_all(&store(&db).await).await;
     }
 

@@ -11,5 +11,5 @@ mod migrate;
 mod pools;
 mod queues;
 mod read;
-mod support;
+pub(crate) mod support;
 mod versions;

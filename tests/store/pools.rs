@@ -13,7 +13,7 @@ use super::support::*;
 on_every_database! {
     /// Handlers that hold every connection leave the relay, the attempt log and probes alone.
     async fn hung_handlers_starve_nobody(db: TestDatabase) {
-        let store = SeaOrm::builder(db.connect(1).await).consumer_connections(2).acquire_timeout(Duration::from_millis(500)).build().expect("a store");
+        let store = SeaOrm::builder(db.connect(1).await).max_connections(4).acquire_timeout(Duration::from_millis(500)).build().expect("a store");
         let store = migrated(store).await;
         let mut hung = vec![store.begin(Pool::Consumer).await.expect("begin")];
         if db.kind != Database::Sqlite {
@@ -86,7 +86,7 @@ on_every_database! {
         }
         let proxy = Proxy::start(&db.url).await;
         let user = sea_orm::Database::connect(proxy.through(&db.url)).await.expect("connect");
-        let store = migrated(SeaOrm::builder(user).consumer_connections(4).build().expect("a store")).await;
+        let store = migrated(SeaOrm::builder(user).max_connections(7).build().expect("a store")).await;
         let mut open = Vec::new();
         for _ in 0..4 {
             open.push(store.begin(Pool::Consumer).await.expect("begin"));
@@ -145,7 +145,7 @@ on_every_database! {
         if db.kind == Database::Sqlite {
             return;
         }
-        let builder = SeaOrm::builder(db.connection.clone()).system_connections(1);
+        let builder = SeaOrm::builder(db.connection.clone()).max_connections(3);
         let store = builder.statement_timeout(Duration::from_secs(1)).build().expect("a store");
         let store = migrated(store).await;
         let tx = db.connection.begin().await.expect("begin");
@@ -245,8 +245,8 @@ async fn everything_works_beside_a_sqlite_pool_of_one() {
                         .await
                         .expect("look up while a transaction is open")
                 );
-                store.clear_in(&tx, "a", id).await.expect("clear");
                 store.commit(tx).await.expect("commit");
+                store.clear("a", id, None).await.expect("clear");
                 if number == 0 {
                     store.prune_some(MINUTE, 100).await.expect("prune");
                 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use outbox::{Clock, ManualClock, SeaOrm, StoreError};
 use outbox_core::store::{
     AdminStore, AttemptStart, AttemptStore, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow,
-    HoldMove, InboxStore, Lease, LeaseStore, MessageKey, OutboxRecord, OutboxRow, Pool, Pruned,
-    ReadQuery, Recorded, RelayStore, SeqRuns, Settled, Store,
+    HoldMove, InboxStore, InboxWriter, Lease, LeaseStore, MessageKey, OutboxRecord, OutboxRow,
+    Pool, Pruned, ReadQuery, Recorded, RelayStore, SeqRuns, Settled, Store,
 };
 use outbox_tests::TestDatabase;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};
@@ -49,9 +49,16 @@ pub trait ById {
     ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError>;
     async fn is_recorded(&self, consumer: &str, id: Uuid) -> Result<bool, StoreError>;
     /// Records a start of its own.
-    async fn start(&self, consumer: &str, id: Uuid, lone: bool) -> Result<(), StoreError>;
+    async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError>;
     /// One step of pruning for consumer `a`, from the beginning. Returns how many rows it has deleted.
     async fn prune_some(&self, age: Duration, limit: u32) -> Result<u64, StoreError>;
+}
+
+pub const fn writer(consumer: &str) -> InboxWriter<'_> {
+    InboxWriter {
+        consumer,
+        transaction: 1,
+    }
 }
 
 pub fn key(id: &Uuid) -> MessageKey {
@@ -71,7 +78,7 @@ impl ById for SeaOrm {
         ids: &[Uuid],
     ) -> Result<Vec<bool>, StoreError> {
         let keys: Vec<_> = ids.iter().map(key).collect();
-        Ok(new(&self.record(tx, consumer, &keys).await?))
+        Ok(new(&self.record(tx, writer(consumer), &keys).await?))
     }
 
     async fn begin_recorded_ids(
@@ -80,21 +87,22 @@ impl ById for SeaOrm {
         ids: &[Uuid],
     ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError> {
         let keys: Vec<_> = ids.iter().map(key).collect();
-        let (tx, recorded) = self.begin_recorded(consumer, &keys).await?;
+        let (tx, recorded) = self.begin_recorded(writer(consumer), &keys).await?;
         Ok((tx, new(&recorded)))
     }
 
     async fn is_recorded(&self, consumer: &str, id: Uuid) -> Result<bool, StoreError> {
-        Ok(self.look_up(consumer, &[key(&id)]).await? == [Recorded::Before])
+        Ok(self.look_up(consumer, &[key(&id)]).await? == [Recorded::Duplicate])
     }
 
-    async fn start(&self, consumer: &str, id: Uuid, lone: bool) -> Result<(), StoreError> {
+    async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError> {
         let start = AttemptStart {
             start: Uuid::now_v7(),
-            lone,
+            first: false,
+            isolated,
             exclusive_for: Duration::ZERO,
         };
-        assert!(self.open_start(consumer, id, &start).await?);
+        assert!(self.start_attempt(consumer, id, &start).await?);
         Ok(())
     }
 

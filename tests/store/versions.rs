@@ -84,7 +84,7 @@ on_every_database! {
         assert_eq!(found, 2);
         run_script(&db, version_1(db.kind)).await;
         assert_eq!(schema(&db).await, before);
-        assert_eq!(count(&db, "outbox_migration").await, 10);
+        assert_eq!(count(&db, "outbox_migration").await, 11);
         store.check_schema().await.expect("it is still up to date");
         assert_eq!(store.settle(TARGET, &[settled(&rows[1])]).await.expect("settle"), 1);
         let all: Vec<_> = rows.iter().map(settled).collect();

@@ -14,7 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, future::try_join_all};
 use outbox::{Bus, Consumer, HandlerError, JetStream, Relay, State, handler, handlers};
 use outbox_core::{
     broker::{ConsumerSpec, History, StartAt, SubscribingBroker},
-    store::{InboxStore, MessageKey},
+    store::{InboxStore, InboxWriter, MessageKey},
 };
 use outbox_tests::Database;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
@@ -210,7 +210,10 @@ async fn bare(world: &World, concurrency: usize, messages: usize, recorded: bool
                     bus.store()
                         .record(
                             &tx,
-                            "by hand",
+                            InboxWriter {
+                                consumer: "by hand",
+                                transaction: 1,
+                            },
                             &[MessageKey::new(Uuid::now_v7(), "bench", "bench", b"{}")],
                         )
                         .await?;

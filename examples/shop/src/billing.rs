@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{Backoff, Context, HandlerError, State, handler};
-use sea_orm::{ActiveModelTrait, ActiveValue::Set, DatabaseTransaction};
+use sea_orm::{ActiveModelTrait, ActiveValue::Set};
 
 use crate::{
     entities::payment,
@@ -14,7 +14,7 @@ use crate::{
 /// Charges the customer's card.
 ///
 /// A charge does not roll back. The idempotency key is the same for each delivery of the message, so the provider
-/// charges the card once.
+/// charges the card once. No transaction is open during the charge.
 #[handler(
     consumer = "billing",
     backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60)),
@@ -22,12 +22,12 @@ use crate::{
 )]
 pub async fn charge_customer(
     event: OrderPlaced,
-    tx: &DatabaseTransaction,
     provider: State<PaymentProvider>,
     cx: Context,
 ) -> Result<(), HandlerError> {
-    // An error of the provider is retried. Its refusal is final.
-    let reference = match provider.charge(&cx.idempotency_key(), event.cents).await? {
+    let charge = provider.charge(&cx.idempotency_key(), event.cents).await;
+    // While the provider is down, the message waits. Its refusal is final.
+    let reference = match charge.map_err(HandlerError::unavailable)? {
         Charge::Paid { reference } => reference,
         Charge::Declined { reason } => return Err(HandlerError::reject(reason)),
     };
@@ -36,6 +36,8 @@ pub async fn charge_customer(
         reference: Set(reference),
         ..Default::default()
     };
+    // This transaction commits with the inbox row, so the payment is recorded once.
+    let tx = cx.begin().await?;
     payment.insert(tx).await?;
     Ok(())
 }

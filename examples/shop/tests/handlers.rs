@@ -40,12 +40,10 @@ async fn a_shipment_is_published_with_its_tracking_number() -> Result {
 
 #[tokio::test]
 async fn a_declined_card_rejects_the_message() -> Result {
-    let bus = Bus::new(database().await?);
-    let tx = bus.begin().await?;
     let dir = tempfile::tempdir()?;
     let provider = State(PaymentProvider::new(dir.path()));
 
-    let result = charge_customer(order_placed(200_000), &tx, provider, Context::test()).await;
+    let result = charge_customer(order_placed(200_000), provider, Context::test()).await;
 
     let error = result.err().ok_or("the card was charged")?;
     assert_eq!(error.kind(), HandlerErrorKind::Reject);

@@ -191,10 +191,12 @@ pub enum DeadReason {
     TransactionEnded,
     /// Another message of the same source was handled with the same id.
     ReusedId,
+    /// It has waited as long as allowed for another service or for an earlier version.
+    Unavailable,
 }
 
 impl DeadReason {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Undecodable,
         Self::UnknownType,
         Self::NewerVersion,
@@ -203,6 +205,7 @@ impl DeadReason {
         Self::Crashed,
         Self::TransactionEnded,
         Self::ReusedId,
+        Self::Unavailable,
     ];
 
     /// The name in headers and metrics.
@@ -217,6 +220,7 @@ impl DeadReason {
             Self::Crashed => "crashed",
             Self::TransactionEnded => "transaction-ended",
             Self::ReusedId => "reused-id",
+            Self::Unavailable => "unavailable",
         }
     }
 

@@ -27,7 +27,7 @@ pub use {
     message = "`{Self}` is not a broker",
     label = "not a broker",
     note = "for NATS, enable the feature `nats` and write `.broker(JetStream::connect(\"nats://localhost:4222\").await?)`",
-    note = "for tests, write `.broker(MemoryBroker::new())`"
+    note = "for the broker in the database, leave out `.broker(..)`"
 )]
 pub trait Broker: PublishingBroker + DeadLetterBroker {}
 

@@ -249,6 +249,8 @@ pub struct Pending {
     pub waiting: u64,
     /// Messages delivered and not settled.
     pub unsettled: u64,
+    /// Ordering keys that a dead letter blocks.
+    pub blocked_keys: u64,
     /// For how long the consumer is still paused at the broker; `None` if it is not paused.
     pub paused_for: Option<Duration>,
 }

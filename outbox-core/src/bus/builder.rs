@@ -122,6 +122,8 @@ impl<S: Store> BusBuilder<S> {
                 store: self.store,
                 prepare: Arc::new(prepare),
                 signals,
+                id: uuid::Uuid::new_v4(),
+                budget: std::sync::OnceLock::new(),
             }),
         }
     }

@@ -7,7 +7,10 @@ mod publishing;
 mod routes;
 mod wake_relay;
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use uuid::Uuid;
 
@@ -22,7 +25,7 @@ pub(crate) use wake_relay::{Seen, Signal, Written};
 use crate::{
     error::{PublishError, StoreError},
     event::IntegrationEvent,
-    store::{OpenTx, OutboxRecord, Store, UnitOfWork},
+    store::{ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, UnitOfWork},
 };
 
 /// Publishes events through the outbox, and starts relay and consumers.
@@ -59,7 +62,12 @@ struct Inner<S> {
     store: S,
     prepare: Arc<Prepare>,
     signals: Signals,
+    id: BusId,
+    budget: OnceLock<ConnectionBudget>,
 }
+
+/// The same for a bus and its clones.
+pub(crate) type BusId = Uuid;
 
 impl<S: Store> Bus<S> {
     /// Returns a bus that writes to the outbox of another target, and has no routes. Each target has its own relay.
@@ -95,6 +103,25 @@ impl<S: Store> Bus<S> {
     /// All outboxes that this bus writes to.
     fn outlets(&self) -> impl Iterator<Item = &Outlet> {
         std::iter::once(&self.own).chain(self.routes.outlets())
+    }
+
+    pub(crate) fn id(&self) -> BusId {
+        self.inner.id
+    }
+
+    /// The handlers' connections, which all runtimes of this bus share.
+    pub(crate) fn budget(&self) -> &ConnectionBudget
+    where
+        S: InboxStore,
+    {
+        self.inner.budget.get_or_init(|| {
+            let store = self.store();
+            ConnectionBudget::new(if store.has_single_writer() {
+                1
+            } else {
+                store.handler_connections()
+            })
+        })
     }
 
     pub(crate) fn prepare(&self) -> &Arc<Prepare> {

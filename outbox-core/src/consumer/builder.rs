@@ -1,23 +1,25 @@
 //! A consumer: its handlers with their options and layers.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
-use super::{
-    inbox::Inbox,
-    layers::{BoxedService, DeliveryLayer, DeliveryService, TransactionLayer, TransactionService},
-    routes::{Direct, Routes, SharedHandler},
-    settings::{ConsumerError, HandlerSettings, Settings},
-    without_transaction::Outside,
-};
+use tower::{Layer, service_fn};
+
+use super::settings::{ConsumerError, Grouping, HandlerSettings, Settings};
 use crate::{
     broker::StartAt,
-    bus::Bus,
-    handler::{About, Handler, HandlerOptions, Missing, Publisher, Requirements, StateMap},
+    bus::{Bus, BusId},
+    handler::{Handler, HandlerInfo, HandlerOptions, Missing, Requirements, StateMap},
+    middleware::{
+        BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack, TransactionLayer,
+        TransactionService, call_handler, inboxes_of, without_inbox,
+    },
     policy::DeadKeyPolicy,
-    store::InboxStore,
+    store::{ConnectionShare, InboxStore, largest_share},
 };
 
-type Wrap<T> = Box<dyn FnOnce(T) -> T + Send>;
+/// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.
+const MOST_SAVEPOINTS: u32 = 50;
+
 type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 
 /// A group of handlers with a name, options and layers. Created with [`handlers!`](crate::handlers).
@@ -51,7 +53,7 @@ type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 ///
 /// Each layer wraps the layers that were added before it. [`layer`](Self::layer) wraps the inbox, so the layer sees
 /// every delivery. [`layer_in_transaction`](Self::layer_in_transaction) wraps the handler, so the layer sees only new
-/// messages, with their transaction. The handler's time-out includes all layers.
+/// messages, with their transaction. [`stack`](Self::stack) composes all of this in one `ServiceBuilder`.
 #[must_use = "a consumer does nothing until a runtime runs it"]
 pub struct Consumer {
     handlers: Vec<Mounted>,
@@ -66,15 +68,17 @@ pub struct Consumer {
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
     with_inbox: bool,
-    outer: Vec<Wrap<DeliveryService>>,
-    inner: Vec<Wrap<TransactionService>>,
+    outer: Vec<Box<dyn DeliveryLayer>>,
+    inner: Vec<Box<dyn TransactionLayer>>,
+    /// The results of `stack`, each with the buses of its inboxes. More than one is an error.
+    stacks: Vec<(DeliveryService, Vec<BusId>)>,
 }
 
 struct Mounted {
-    about: About,
+    info: HandlerInfo,
     options: HandlerOptions,
     requirements: Requirements,
-    handler: SharedHandler,
+    service: TransactionService,
 }
 
 impl Consumer {
@@ -95,6 +99,7 @@ impl Consumer {
             with_inbox: true,
             outer: Vec::new(),
             inner: Vec::new(),
+            stacks: Vec::new(),
         }
     }
 
@@ -104,11 +109,24 @@ impl Consumer {
         let mut requirements = Requirements::default();
         H::requirements(&mut requirements);
         self.handlers.push(Mounted {
-            about: H::ABOUT,
+            info: H::INFO,
             options: H::options(),
             requirements,
-            handler: Arc::new(H::default()),
+            service: BoxedService::new(service_fn(call_handler::<H>)),
         });
+        self
+    }
+
+    /// For `handlers!`: adds a layer to the handler that was added last.
+    #[doc(hidden)]
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "as the other methods for layers"
+    )]
+    pub fn layer_on_last(mut self, layer: impl TransactionLayer) -> Self {
+        if let Some(last) = self.handlers.last_mut() {
+            last.service = layer.wrap(last.service.clone());
+        }
         self
     }
 
@@ -117,7 +135,7 @@ impl Consumer {
     pub fn name(&self) -> &'static str {
         self.handlers
             .first()
-            .map_or("", |handler| handler.about.consumer)
+            .map_or("", |handler| handler.info.consumer)
     }
 
     /// Overrides the options that the handlers' attributes set, for example in tests. `change` is called for each
@@ -140,6 +158,10 @@ impl Consumer {
 
     /// How many messages this process handles at the same time. Default 16. For handlers that take a `Vec`: how many
     /// batches, by default 2.
+    ///
+    /// If all handlers take a transaction, the default is at most the number of connections that the consumer can get:
+    /// 10 with the default store, less one for each other consumer, but at least 5. With a higher value, messages wait
+    /// for a connection before their handler starts.
     pub const fn concurrency(mut self, messages: u32) -> Self {
         self.concurrency = Some(messages);
         self
@@ -161,17 +183,14 @@ impl Consumer {
     /// Handles up to this many waiting messages in one transaction, one after the other. Default 1, at most 50.
     ///
     /// A commit waits for the disk, so short handlers become several times as fast. A message does not wait for others.
-    /// Each message has its own savepoint: if its handler fails, its changes and events are undone, and the message is
-    /// handled again alone. The other messages are committed.
+    /// If a handler fails, the transaction is rolled back. Its message runs again alone, and only that run counts as an
+    /// attempt. The other messages run again without it.
     ///
-    /// [`concurrency`](Self::concurrency) is the number of such transactions, by default 4. The handler's time-out is for
-    /// all messages of a transaction together. After it, they are handled one by one.
+    /// [`concurrency`](Self::concurrency) is the number of such transactions, by default 4. Each message has the whole
+    /// time-out. After a deadlock or a call of more than 0.4 s, messages run alone for the next 10 s.
     ///
-    /// Do not use it for handlers
-    ///
-    /// - that are slow: their row locks last until the commit;
-    /// - that change the same few rows: transactions with several of them wait for each other or deadlock;
-    /// - that change the session, such as `SET LOCAL` for row-level security: the setting stays for the next message.
+    /// Do not use it for handlers that change the session only for some messages, for example with `SET LOCAL`. The
+    /// setting stays for the next message.
     pub const fn messages_per_transaction(mut self, messages: u32) -> Self {
         self.per_transaction = messages;
         self
@@ -229,15 +248,43 @@ impl Consumer {
 
     /// Adds a layer around the inbox. It sees every delivery.
     pub fn layer(mut self, layer: impl DeliveryLayer) -> Self {
-        let layer = Box::new(layer);
-        self.outer.push(Box::new(move |inner| layer.wrap(inner)));
+        self.outer.push(Box::new(layer));
         self
     }
 
-    /// Adds a layer around the handlers, inside their transaction. It sees only new messages.
+    /// Adds a layer around the handlers, inside the inbox. It sees only new messages, with their transaction. A handler
+    /// that takes no transaction gets none through this layer either.
     pub fn layer_in_transaction(mut self, layer: impl TransactionLayer) -> Self {
-        let layer = Box::new(layer);
-        self.inner.push(Box::new(move |inner| layer.wrap(inner)));
+        self.inner.push(Box::new(layer));
+        self
+    }
+
+    /// Composes the consumer's service from the router of its handlers. A stack without [`InboxLayer`] does not
+    /// compile.
+    ///
+    /// ```
+    /// # use outbox_core::{BoxError, Bus, Consumer, HandledDelivery, InboxLayer, TransactionalDelivery};
+    /// # use outbox_core::{middleware::{self, Next}, store::InboxStore};
+    /// # async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery, BoxError> {
+    /// #     next.run(delivery).await
+    /// # }
+    /// # fn example<S: InboxStore>(consumer: Consumer, bus: Bus<S>) -> Consumer {
+    /// consumer.stack(|router| {
+    ///     tower::ServiceBuilder::new()
+    ///         .load_shed()
+    ///         .layer(InboxLayer::new(&bus))
+    ///         .layer(middleware::from_fn(audit))
+    ///         .service(router)
+    /// })
+    /// # }
+    /// ```
+    ///
+    /// [`layer`](Self::layer) adds layers around the stack. The runtime refuses a consumer that also has another stack,
+    /// [`layer_in_transaction`](Self::layer_in_transaction) or [`without_inbox`](Self::without_inbox).
+    pub fn stack<T: Stack>(mut self, build: impl FnOnce(Router) -> T) -> Self {
+        let router = self.router();
+        self.stacks
+            .push(inboxes_of(|| build(router).into_service()));
         self
     }
 }
@@ -246,78 +293,137 @@ impl Consumer {
 pub(crate) struct Built {
     pub(crate) settings: Settings,
     pub(crate) service: DeliveryService,
+    pub(crate) state: StateMap,
+    /// `None` without an inbox.
+    pub(crate) connections: Option<ConnectionShare>,
 }
 
 impl Consumer {
-    /// Checks the consumer and composes its service.
+    pub(crate) const fn has_inbox(&self) -> bool {
+        self.with_inbox
+    }
+
+    /// Checks the consumer and composes its service. The runtime has `inboxes` consumers with an inbox, and `layers`.
     pub(crate) fn build<S: InboxStore>(
         mut self,
         bus: &Bus<S>,
         state: &StateMap,
+        inboxes: usize,
+        layers: &[Box<dyn DeliveryLayer>],
     ) -> Result<Built, ConsumerError> {
-        let consumer = self.name();
         for change in &self.change_options {
             for mounted in &mut self.handlers {
                 mounted.options = change(mounted.options);
             }
         }
-        for mounted in &self.handlers {
-            self.check::<S>(mounted, state)
-                .map_err(|why| ConsumerError::new(consumer, why))?;
+        let checked = self
+            .handlers
+            .iter()
+            .try_for_each(|mounted| self.check::<S>(mounted, state));
+        let service = checked.and_then(|()| Ok(self.service(bus)?));
+        let service = service.map_err(|reason| ConsumerError::new(self.name(), reason))?;
+        let outer = self.outer.iter().chain(layers);
+        let connections =
+            largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
+        Ok(Built {
+            settings: self.settings(connections),
+            service: outer.fold(service, |service, layer| layer.wrap(service)),
+            state: state.clone(),
+            connections: self.with_inbox.then(|| bus.budget().join()),
+        })
+    }
+
+    fn router(&self) -> Router {
+        let route = |mounted: &Mounted| (mounted.info.event_type, mounted.service.clone());
+        Router::new(self.handlers.iter().map(route).collect())
+    }
+
+    /// The service that the outer layers wrap.
+    fn service<S: InboxStore>(&self, bus: &Bus<S>) -> Result<DeliveryService, &'static str> {
+        match self.stacks.as_slice() {
+            [] if self.with_inbox => {
+                let router = BoxedService::new(self.router());
+                let inner = self
+                    .inner
+                    .iter()
+                    .fold(router, |service, layer| layer.wrap(service));
+                Ok(InboxLayer::new(bus).layer(inner).into_service())
+            }
+            [] if self.inner.is_empty() => Ok(without_inbox(bus, self.router())),
+            [] => Err(
+                "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`",
+            ),
+            [_] if !self.with_inbox => {
+                Err("it sets `without_inbox`, and its `stack` has an inbox: remove one of them")
+            }
+            [_] if !self.inner.is_empty() => Err(
+                "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
+            ),
+            [(stack, buses)] if !buses.is_empty() && buses.iter().all(|id| *id == bus.id()) => {
+                Ok(stack.clone())
+            }
+            [_] => Err(
+                "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
+            ),
+            _ => Err("it calls `stack` twice: put all layers into one stack"),
         }
-        // Layers in the transaction need an open one.
-        let has_outside = self.with_inbox && self.inner.is_empty();
-        let handlers = self.handlers.iter().map(|mounted| {
-            let outside = has_outside && !mounted.about.takes_transaction;
-            let settings = HandlerSettings::new(&mounted.options, outside);
-            (mounted.about.event_type, settings)
+    }
+
+    /// The consumer can get up to `connections` connections.
+    fn settings(&self, connections: usize) -> Settings {
+        let shares_transactions = self.per_transaction > 1;
+        let (size, linger, mut concurrency) = if self.takes_batches() {
+            let linger = self.linger.unwrap_or(Duration::from_millis(20));
+            (
+                self.batch_size.unwrap_or(100),
+                linger.min(self.ack_wait / 4),
+                2,
+            )
+        } else if shares_transactions {
+            (self.per_transaction.min(MOST_SAVEPOINTS), Duration::ZERO, 4)
+        } else {
+            (1, Duration::ZERO, 16)
+        };
+        if self
+            .handlers
+            .iter()
+            .all(|mounted| mounted.info.takes_transaction)
+        {
+            concurrency = connections.min(concurrency);
+        }
+        let handlers = self.handlers.iter().map(|Mounted { info, options, .. }| {
+            (
+                info.event_type,
+                HandlerSettings::new(info, *options, shares_transactions),
+            )
         });
-        let mut subjects: Vec<_> = self.handlers.iter().map(|h| h.about.subject).collect();
+        let mut subjects: Vec<_> = self.handlers.iter().map(|h| h.info.subject).collect();
         subjects.sort_unstable();
         subjects.dedup();
-        let mut settings = Settings {
-            name: Arc::from(consumer),
+        Settings {
+            name: Arc::from(self.name()),
             subjects: subjects.into_iter().map(str::to_owned).collect(),
             handlers: handlers.collect(),
-            concurrency: self.concurrency.unwrap_or(16).max(1) as usize,
+            concurrency: self
+                .concurrency
+                .map_or(concurrency, |set| set as usize)
+                .max(1),
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self.unsupported_retry_delay,
             with_inbox: self.with_inbox,
-            batch: None,
+            grouping: Grouping {
+                size: size.max(1) as usize,
+                linger,
+            },
+            shares_transactions,
             start_at: self.start_at,
             order: self.ordered.then(|| self.on_dead_event.unwrap_or_default()),
-        };
-        if self.takes_batches() {
-            settings = settings.in_batches(self.concurrency, self.batch_size, self.linger);
-        } else if self.per_transaction > 1 {
-            settings = settings.sharing(self.concurrency, self.per_transaction);
         }
-        let routes: HashMap<_, _> = self
-            .handlers
-            .into_iter()
-            .map(|mounted| (mounted.about.event_type, mounted.handler))
-            .collect();
-        let routes = Routes::new(routes, state.clone());
-        let service = if self.with_inbox {
-            let handlers = BoxedService::new(routes.clone());
-            let inner = self.inner.into_iter().fold(handlers, |s, wrap| wrap(s));
-            let inbox = BoxedService::new(Inbox::new(bus, inner, settings.calls_each()));
-            let outside = settings.outside();
-            if outside.is_empty() {
-                inbox
-            } else {
-                BoxedService::new(Outside::new(bus.clone(), routes, outside.into(), inbox))
-            }
-        } else {
-            BoxedService::new(Direct::new(routes, Publisher::new(bus)))
-        };
-        let service = self.outer.into_iter().fold(service, |s, wrap| wrap(s));
-        Ok(Built { settings, service })
     }
 
     /// Says what is wrong with a handler in this consumer.
     fn check<S: InboxStore>(&self, mounted: &Mounted, state: &StateMap) -> Result<(), String> {
-        let handler = mounted.about.name;
+        let handler = mounted.info.name;
         match mounted.requirements.missing::<S::Tx>(state) {
             None => {}
             Some(Missing::State(name)) => {
@@ -342,23 +448,21 @@ impl Consumer {
                 "handler `{handler}` has a time-out of zero, so it could never run"
             ));
         }
-        if !self.with_inbox && mounted.about.takes_transaction {
+        if !self.with_inbox && mounted.info.takes_transaction {
             return Err(format!(
                 "handler `{handler}` takes a transaction, and a consumer without an inbox has none: remove the argument \
                  or `.without_inbox()`"
             ));
         }
-        if !self.with_inbox && !self.inner.is_empty() {
-            return Err(
-                "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`"
-                    .to_owned(),
-            );
-        }
-        if self.per_transaction > 1 && (self.takes_batches() || !self.with_inbox) {
-            let why = if self.with_inbox {
+        let has_transaction = self
+            .handlers
+            .iter()
+            .any(|mounted| mounted.info.takes_transaction);
+        if self.per_transaction > 1 && (self.takes_batches() || !has_transaction) {
+            let why = if has_transaction {
                 "takes a `Vec`, whose messages already share a transaction"
             } else {
-                "has no transaction, because the consumer has no inbox"
+                "takes no transaction"
             };
             return Err(format!(
                 "it sets `messages_per_transaction`, and handler `{handler}` {why}: remove the option"
@@ -385,13 +489,13 @@ impl Consumer {
     fn takes_batches(&self) -> bool {
         self.handlers
             .iter()
-            .any(|handler| handler.about.takes_batches)
+            .any(|handler| handler.info.takes_batches)
     }
 }
 
 impl fmt::Debug for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let handlers: Vec<_> = self.handlers.iter().map(|h| h.about.name).collect();
+        let handlers: Vec<_> = self.handlers.iter().map(|h| h.info.name).collect();
         f.debug_struct("Consumer")
             .field("name", &self.name())
             .field("handlers", &handlers)

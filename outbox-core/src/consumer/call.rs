@@ -1,109 +1,130 @@
-//! Calls a handler with its layers, within its time-out.
+//! Calls a consumer's stack, within the handler's time-out.
 
-use std::{panic::AssertUnwindSafe, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::FutureExt;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, sleep};
 use tower::{Service, ServiceExt};
+use tracing::Instrument;
 
 use super::{
-    classify_failure::NotReady,
-    delivery::{Delivery, DeliveryOutcome},
-    delivery_error::{DeliveryError, DeliveryErrorKind, Panicked},
-    layers::DeliveryService,
+    classify::{Failure, classify},
+    in_flight::Attempt,
+    settings::HandlerSettings,
     shared::Shared,
 };
 use crate::{
-    envelope::Envelope,
-    error::{BoxError, StoreErrorKind, find},
-    store::{InboxStore, MessageKey, Recorded},
+    broker::{DeadLetterBroker, DeliveryHandle},
+    error::BoxError,
+    middleware::{
+        Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, DeliveryService, InboxMode,
+        NotReady, Phase, Progress,
+    },
+    store::InboxStore,
+    telemetry,
 };
 
-/// Runs the service within the time-out. `None` if the runtime stops and abandons handlers.
-pub(super) async fn call<S: InboxStore, B>(
-    shared: &Shared<S, B>,
-    delivery: Delivery,
-    mut service: DeliveryService,
-    timeout: Duration,
-) -> Option<Result<DeliveryOutcome, BoxError>> {
-    let (deadline, progress) = (delivery.deadline, delivery.progress.clone());
-    let work = AssertUnwindSafe(async {
-        let ready = service
-            .ready()
-            .await
-            .map_err(|error| -> BoxError { NotReady(error).into() })?;
-        ready.call(delivery).await
-    })
-    .catch_unwind();
-    tokio::pin!(work);
-    let in_time = async {
-        match timeout_at(deadline, &mut work).await {
-            // A mail that was sent would be sent again, so its record is waited for.
-            Err(_) if progress.has_succeeded() => Ok(work.await),
-            result => result,
+/// The shortest and the longest time between two looks at a timer.
+const TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+
+impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+    /// Waits for the layers and for a connection, and calls the stack. Removes the messages that could not start.
+    pub(super) async fn call<H: DeliveryHandle>(
+        &self,
+        attempts: &mut Vec<Attempt<'_, H>>,
+        handler: &HandlerSettings,
+        progress: &Arc<Progress>,
+    ) -> Result<DeliveryOutcome, Failure> {
+        let timeout = handler.options.timeout;
+        let ready = self.limited(progress, timeout, self.ready(handler, progress));
+        let ready = self.stop.run_until_cancelled(ready).await;
+        let mut service = match ready.ok_or(Failure::CANCELLED)? {
+            Ok(service) => service,
+            Err(error) => return Err(classify(&self.store, 0, Phase::NotStarted, &error).await),
+        };
+        let paused = progress.timer.pause();
+        self.start(attempts, handler).await;
+        drop(paused);
+        let first = &attempts.first().ok_or(Failure::CANCELLED)?.message;
+        let (consumer, event_type) = (&self.settings.name, &first.envelope.event_type);
+        let delivery = Delivery {
+            messages: attempts
+                .iter()
+                .map(|attempt| attempt.message.clone())
+                .collect(),
+            consumer: Arc::clone(consumer),
+            mode: handler.mode,
+            state: self.state.clone(),
+            progress: Arc::clone(progress),
+        };
+        let span = match attempts.len() {
+            1 => telemetry::handling(consumer, &first.envelope, first.attempt, first.deliveries),
+            _ => telemetry::handling_together(consumer, event_type, delivery.envelopes()),
+        };
+        let (began, epoch) = (Instant::now(), self.store.epoch());
+        let calling = self.limited(
+            progress,
+            timeout,
+            async move { service.call(delivery).await },
+        );
+        let calling = calling.instrument(span.clone());
+        let result = self.abandon.run_until_cancelled(calling).await;
+        let result = result.ok_or(Failure::CANCELLED)?;
+        telemetry::handler_duration(consumer, event_type, began.elapsed());
+        let error = match result {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        telemetry::failed(&span, error.as_ref());
+        drop(span);
+        let phase = progress.state().phase;
+        Err(classify(&self.store, epoch, phase, &error).await)
+    }
+
+    /// The connection is reserved before the call, so that a time-out layer does not include the wait.
+    async fn ready(
+        &self,
+        handler: &HandlerSettings,
+        progress: &Progress,
+    ) -> Result<DeliveryService, BoxError> {
+        let service = self.service.lock().clone();
+        let service = service.ready_oneshot().await.map_err(NotReady)?;
+        if handler.mode != InboxMode::Deferred {
+            let permit = progress.connection().await;
+            progress.state().connection = permit;
         }
-    };
-    tokio::select! {
-        biased;
-        result = in_time => Some(match result {
-            Ok(Ok(result)) => result,
-            Ok(Err(panic)) => {
-                let text = Panicked::from_payload(panic.as_ref());
-                Err(DeliveryError::new(DeliveryErrorKind::Panicked, text).into())
+        Ok(service)
+    }
+
+    /// Runs code of the user until the timer expires. A panic becomes an error.
+    async fn limited<T>(
+        &self,
+        progress: &Progress,
+        timeout: Duration,
+        work: impl Future<Output = Result<T, BoxError>>,
+    ) -> Result<T, BoxError> {
+        tokio::select! {
+            biased;
+            result = AssertUnwindSafe(work).catch_unwind() => {
+                result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?
             }
-            Err(_) if progress.is_started() => {
+            () = self.expired(progress, timeout) => Err(if progress.state().phase != Phase::NotStarted {
                 let text = "it was stopped and its transaction rolled back";
-                Err(DeliveryError::new(DeliveryErrorKind::TimedOut(timeout), text).into())
-            }
-            Err(_) => {
-                let text = "the time-out passed before the handler could begin: the database or a layer made it wait";
-                Err(NotReady(text.into()).into())
-            }
-        }),
-        () = shared.abandon.cancelled() => None,
-    }
-}
-
-/// Finds out whether a lost transaction was committed by the handler itself: only then is its inbox row there. Asks
-/// until the database answers, since what such a handler did afterwards may be lost, and its message must become a dead
-/// letter.
-pub(super) async fn ended_by_handler<S: InboxStore, B>(
-    shared: &Shared<S, B>,
-    messages: impl Iterator<Item = &Envelope<Bytes>>,
-    replayed: bool,
-    error: BoxError,
-) -> BoxError {
-    let lost = DeliveryErrorKind::Store(StoreErrorKind::TransactionLost);
-    if find::<DeliveryError>(error.as_ref()).map(DeliveryError::kind) != Some(lost) {
-        return error;
-    }
-    let consumer = &shared.settings.name;
-    // Of a batch, some may have been handled before. Those that were new were recorded together.
-    let mut keys: Vec<_> = messages.map(MessageKey::of).collect();
-    // A replayed message whose id was reused is recorded apart.
-    if replayed {
-        keys.extend(keys.clone().iter().map(MessageKey::apart));
-    }
-    match shared
-        .until_database_works(|| shared.store.look_up(consumer, &keys))
-        .await
-    {
-        Some(recorded) if are_recorded(&recorded, replayed) => {
-            let text = "the handler committed its transaction itself (a COMMIT, or a statement that commits implicitly): \
-                        what it did up to then is in the database, and what it did afterwards may be lost";
-            DeliveryError::new(DeliveryErrorKind::TransactionEnded, text).into()
+                DeliveryError::new(DeliveryErrorKind::TimedOut(timeout), text).into()
+            } else {
+                NotReady("the database or a layer made it wait too long".into()).into()
+            }),
         }
-        _ => error,
     }
-}
 
-/// Whether the inbox has all messages; of a replayed one, under either key.
-fn are_recorded(recorded: &[Recorded], replayed: bool) -> bool {
-    let mut known = recorded.iter().map(|known| *known == Recorded::Before);
-    if replayed {
-        known.any(|known| known)
-    } else {
-        known.all(|known| known)
+    /// Waits until the timer expires. Meanwhile, reports the errors of statements that the inbox repeats.
+    async fn expired(&self, progress: &Progress, timeout: Duration) {
+        let timer = &progress.timer;
+        let mut report = self.status.store_error();
+        while timer.is_paused() || !timer.remaining().is_zero() {
+            // The handler's start can shorten the remaining time to `timeout`.
+            sleep(timer.remaining().min(timeout).clamp(TICK.0, TICK.1)).await;
+            report.set(progress.state().store_error.clone());
+        }
     }
 }

@@ -1,58 +1,61 @@
-//! Heartbeats: telling the broker that messages are being worked on.
+//! Heartbeats: they tell the broker and the attempt log that messages are still in flight.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, sleep};
 
-use super::settings::Settings;
-use crate::{broker::DeliveryHandle, telemetry::Chain};
+use super::{
+    in_flight::{InFlight, OpenStart},
+    shared::Shared,
+};
+use crate::{broker::DeliveryHandle, store::InboxStore, telemetry::Chain};
 
-/// Heartbeats are sent this long beyond the handler's time-out, then no more.
+/// How much longer than its time-out an attempt can need.
 pub(super) const GRACE: Duration = Duration::from_secs(30);
 
-/// Sent three times in each ack wait. A handler that blocks its thread stops them, so that its message
-/// goes to another process.
-#[derive(Debug)]
-pub(super) struct Heartbeats {
-    consumer: Arc<str>,
-    ticks: Interval,
-    patience: Duration,
+/// Sends three heartbeats per ack wait, until it is dropped.
+///
+/// This runs in the handler's task. So a handler that blocks its thread stops the heartbeats, and its message goes to
+/// another process.
+pub(super) async fn heartbeats<S: InboxStore, B, H: DeliveryHandle>(
+    shared: &Shared<S, B>,
+    flights: &[InFlight<H>],
+) -> Infallible {
+    let (consumer, period) = (&shared.settings.name, shared.settings.ack_wait / 3);
+    let overdue = Instant::now() + shared.settings.longest_timeout() + GRACE;
+    sleep(period).await;
+    // Two loops, so that an outage of the broker does not end a lock in the database.
+    let broker = repeat(period, flights, |flight| async move {
+        // Another process may be able to use the database.
+        let is_stuck = Instant::now() > overdue && !shared.can_write();
+        let settled = flight.settled.lock().await;
+        if !*settled
+            && !is_stuck
+            && let Err(error) = flight.delivered.handle.in_progress().await
+        {
+            tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
+        }
+    });
+    let attempt_log = repeat(period, flights, |flight| async move {
+        if let Some(OpenStart { id, start, .. }) = &*flight.start.lock().await
+            && !start.exclusive_for.is_zero()
+            && let Err(error) = shared.store.renew_attempt(consumer, *id, start).await
+        {
+            tracing::debug!(%consumer, error = %Chain(&error), "the lock of a running message could not be renewed");
+        }
+    });
+    Box::pin(join(broker, attempt_log)).await.0
 }
 
-impl Heartbeats {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let every = settings.ack_wait / 3;
-        let mut ticks = interval_at(Instant::now() + every, every);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self {
-            consumer: Arc::clone(&settings.name),
-            ticks,
-            patience: settings.longest_timeout() + GRACE,
-        }
-    }
-
-    /// Does the work and sends heartbeats for `handles` meanwhile, until the work should long have ended.
-    pub(super) async fn during<H: DeliveryHandle, T>(
-        &mut self,
-        handles: &[&H],
-        work: impl Future<Output = T>,
-    ) -> T {
-        let end = Instant::now() + self.patience;
-        let (ticks, consumer) = (&mut self.ticks, &self.consumer);
-        let heartbeats = async {
-            while ticks.tick().await < end {
-                let sent = join_all(handles.iter().map(|handle| handle.in_progress())).await;
-                for error in sent.into_iter().filter_map(Result::err) {
-                    tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
-                }
-            }
-        };
-        tokio::pin!(work, heartbeats);
-        tokio::select! {
-            biased;
-            done = &mut work => done,
-            () = &mut heartbeats => work.await,
-        }
+async fn repeat<'a, T, F: Future<Output = ()>>(
+    period: Duration,
+    items: &'a [T],
+    send: impl Fn(&'a T) -> F,
+) -> Infallible {
+    loop {
+        let next = sleep(period);
+        join_all(items.iter().map(&send)).await;
+        next.await;
     }
 }

@@ -1,89 +1,48 @@
-//! Isolation: a message that may have crashed its process runs alone in its consumer.
+//! Isolation: a message that may have crashed its process runs while no other handler of the runtime does.
+//!
+//! Only a crash during such a run counts against the message.
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::Either;
 use tokio::{
-    sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock},
+    sync::{RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::timeout,
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long an isolated message waits for the others to finish, before it is handed back to try elsewhere or
-/// later. Nobody is let in meanwhile, so it must not be long.
-const ISOLATION_WAITS: Duration = Duration::from_secs(10);
-
-/// Lets a consumer's handlers run side by side, and an isolated message alone.
-///
-/// Other consumers continue, but their isolated messages wait. So if the process dies, only one message can be the cause.
-#[derive(Debug)]
-pub(super) struct Alone {
+/// Shared by all consumers of a runtime.
+#[derive(Debug, Clone)]
+pub(super) struct IsolationLock {
     lock: Arc<RwLock<()>>,
-    /// Shared by all consumers of a runtime.
-    isolated_turn: IsolatedTurn,
-    /// Longer than any handler may take: a handler that is still running then has blocked its thread.
+    /// Longer than the time-out of each handler.
     longest: Duration,
 }
 
-/// Locked while an isolated message runs: each process runs one of them at a time.
-pub(super) type IsolatedTurn = Arc<Mutex<()>>;
-
-/// Being inside.
-#[derive(Debug)]
-pub(super) enum Permit {
-    Shared {
-        _guard: OwnedRwLockReadGuard<()>,
-    },
-    Alone {
-        _guard: OwnedRwLockWriteGuard<()>,
-        /// Unlocks the isolated messages of other consumers.
-        _end: DropGuard,
-    },
-    /// Let in although an isolated message does not leave.
-    Regardless,
+pub(super) struct IsolationGuard<'a> {
+    _guard: Option<Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>>,
 }
 
-impl Alone {
-    pub(super) fn new(longest: Duration, isolated_turn: &IsolatedTurn) -> Self {
-        Self {
-            lock: Arc::default(),
-            isolated_turn: Arc::clone(isolated_turn),
-            longest,
-        }
+impl IsolationLock {
+    pub(super) fn new(longest: Duration) -> Self {
+        let lock = Arc::default();
+        Self { lock, longest }
     }
 
-    /// Waits to be let in. `None` if an isolated message cannot be alone soon.
+    /// Waits until a message can run. `None` if it is `isolated`, and other handlers do not end.
     ///
-    /// Tokio's lock is fair: an isolated message waits only for those that are inside and is not overtaken.
-    pub(super) async fn enter(&self, alone: bool) -> Option<Permit> {
-        let lock = Arc::clone(&self.lock);
-        if alone {
-            // The lock of all consumers first: waiting for it stops no handler.
-            let both = async {
-                let isolated = Arc::clone(&self.isolated_turn).lock_owned().await;
-                (lock.write_owned().await, isolated)
-            };
-            let (guard, isolated) = timeout(ISOLATION_WAITS, both).await.ok()?;
-            let (ended, longest) = (CancellationToken::new(), self.longest);
-            let end = ended.clone().drop_guard();
-            // A handler that blocks its thread must not stop the isolated messages of other consumers.
-            tokio::spawn(async move {
-                let _ = timeout(longest, ended.cancelled()).await;
-                drop(isolated);
-            });
-            return Some(Permit::Alone {
-                _guard: guard,
-                _end: end,
-            });
-        }
-        match timeout(self.longest, lock.read_owned()).await {
-            Ok(guard) => Some(Permit::Shared { _guard: guard }),
-            Err(_) => {
-                tracing::error!(
-                    waited = ?self.longest,
-                    "a message that runs alone does not end, because its handler blocks its thread; other messages continue"
-                );
-                Some(Permit::Regardless)
+    /// Tokio's lock is fair: an isolated message waits only for the handlers that came before it.
+    pub(super) async fn enter(&self, isolated: bool) -> Option<IsolationGuard<'_>> {
+        let guard = if isolated {
+            let guard = timeout(self.longest, self.lock.write()).await.ok()?;
+            Some(Either::Right(guard))
+        } else {
+            // The isolated message first waits, and then runs.
+            let guard = timeout(self.longest * 2, self.lock.read()).await.ok();
+            if guard.is_none() {
+                tracing::error!(waited = ?self.longest * 2, "an isolated message does not end, perhaps because its handler blocks its thread; other messages continue");
             }
-        }
+            guard.map(Either::Left)
+        };
+        Some(IsolationGuard { _guard: guard })
     }
 }

@@ -12,9 +12,9 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     builder::Built,
     database_watch::DatabaseWatch,
+    fetch::{Fetcher, Kind},
     heartbeat::GRACE,
-    isolation::{Alone, IsolatedTurn},
-    pull::{Kind, Pump},
+    isolation::IsolationLock,
     shared::Shared,
     status::SharedConsumerStatus,
 };
@@ -35,7 +35,7 @@ const LAST_SETTLEMENTS: (Duration, Duration) = (Duration::from_millis(500), Dura
 pub(crate) struct Group {
     stop: CancellationToken,
     abandon: CancellationToken,
-    pumps: JoinSet<()>,
+    fetchers: JoinSet<()>,
     tasks: TaskTracker,
 }
 
@@ -53,15 +53,18 @@ impl Group {
         let mut group = Self {
             stop: CancellationToken::new(),
             abandon: CancellationToken::new(),
-            pumps: JoinSet::new(),
+            fetchers: JoinSet::new(),
             tasks: TaskTracker::new(),
         };
         // The first question opens the connection that tells outages from handlers' own mistakes.
         if store.ping().await.is_err() {
             database.down();
         }
-        let isolated_turn = IsolatedTurn::default();
-        let mut pumps = Vec::new();
+        let timeouts = consumers
+            .iter()
+            .map(|(built, _)| built.settings.longest_timeout());
+        let isolation = IsolationLock::new(timeouts.max().unwrap_or_default() + GRACE);
+        let mut fetchers = Vec::new();
         for (built, status) in consumers {
             if built.settings.order.is_some() && !broker.keeps_order() {
                 let message = format!(
@@ -71,45 +74,47 @@ impl Group {
                 );
                 return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
             }
-            let timeout = built.settings.longest_timeout();
             let shared = Arc::new(Shared {
                 store: store.clone(),
                 broker: broker.clone(),
                 part: Part::Consumer(built.settings.name.to_string()).to_string(),
                 pauses: pauses.clone(),
                 settings: built.settings,
-                alone: Alone::new(timeout + GRACE, &isolated_turn),
+                service: built.service.into(),
+                state: built.state,
+                connections: built.connections,
+                isolation: isolation.clone(),
+                exclusive: Arc::default(),
+                suspended_at: None.into(),
+                stop: group.stop.clone(),
                 database: database.clone(),
                 abandon: group.abandon.clone(),
-                status: status.clone(),
+                status,
             });
-            pumps.extend([Kind::Messages, Kind::Replays].map(|kind| Pump {
+            fetchers.extend([Kind::Messages, Kind::Replays].map(|kind| Fetcher {
                 shared: Arc::clone(&shared),
-                service: built.service.clone(),
                 kind,
                 tasks: group.tasks.clone(),
-                status: status.clone(),
             }));
         }
-        let subscriptions: Vec<_> = pumps.iter().map(Pump::open).collect();
+        let subscriptions = join_all(fetchers.iter().map(Fetcher::open)).await;
         let mut opened = Vec::new();
-        for (pump, subscription) in pumps.into_iter().zip(join_all(subscriptions).await) {
+        for (fetcher, subscription) in fetchers.into_iter().zip(subscriptions) {
             let subscription = match subscription {
                 Ok(subscription) => Some(subscription),
                 Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
-                    tracing::warn!(consumer = %pump.shared.settings.name, error = %Chain(&error), "the broker cannot be reached; the consumer starts when it can");
+                    tracing::warn!(consumer = %fetcher.shared.settings.name, error = %Chain(&error), "the broker cannot be reached; the consumer starts when it can");
                     None
                 }
                 Err(error) => return Err(error),
             };
-            opened.push((pump, subscription));
+            opened.push((fetcher, subscription));
         }
-        for (pump, subscription) in opened {
-            let stop = group.stop.clone();
-            group.pumps.spawn(pump.run(subscription, stop));
+        for (fetcher, subscription) in opened {
+            group.fetchers.spawn(fetcher.run(subscription));
         }
         group
-            .pumps
+            .fetchers
             .spawn(database.clone().guard(store.clone(), group.stop.clone()));
         Ok(group)
     }
@@ -121,7 +126,7 @@ impl Group {
         self.stop.cancel();
         self.tasks.close();
         let finished = async {
-            while self.pumps.join_next().await.is_some() {}
+            while self.fetchers.join_next().await.is_some() {}
             self.tasks.wait().await;
         };
         tokio::select! {

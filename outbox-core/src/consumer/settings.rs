@@ -2,10 +2,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use super::decide::Limits;
 use crate::{
     broker::{ConsumerSpec, History, StartAt},
-    handler::HandlerOptions,
-    policy::{Backoff, DeadKeyPolicy},
+    handler::{HandlerInfo, HandlerOptions},
+    middleware::InboxMode,
+    policy::DeadKeyPolicy,
 };
 
 /// A consumer is not valid. The text says why, and what to change.
@@ -34,19 +36,14 @@ impl ConsumerError {
 /// The longest time-out of a handler, so that adding it to an `Instant` cannot overflow.
 const LONGEST: Duration = Duration::from_hours(24 * 7);
 
-/// How messages are put together that share a transaction.
+/// How messages are collected into deliveries.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct BatchSettings {
-    /// The most messages of one transaction.
+pub(crate) struct Grouping {
+    /// The most messages of one delivery.
     pub(crate) size: usize,
     /// How long the first message waits for others.
     pub(crate) linger: Duration,
-    /// Each message has a call of its handler, with its own savepoint. Otherwise there is one call for all.
-    pub(crate) call_each: bool,
 }
-
-/// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.
-const MOST_SAVEPOINTS: u32 = 50;
 
 /// A consumer's settings.
 #[derive(Debug, Clone)]
@@ -60,8 +57,8 @@ pub(crate) struct Settings {
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
     pub(crate) with_inbox: bool,
-    /// Set if messages share a transaction.
-    pub(crate) batch: Option<BatchSettings>,
+    pub(crate) grouping: Grouping,
+    pub(crate) shares_transactions: bool,
     pub(crate) start_at: StartAt,
     /// Set if the messages of each ordering key are handled one after the other.
     pub(crate) order: Option<DeadKeyPolicy>,
@@ -70,75 +67,55 @@ pub(crate) struct Settings {
 /// The settings of one handler.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandlerSettings {
-    pub(crate) max_attempts: u32,
-    pub(crate) max_crashes: u32,
-    pub(crate) backoff: Backoff,
-    pub(crate) timeout: Duration,
-    /// It runs without a transaction, and the inbox records it afterwards.
-    pub(crate) outside: bool,
+    pub(crate) options: HandlerOptions,
+    pub(crate) mode: InboxMode,
+    /// A delivery can have several messages.
+    pub(crate) takes_groups: bool,
 }
 
 impl HandlerSettings {
-    pub(super) fn new(options: &HandlerOptions, outside: bool) -> Self {
+    pub(super) fn new(
+        info: &HandlerInfo,
+        options: HandlerOptions,
+        shares_transactions: bool,
+    ) -> Self {
+        let mode = match (info.takes_transaction, shares_transactions) {
+            (false, _) => InboxMode::Deferred,
+            (true, true) => InboxMode::Shared,
+            (true, false) => InboxMode::Transaction,
+        };
         Self {
-            max_attempts: options.max_attempts.max(1),
-            max_crashes: options.max_crashes.max(1),
-            backoff: options.backoff,
-            timeout: options.timeout.min(LONGEST),
-            outside,
+            options: options
+                .max_attempts(options.max_attempts.max(1))
+                .max_crashes(options.max_crashes.max(1))
+                .timeout(options.timeout.min(LONGEST)),
+            mode,
+            takes_groups: info.takes_batches || mode == InboxMode::Shared,
         }
     }
 }
 
 impl Settings {
-    /// The same for handlers that take batches.
-    pub(super) fn in_batches(
-        mut self,
-        concurrency: Option<u32>,
-        size: Option<u32>,
-        linger: Option<Duration>,
-    ) -> Self {
-        self.concurrency = concurrency.unwrap_or(2).max(1) as usize;
-        self.batch = Some(BatchSettings {
-            size: size.unwrap_or(100).max(1) as usize,
-            linger: linger
-                .unwrap_or(Duration::from_millis(20))
-                .min(self.ack_wait / 4),
-            call_each: false,
-        });
-        self
-    }
-
-    /// The same for handlers that take single events, several of which share a transaction.
-    pub(super) fn sharing(mut self, concurrency: Option<u32>, messages: u32) -> Self {
-        self.concurrency = concurrency.unwrap_or(4).max(1) as usize;
-        self.batch = Some(BatchSettings {
-            size: messages.clamp(2, MOST_SAVEPOINTS) as usize,
-            linger: Duration::ZERO,
-            call_each: true,
-        });
-        self
-    }
-
-    /// Whether messages share a transaction with a call each.
-    pub(super) fn calls_each(&self) -> bool {
-        self.batch.is_some_and(|batch| batch.call_each)
-    }
-
     /// The settings of the handler that takes events of this type.
     pub(crate) fn handler(&self, event_type: &str) -> Option<&HandlerSettings> {
         self.handlers.get(event_type)
     }
 
-    /// The types of the events whose handlers run without a transaction.
-    pub(crate) fn outside(&self) -> Vec<&'static str> {
-        let outside = self.handlers.iter().filter(|(_, handler)| handler.outside);
-        outside.map(|(event_type, _)| *event_type).collect()
+    /// The limits for events of this type. An unknown type has the defaults.
+    pub(super) fn limits(&self, event_type: &str) -> Limits {
+        let options = self.handler(event_type).map(|handler| handler.options);
+        Limits {
+            options: options.unwrap_or_default(),
+            unsupported_retry_delay: self.unsupported_retry_delay,
+        }
     }
 
     /// The longest time-out of its handlers.
     pub(crate) fn longest_timeout(&self) -> Duration {
-        let timeouts = self.handlers.values().map(|handler| handler.timeout);
+        let timeouts = self
+            .handlers
+            .values()
+            .map(|handler| handler.options.timeout);
         timeouts.max().unwrap_or_default()
     }
 

@@ -1,122 +1,310 @@
-//! Settles deliveries: acknowledges them, hands them back, or stores them as dead letters.
+//! Settles single messages: records the end of the attempt, and answers the broker.
 
 use std::time::{Duration, SystemTime};
 
-use super::shared::Shared;
+use futures_util::future::BoxFuture;
+use uuid::Uuid;
+
+use super::{
+    classify::Failure,
+    decide::{Decision, FailureClass, charge, decide},
+    in_flight::{Attempt, InFlight},
+    retries::Retry,
+    shared::Shared,
+};
 use crate::{
     admin::DeadLetterId,
-    broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadReason, Delivered, DeliveryHandle},
+    broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle},
+    middleware::MessageOutcome,
     policy::Backoff,
-    store::{AttemptLog, InboxStore, MessageKey, Recorded},
-    telemetry::{self, Chain},
-    wire,
+    store::{AttemptEnd, AttemptLog, Charge, InboxStore, MessageKey, Recorded},
+    telemetry::{self, Chain, one_line, short},
 };
 
-/// When a dead letter could not be stored.
+/// The delay after a dead letter could not be stored.
 const DEAD_LETTER_RETRY: Backoff =
     Backoff::exponential(Duration::from_secs(1), Duration::from_secs(60));
 
-/// How a delivery is settled.
-#[derive(Debug, Clone)]
-pub(super) enum Settlement {
-    Ack,
-    /// Hand it back, to be delivered again after the delay.
-    Back(Duration),
-    Dead {
+impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+    pub(super) async fn ack<H: DeliveryHandle>(&self, flight: &InFlight<H>) {
+        self.answer(flight, flight.delivered.handle.ack()).await;
+    }
+
+    pub(super) async fn nak<H: DeliveryHandle>(&self, flight: &InFlight<H>, delay: Duration) {
+        self.answer(flight, Box::pin(flight.delivered.handle.nak(delay)))
+            .await;
+    }
+
+    /// Ends the heartbeats and sends `answer`. Returns whether the broker has confirmed it.
+    async fn answer<H>(
+        &self,
+        flight: &InFlight<H>,
+        answer: impl Future<Output = Result<(), BrokerError>>,
+    ) -> bool {
+        *flight.settled.lock().await = true;
+        let origin = &flight.delivered.origin;
+        let confirmed = answer.await.inspect_err(|error| {
+            tracing::warn!(
+                consumer = %self.settings.name, stream = %origin.stream, sequence = origin.sequence, error = %Chain(error),
+                "the broker did not confirm an acknowledgement; the message will be delivered again"
+            );
+        });
+        confirmed.is_ok()
+    }
+
+    pub(super) fn report_success<H>(&self, attempt: &Attempt<'_, H>, outcome: MessageOutcome) {
+        let (consumer, envelope) = (&self.settings.name, &attempt.message.envelope);
+        let event_type = &envelope.event_type;
+        if outcome == MessageOutcome::Duplicate {
+            self.retries().remove(attempt.log_id());
+            telemetry::handled(consumer, event_type, "duplicate", 1);
+            tracing::debug!(%consumer, message_id = %envelope.id, event_type, "already handled");
+            return;
+        }
+        self.retries().succeeded(attempt.log_id());
+        telemetry::handled(consumer, event_type, "ok", 1);
+        if let Ok(age) = envelope.occurred_at.elapsed() {
+            telemetry::critical_time(consumer, age);
+        }
+        tracing::debug!(%consumer, message_id = %envelope.id, event_type, "handled");
+    }
+
+    /// Removes a handled message from the attempt log.
+    ///
+    /// This follows the commit. Inside a transaction that the database has ended, the DELETE would commit alone.
+    pub(super) async fn clear_start<H>(&self, flight: &InFlight<H>) {
+        let start = flight.start.lock().await.take();
+        if let Some(open) = start {
+            Box::pin(self.clear_log(open.id, Some(open.start.start))).await;
+        }
+    }
+
+    async fn clear_log(&self, id: Uuid, own: Option<Uuid>) {
+        let consumer = &self.settings.name;
+        if let Err(error) = self.store.clear(consumer, id, own).await {
+            tracing::debug!(%consumer, error = %Chain(&error), "a row of the attempt log stays until it is pruned");
+        }
+    }
+
+    /// Records a failure, and redelivers or dead-letters the message. `cost` is how long the attempt took.
+    ///
+    /// Boxed, so that the future of a successful delivery stays small.
+    pub(super) fn fail<'a, H: DeliveryHandle>(
+        &'a self,
+        attempt: &'a Attempt<'_, H>,
+        failure: &'a Failure,
+        cost: Duration,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (flight, class) = (attempt.flight, failure.class);
+            if class == FailureClass::Outage {
+                self.database.down();
+            }
+            let log = self.finish(attempt, failure).await;
+            let Some(log) = log.filter(|_| class != FailureClass::Cancelled) else {
+                return self.nak(flight, Duration::ZERO).await;
+            };
+            let limits = self.settings.limits(&attempt.message.envelope.event_type);
+            let delay = match decide(class, &log, &limits, flight.deliveries(), 1) {
+                Decision::DeadLetter(reason) => {
+                    self.report_failure(attempt, failure, "no further attempt");
+                    let (key, error) = (Some(attempt.message.key), failure.text.clone());
+                    return self.dead_letter(flight, key, reason, error, log).await;
+                }
+                Decision::Nak(delay) => delay,
+                Decision::Backoff(longest) => Backoff::fixed(longest).delay(1),
+                Decision::Bisect | Decision::Separate => Duration::ZERO,
+            };
+            let cost = cost.min(limits.options.timeout);
+            let delay = self.schedule_retry(attempt, class, &log, cost, delay);
+            self.report_failure(attempt, failure, &format!("next attempt in {delay:.1?}"));
+            self.nak(flight, delay).await;
+        })
+    }
+
+    /// Records the end of an attempt, and returns the new log. `None` if the runtime stops meanwhile.
+    async fn finish<H>(&self, attempt: &Attempt<'_, H>, failure: &Failure) -> Option<AttemptLog> {
+        let start = attempt
+            .flight
+            .start
+            .lock()
+            .await
+            .take()
+            .map(|open| open.start);
+        let charge = charge(failure.class, &attempt.log, &failure.text);
+        if start.is_none() && charge == Charge::Nothing {
+            return Some(attempt.log.clone());
+        }
+        let end = AttemptEnd {
+            start: start.map_or_else(Uuid::now_v7, |start| start.start),
+            opened: start.is_some(),
+            isolated: start.is_some_and(|start| start.isolated),
+            charge,
+            error: (charge != Charge::Nothing).then(|| failure.text.clone()),
+        };
+        let (consumer, id) = (&self.settings.name, attempt.log_id());
+        self.until_database_works(|| self.store.finish_attempt(consumer, id, &end))
+            .await
+    }
+
+    /// Tracks a retry. Returns its delay, which is longer while many messages wait for a retry.
+    fn schedule_retry<H>(
+        &self,
+        attempt: &Attempt<'_, H>,
+        class: FailureClass,
+        log: &AttemptLog,
+        cost: Duration,
+        delay: Duration,
+    ) -> Duration {
+        let mut retries = self.retries();
+        let (failures, paced) = match class {
+            FailureClass::Outage => return delay,
+            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable => (
+                log.attempts + log.waits,
+                retries.least_delay(self.settings.concurrency),
+            ),
+            // These are retried within milliseconds at first, so a few of them are no problem.
+            _ => (attempt.flight.deliveries() / 3, Duration::ZERO),
+        };
+        let replayed = attempt.message.replayed;
+        retries.insert(
+            attempt.log_id(),
+            Retry {
+                failures,
+                cost,
+                paced,
+                replayed,
+                ..Retry::after(delay)
+            },
+        )
+    }
+
+    fn report_failure<H>(&self, attempt: &Attempt<'_, H>, failure: &Failure, next: &str) {
+        use FailureClass as F;
+        let (result, what) = match failure.class {
+            F::Cancelled | F::Outage | F::Interrupted => {
+                ("outage", "the database could not be reached")
+            }
+            F::Busy | F::NotStarted => ("busy", "the database or a layer was busy"),
+            F::Unavailable => ("unavailable", "the handler waits for another service"),
+            F::MissingVersions(_) => ("unavailable", "the message waits for an earlier version"),
+            F::Unsupported(_) => (
+                "retry",
+                "this build cannot handle the message, which waits for a deploy",
+            ),
+            F::Failed(_) | F::TimedOut => ("retry", "the handler failed"),
+            F::Fatal(_) => ("dead", "the handler failed"),
+        };
+        let (consumer, message) = (&self.settings.name, &attempt.message);
+        let event_type = &message.envelope.event_type;
+        // Publishers choose the types, so an unknown one must not become a label.
+        if self.settings.handler(event_type).is_some() {
+            telemetry::handled(consumer, event_type, result, 1);
+        }
+        if failure.class != F::Outage {
+            self.retries().failed(&failure.text);
+        }
+        tracing::warn!(
+            %consumer, message_id = %message.envelope.id, event_type = one_line(event_type, 200),
+            subject = short(&message.envelope.subject), attempt = message.attempt,
+            max_attempts = self.settings.limits(event_type).options.max_attempts, deliveries = message.deliveries,
+            error = failure.text, "{what}; {next}"
+        );
+    }
+
+    /// Makes a message a dead letter, unless another process has handled it. An undecodable message has no `key`.
+    pub(super) fn dead_letter<'a, H: DeliveryHandle>(
+        &'a self,
+        flight: &'a InFlight<H>,
+        key: Option<MessageKey>,
         reason: DeadReason,
         error: String,
         log: AttemptLog,
-    },
-}
-
-pub(super) async fn settle<S: InboxStore, B: DeadLetterBroker, H: DeliveryHandle>(
-    shared: &Shared<S, B>,
-    delivered: &Delivered<H>,
-    settlement: Settlement,
-) {
-    let consumer = &shared.settings.name;
-    let confirmed = match settlement {
-        Settlement::Ack => delivered.handle.ack().await,
-        Settlement::Back(delay) => delivered.handle.nak(delay).await,
-        Settlement::Dead { reason, error, log } => {
-            dead_letter(shared, delivered, reason, error, log).await
-        }
-    };
-    if let Err(error) = confirmed {
-        // The message comes back after the ack wait; the inbox knows whether it is done.
-        tracing::warn!(
-            %consumer, stream = %delivered.origin.stream, sequence = delivered.origin.sequence,
-            error = %Chain(&error), "the broker did not confirm an acknowledgement; the message will be delivered again"
-        );
-    }
-}
-
-/// Stores the dead letter, then terminates the original, then clears the attempt log: in this order a
-/// crash in between repeats a step and loses nothing.
-async fn dead_letter<S: InboxStore, B: DeadLetterBroker, H: DeliveryHandle>(
-    shared: &Shared<S, B>,
-    delivered: &Delivered<H>,
-    reason: DeadReason,
-    error: String,
-    log: AttemptLog,
-) -> Result<(), BrokerError> {
-    let consumer = &shared.settings.name;
-    let envelope = wire::incoming(&delivered.message, delivered.origin.stored_at).ok();
-    let id = envelope.as_ref().map(|envelope| envelope.id);
-    let key = envelope.as_ref().map(MessageKey::of);
-    // Another process may have handled it meanwhile. A handler that ended its own transaction has
-    // left an inbox row as well, and that is no reason to forget what it did afterwards.
-    if let Some(key) = key
-        && reason != DeadReason::TransactionEnded
-    {
-        let keys = [key];
-        match shared
-            .until_database_works(|| shared.store.look_up(consumer, &keys))
-            .await
-        {
-            Some(recorded) if recorded == [Recorded::Before] => {
-                return delivered.handle.ack().await;
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (consumer, delivered) = (&self.settings.name, &flight.delivered);
+            let mut origin = delivered.origin.clone();
+            if let Some(key) = key.filter(|_| self.settings.with_inbox) {
+                let check = || async {
+                    let known = self.store.look_up(consumer, &[key]).await?;
+                    // A handler that has ended its transaction leaves an inbox row, too.
+                    if known == [Recorded::Duplicate] && reason != DeadReason::TransactionEnded {
+                        return Ok(None);
+                    }
+                    self.store
+                        .add_tombstone(consumer, key, &delivered.origin)
+                        .await
+                        .map(Some)
+                };
+                match self.until_database_works(check).await {
+                    Some(Some(first)) => origin = first,
+                    Some(None) => return self.ack(flight).await,
+                    None => return self.nak(flight, Duration::ZERO).await,
+                }
             }
-            Some(_) => {}
-            // Stopping while nobody can tell.
-            None => return delivered.handle.nak(Duration::ZERO).await,
+            let letter = DeadLetter {
+                consumer: consumer.to_string(),
+                origin,
+                message: delivered.message.clone(),
+                reason,
+                first_error: log.first_error.filter(|first| *first != error),
+                error,
+                attempts: log.attempts,
+                deliveries: delivered.deliveries,
+                replays: delivered.replay.unwrap_or(0),
+                first_failed_at: log.first_failed_at,
+                dead_at: SystemTime::now(),
+            };
+            self.store_dead_letter(flight, key, &letter).await;
+        })
+    }
+
+    /// Stores the dead letter, terminates the original, and clears the attempt log. In this order, a crash repeats a
+    /// step and loses nothing.
+    async fn store_dead_letter<H: DeliveryHandle>(
+        &self,
+        flight: &InFlight<H>,
+        key: Option<MessageKey>,
+        letter: &DeadLetter,
+    ) {
+        let DeadLetter {
+            consumer,
+            origin,
+            reason,
+            ..
+        } = letter;
+        let id = key.map_or(Uuid::from_u128(origin.sequence.into()), |key| {
+            key.id_in_source()
+        });
+        let number = match self.broker.dead_letter(letter).await {
+            Ok(number) => DeadLetterId::Consumer(number),
+            Err(refused) => {
+                let error = Chain(&refused).to_string();
+                tracing::error!(
+                    %consumer, stream = %origin.stream, sequence = origin.sequence, %reason, %error,
+                    "a dead letter could not be stored; the message stays in its stream and is retried"
+                );
+                let delay = DEAD_LETTER_RETRY.delay(flight.deliveries());
+                self.retries().failed(&error);
+                let retry = Retry {
+                    failures: u32::MAX,
+                    replayed: letter.replays > 0,
+                    ..Retry::after(delay)
+                };
+                self.retries().insert(id, retry);
+                return self.nak(flight, delay).await;
+            }
+        };
+        self.retries().remove(id);
+        telemetry::dead_lettered(consumer, reason.as_str());
+        tracing::error!(
+            %consumer, stream = %origin.stream, sequence = origin.sequence,
+            message_id = key.map(|key| tracing::field::display(key.id())), letter = %number, %reason,
+            attempts = letter.attempts, error = letter.error, "dead-lettered"
+        );
+        let terminate = flight.delivered.handle.terminate(reason.as_str());
+        if self.answer(flight, terminate).await && key.is_some() {
+            self.clear_log(id, None).await;
         }
     }
-    let letter = DeadLetter {
-        consumer: consumer.to_string(),
-        origin: delivered.origin.clone(),
-        message: delivered.message.clone(),
-        reason,
-        first_error: log.first_error.filter(|first| *first != error),
-        error,
-        attempts: log.attempts,
-        deliveries: delivered.deliveries,
-        replays: delivered.replay.unwrap_or(0),
-        first_failed_at: log.first_failed_at,
-        dead_at: SystemTime::now(),
-    };
-    let number = match shared.broker.dead_letter(&letter).await {
-        Ok(number) => DeadLetterId::Consumer(number),
-        Err(refused) => {
-            tracing::error!(
-                %consumer, stream = %delivered.origin.stream, sequence = delivered.origin.sequence, %reason,
-                error = %Chain(&refused), "a dead letter could not be stored; the message stays in its stream and is retried"
-            );
-            let deliveries = u32::try_from(delivered.deliveries).unwrap_or(u32::MAX);
-            let delay = DEAD_LETTER_RETRY.delay(deliveries);
-            return delivered.handle.nak(delay).await;
-        }
-    };
-    telemetry::dead_lettered(consumer, reason.as_str());
-    tracing::error!(
-        %consumer, stream = %delivered.origin.stream, sequence = delivered.origin.sequence,
-        message_id = id.map(tracing::field::display), letter = %number, %reason, attempts = letter.attempts, error = letter.error, "dead-lettered"
-    );
-    delivered.handle.terminate(reason.as_str()).await?;
-    if let Some(key) = key
-        && let Err(error) = shared.store.clear(consumer, key.id_in_source(), None).await
-    {
-        tracing::debug!(message_id = %key.id(), error = %Chain(&error), "a row of the attempt log stays until it is pruned");
-    }
-    Ok(())
 }

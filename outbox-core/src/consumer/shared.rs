@@ -1,37 +1,69 @@
-//! What the deliveries of one consumer share.
+//! The state that all deliveries of one consumer share.
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    database_watch::DatabaseWatch, isolation::Alone, settings::Settings,
-    status::SharedConsumerStatus,
+    database_watch::DatabaseWatch, decide::AFTER_OUTAGE, in_flight::ExclusiveStarts,
+    isolation::IsolationLock, retries::Retries, settings::Settings, status::SharedConsumerStatus,
 };
-use crate::{error::StoreError, pauses::Pauses, policy::Backoff, store::Store, telemetry::Chain};
+use crate::{
+    error::StoreError,
+    handler::StateMap,
+    middleware::DeliveryService,
+    pauses::Pauses,
+    store::{ConnectionShare, Store},
+    telemetry::Chain,
+};
 
-/// After an outage: growing with the deliveries, so that a message that brings the database down
-/// returns ever more rarely.
-pub(super) const AFTER_OUTAGE: Backoff =
-    Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60));
+/// How long messages run alone after a shared transaction was slow or met a deadlock.
+const SUSPENSION: Duration = Duration::from_secs(10);
 
-/// What the attempts of one consumer share.
 pub(super) struct Shared<S, B> {
     pub(super) store: S,
     pub(super) broker: B,
     pub(super) settings: Settings,
-    pub(super) alone: Alone,
+    /// The mutex is there because layers need not be `Sync`.
+    pub(super) service: Mutex<DeliveryService>,
+    pub(super) state: StateMap,
+    pub(super) connections: Option<ConnectionShare>,
+    pub(super) exclusive: ExclusiveStarts,
+    pub(super) isolation: IsolationLock,
+    /// When shared transactions were last suspended.
+    pub(super) suspended_at: Mutex<Option<Instant>>,
     pub(super) database: DatabaseWatch,
     pub(super) pauses: Pauses,
     /// The consumer's name in the journal.
     pub(super) part: String,
+    /// Cancelled when no further handler must start.
+    pub(super) stop: CancellationToken,
     /// Cancelled when handlers are to be abandoned: the grace period of a stop has passed.
     pub(super) abandon: CancellationToken,
     pub(super) status: SharedConsumerStatus,
 }
 
 impl<S: Store, B> Shared<S, B> {
+    pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
+        self.status.retries()
+    }
+
+    pub(super) fn suspend_sharing(&self) {
+        *self.suspended_at.lock() = self.settings.shares_transactions.then(Instant::now);
+    }
+
+    pub(super) fn is_sharing_suspended(&self) -> bool {
+        self.suspended_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < SUSPENSION)
+    }
+
+    pub(super) fn can_write(&self) -> bool {
+        self.database.works() && self.status.get().store_error.is_none()
+    }
+
     /// Whether it must not pull: the database is away, or an operator has paused the consumer.
     pub(super) fn is_paused(&self) -> bool {
         !self.database.works() || self.pauses.of(&self.part).is_some()
@@ -56,21 +88,16 @@ impl<S: Store, B> Shared<S, B> {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let mut failures = 0;
+        let (mut failures, mut report) = (0, self.status.store_error());
         loop {
-            match statement().await {
-                Ok(value) => {
-                    if failures > 0 {
-                        self.status.update(|status| status.store_error = None);
-                    }
-                    return Some(value);
-                }
+            // Boxed, because most deliveries need no such statement.
+            match Box::pin(statement()).await {
+                Ok(value) => return Some(value),
                 Err(error) => {
                     failures += 1;
-                    let text = Chain(&error).to_string();
-                    self.status.update(|status| status.store_error = Some(text));
+                    report.set(Some(Chain(&error).to_string()));
                     tracing::debug!(consumer = %self.settings.name, error = %Chain(&error), failures, "a statement of the attempt log failed; trying again");
-                    if self.store.ping().await.is_err() {
+                    if Box::pin(self.store.ping()).await.is_err() {
                         self.database.down();
                     }
                     tokio::select! {

@@ -1,7 +1,11 @@
 //! The status of a consumer.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
+use uuid::Uuid;
+
+use super::retries::Retries;
 use crate::broker::Pending;
 
 /// The status of one consumer in this process.
@@ -21,6 +25,10 @@ pub struct ConsumerStatus {
     /// Why the consumer cannot write to its database, for example because the database is read-only or full. Its
     /// messages wait meanwhile. `None` if there is no problem.
     pub store_error: Option<String>,
+    /// Describes messages that fail again and again, with the latest error. `None` if this process has seen none.
+    pub failures: Option<String>,
+    /// The ids of messages that may have crashed a process. All other handlers of the runtime wait for them.
+    pub isolated: Vec<Uuid>,
     /// Why replayed dead letters cannot be read. `None` if there is no problem.
     pub replay_error: Option<String>,
     /// The messages that this consumer has not acknowledged yet, as counted a few seconds ago.
@@ -41,30 +49,88 @@ pub enum ConsumerState {
 
 /// Shared between a consumer and those who ask about it.
 #[derive(Debug, Clone)]
-pub(crate) struct SharedConsumerStatus(Arc<Mutex<ConsumerStatus>>);
+pub(crate) struct SharedConsumerStatus {
+    status: Arc<Mutex<ConsumerStatus>>,
+    retries: Arc<Mutex<Retries>>,
+}
 
 impl SharedConsumerStatus {
     pub(crate) fn new(name: &str) -> Self {
-        Self(Arc::new(Mutex::new(ConsumerStatus {
-            name: name.to_owned(),
-            concurrency: 0,
-            state: ConsumerState::Stopped,
-            paused: false,
-            paused_by: None,
-            store_error: None,
-            replay_error: None,
-            pending: None,
-        })))
+        Self {
+            retries: Arc::default(),
+            status: Arc::new(Mutex::new(ConsumerStatus {
+                name: name.to_owned(),
+                concurrency: 0,
+                state: ConsumerState::Stopped,
+                paused: false,
+                paused_by: None,
+                store_error: None,
+                replay_error: None,
+                pending: None,
+                failures: None,
+                isolated: Vec::new(),
+            })),
+        }
     }
 
     pub(crate) fn get(&self) -> ConsumerStatus {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        let failures = self.retries().problem();
+        ConsumerStatus {
+            failures,
+            ..self.status.lock().clone()
+        }
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut ConsumerStatus)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.status.lock());
+    }
+
+    pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
+        self.retries.lock()
+    }
+
+    pub(super) const fn store_error(&self) -> StoreErrorReport<'_> {
+        StoreErrorReport {
+            status: self,
+            is_set: false,
+        }
+    }
+
+    /// Reports an isolated message until the result is dropped.
+    pub(super) fn isolating(&self, id: Uuid) -> IsolationReport<'_> {
+        self.update(|status| status.isolated.push(id));
+        IsolationReport { status: self, id }
+    }
+}
+
+/// Reports the error of a repeated statement until it is dropped.
+pub(super) struct StoreErrorReport<'a> {
+    status: &'a SharedConsumerStatus,
+    is_set: bool,
+}
+
+impl StoreErrorReport<'_> {
+    pub(super) fn set(&mut self, error: Option<String>) {
+        if std::mem::replace(&mut self.is_set, error.is_some()) || self.is_set {
+            self.status.update(|status| status.store_error = error);
+        }
+    }
+}
+
+impl Drop for StoreErrorReport<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
+
+pub(super) struct IsolationReport<'a> {
+    status: &'a SharedConsumerStatus,
+    id: Uuid,
+}
+
+impl Drop for IsolationReport<'_> {
+    fn drop(&mut self) {
+        self.status
+            .update(|status| status.isolated.retain(|id| *id != self.id));
     }
 }

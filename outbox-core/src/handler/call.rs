@@ -4,14 +4,13 @@ use std::{any::Any, fmt};
 
 use bytes::Bytes;
 
-use super::{Context, HandlerError, StateMap};
-use crate::{consumer::Message, envelope::Envelope, event::IntegrationEvent, wire};
+use super::{Context, HandlerError, Message, StateMap};
+use crate::{envelope::Envelope, event::IntegrationEvent, wire};
 
 /// The call of a handler. [`FromDelivery`](crate::FromDelivery) creates the handler's arguments from it.
 pub struct HandlerCall<'a> {
-    pub(crate) envelope: &'a Envelope<Bytes>,
-    /// The other messages of a batch.
-    pub(crate) others: &'a [Message],
+    /// Never empty.
+    pub(crate) messages: &'a [Message],
     pub(crate) context: &'a Context,
     pub(crate) tx: Option<&'a (dyn Any + Send + Sync)>,
     pub(crate) state: &'a StateMap,
@@ -20,7 +19,7 @@ pub struct HandlerCall<'a> {
 impl fmt::Debug for HandlerCall<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HandlerCall")
-            .field("id", &self.envelope.id)
+            .field("id", &self.envelope().id)
             .finish_non_exhaustive()
     }
 }
@@ -28,14 +27,13 @@ impl fmt::Debug for HandlerCall<'_> {
 impl<'a> HandlerCall<'a> {
     /// The message, with its payload not decoded. For a batch, the first message.
     #[must_use]
-    pub const fn envelope(&self) -> &'a Envelope<Bytes> {
-        self.envelope
+    pub fn envelope(&self) -> &'a Envelope<Bytes> {
+        &self.messages[0].envelope
     }
 
     /// All messages: those of the batch, or the single one.
     pub fn envelopes(&self) -> impl Iterator<Item = &'a Envelope<Bytes>> {
-        let others = self.others.iter().map(|message| &message.envelope);
-        std::iter::once(self.envelope).chain(others)
+        self.messages.iter().map(|message| &*message.envelope)
     }
 
     /// The delivery's context.
@@ -62,7 +60,7 @@ impl<'a> HandlerCall<'a> {
     /// [`NewerVersion`](crate::HandlerErrorKind::NewerVersion), with the
     /// [`DecodeError`](crate::error::DecodeError) as its cause.
     pub fn event<E: IntegrationEvent>(&self) -> Result<E, HandlerError> {
-        decode(self.envelope)
+        decode(self.envelope())
     }
 
     /// Decodes the payload as `E` and returns it in its envelope.
@@ -71,7 +69,7 @@ impl<'a> HandlerCall<'a> {
     ///
     /// As [`event`](Self::event).
     pub fn envelope_of<E: IntegrationEvent>(&self) -> Result<Envelope<E>, HandlerError> {
-        enveloped(self.envelope)
+        enveloped(self.envelope())
     }
 
     /// Decodes all payloads of a batch.
@@ -110,5 +108,5 @@ fn decode<E: IntegrationEvent>(envelope: &Envelope<Bytes>) -> Result<E, HandlerE
 
 fn enveloped<E: IntegrationEvent>(envelope: &Envelope<Bytes>) -> Result<Envelope<E>, HandlerError> {
     let event = decode(envelope)?;
-    Ok(envelope.clone().map(|_| event))
+    Ok(envelope.with_payload(event))
 }

@@ -4,15 +4,21 @@ use std::{
     any::Any,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use tokio::time::Instant;
+use bytes::Bytes;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::{
+    message::Message,
+    timer::Timer,
+    transaction::{TransactionSlot, cannot_begin},
+};
 use crate::{
     broker::Origin,
     bus::{Bus, Prepare, Provenance, PublishOptions, Publishing},
@@ -35,18 +41,25 @@ use crate::{
 ///
 /// In a handler that takes a batch, this is the context of the first message. [`for_message`](Self::for_message)
 /// returns the context of another message.
-#[derive(Clone)]
-pub struct Context(Arc<Inner>);
+pub struct Context {
+    inner: Arc<Inner>,
+    /// Keeps the transaction that `begin` has returned. A clone starts without it, so that the inbox can commit while
+    /// clones exist.
+    borrowed: OnceLock<Arc<TransactionSlot>>,
+}
 
 #[derive(Clone)]
-pub(crate) struct Inner {
-    pub(crate) message: MessageInfo,
-    pub(crate) consumer: Arc<str>,
-    pub(crate) origin: Option<Origin>,
-    pub(crate) attempt: u32,
-    pub(crate) deliveries: u64,
-    pub(crate) deadline: Option<Instant>,
-    pub(crate) publisher: Publisher,
+struct Inner {
+    message: Arc<Envelope<Bytes>>,
+    consumer: Arc<str>,
+    origin: Option<Arc<Origin>>,
+    attempt: u32,
+    deliveries: u64,
+    timer: Option<Timer>,
+    publisher: Publisher,
+    transaction: Weak<TransactionSlot>,
+    /// Owns the slot in a unit test, where no inbox does.
+    _owned: Option<Arc<TransactionSlot>>,
 }
 
 /// Where the handler's events go.
@@ -64,23 +77,11 @@ pub(crate) enum Publisher {
 }
 
 impl Publisher {
-    pub(crate) fn new<S: Store>(bus: &Bus<S>) -> Self {
+    pub(crate) fn new<S: Store>(bus: Arc<Bus<S>>) -> Self {
         Self::Bus {
-            bus: Arc::new(bus.clone()),
             prepare: Arc::clone(bus.prepare()),
+            bus,
             used: Arc::default(),
-        }
-    }
-
-    /// The same with its own memory of whether it was used.
-    pub(crate) fn fresh(&self) -> Self {
-        match self {
-            Self::Bus { bus, prepare, .. } => Self::Bus {
-                bus: Arc::clone(bus),
-                prepare: Arc::clone(prepare),
-                used: Arc::default(),
-            },
-            Self::Test(events) => Self::Test(Arc::clone(events)),
         }
     }
 
@@ -89,72 +90,104 @@ impl Publisher {
     }
 }
 
-/// What an envelope says of its message.
-#[derive(Clone)]
-pub(crate) struct MessageInfo {
-    id: Uuid,
-    source: String,
-    event_type: String,
-    version: u16,
-    subject: String,
-    key: Option<String>,
-    correlation_id: String,
-    causation_id: Option<String>,
-    trace: TraceContext,
-    headers: Headers,
-}
-
-impl MessageInfo {
-    pub(crate) fn of<T>(envelope: &Envelope<T>) -> Self {
-        Self {
-            id: envelope.id,
-            source: envelope.source.clone(),
-            event_type: envelope.event_type.clone(),
-            version: envelope.version,
-            subject: envelope.subject.clone(),
-            key: envelope.key.clone(),
-            correlation_id: envelope.correlation_id.clone(),
-            causation_id: envelope.causation_id.clone(),
-            trace: envelope.trace.clone(),
-            headers: envelope.headers.clone(),
-        }
+impl Clone for Context {
+    fn clone(&self) -> Self {
+        Self::of(Arc::clone(&self.inner))
     }
 }
 
 impl Context {
-    pub(crate) fn new(inner: Inner) -> Self {
-        Self(Arc::new(inner))
+    pub(crate) fn new(
+        message: &Message,
+        consumer: &Arc<str>,
+        timer: &Timer,
+        publisher: Publisher,
+        transaction: &Arc<TransactionSlot>,
+    ) -> Self {
+        Self::of(Inner {
+            message: Arc::clone(&message.envelope),
+            consumer: Arc::clone(consumer),
+            origin: Some(Arc::clone(&message.origin)),
+            attempt: message.attempt,
+            deliveries: message.deliveries,
+            timer: Some(timer.clone()),
+            publisher,
+            transaction: Arc::downgrade(transaction),
+            _owned: None,
+        })
     }
 
-    pub(crate) fn publisher(&self) -> &Publisher {
-        &self.0.publisher
+    fn of(inner: impl Into<Arc<Inner>>) -> Self {
+        Self {
+            inner: inner.into(),
+            borrowed: OnceLock::new(),
+        }
     }
 
     /// A context for unit tests that call a handler directly. It has a new message id, attempt 1 and no time-out.
     /// Events that are published with it are not written to the database: [`published`](Self::published) returns them.
     #[must_use]
     pub fn test() -> Self {
-        let id = Uuid::now_v7();
-        Self::new(Inner {
-            message: MessageInfo {
-                id,
-                source: "test".to_owned(),
-                event_type: "test".to_owned(),
-                version: 1,
-                subject: "test".to_owned(),
-                key: None,
-                correlation_id: id.to_string(),
-                causation_id: None,
-                trace: TraceContext::default(),
-                headers: Headers::new(),
-            },
+        let slot = Arc::default();
+        Self::of(Inner {
+            message: Arc::new(Envelope::for_tests(Bytes::new())),
             consumer: Arc::from("test"),
             origin: None,
             attempt: 1,
             deliveries: 1,
-            deadline: None,
+            timer: None,
+            transaction: Arc::downgrade(&slot),
+            _owned: Some(slot),
             publisher: Publisher::Test(Arc::default()),
         })
+    }
+
+    /// Gives the context of a unit test the transaction that `begin` returns. With SeaORM, `T` is
+    /// `DatabaseTransaction`. The transaction is not committed. Does nothing outside unit tests.
+    #[must_use]
+    pub fn with_transaction<T: Send + Sync + 'static>(self, tx: Arc<T>) -> Self {
+        if let (Publisher::Test(_), Some(slot)) =
+            (&self.inner.publisher, self.inner.transaction.upgrade())
+        {
+            slot.lend(tx);
+        }
+        self
+    }
+
+    /// Begins the transaction of a handler that has no `tx` argument. Call it after slow work outside the database.
+    ///
+    /// The transaction contains the message's inbox row. It commits when the handler returns `Ok`, and rolls back
+    /// otherwise. If the handler already has a transaction, this returns that one.
+    ///
+    /// ```
+    /// # use outbox_core::{Context, HandlerError};
+    /// # async fn charge(_: String) -> Result<String, std::io::Error> { Ok(String::new()) }
+    /// # async fn save(_: &sea_orm::DatabaseTransaction, _: String) -> Result<(), sea_orm::DbErr> { Ok(()) }
+    /// # async fn example(cx: Context) -> Result<(), HandlerError> {
+    /// let receipt = charge(cx.idempotency_key()).await.map_err(HandlerError::unavailable)?;
+    /// let tx = cx.begin().await?;
+    /// save(tx, receipt).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// This waits for a free connection, and for a database that is unavailable. The wait does not count towards the
+    /// handler's time-out. A time-out layer does end it: the handler then runs again, without using an attempt.
+    ///
+    /// # Errors
+    ///
+    /// - [`Busy`](StoreErrorKind::Busy): another process has handled the message meanwhile.
+    /// - [`Configuration`](StoreErrorKind::Configuration): the consumer has no inbox, or the handler has returned.
+    #[cfg(feature = "sea-orm")]
+    pub async fn begin(&self) -> Result<&sea_orm::DatabaseTransaction, StoreError> {
+        self.begin_as().await
+    }
+
+    /// `begin` for the transaction type of any store.
+    #[doc(hidden)]
+    pub async fn begin_as<T: 'static>(&self) -> Result<&T, StoreError> {
+        let slot = self.inner.transaction.upgrade();
+        let slot = slot.ok_or_else(|| cannot_begin("the handler has already returned"))?;
+        self.borrowed.get_or_init(|| slot).get_or_begin().await
     }
 
     /// The context of one message of a batch. Events that are published with it have this message as their cause, and
@@ -180,14 +213,14 @@ impl Context {
     #[must_use]
     pub fn for_message<T>(&self, message: &Envelope<T>) -> Self {
         let origin = self
-            .0
+            .inner
             .origin
             .clone()
-            .filter(|_| message.id == self.0.message.id);
-        Self::new(Inner {
-            message: MessageInfo::of(message),
+            .filter(|_| message.id == self.inner.message.id);
+        Self::of(Inner {
+            message: Arc::new(message.with_payload(Bytes::new())),
             origin,
-            ..(*self.0).clone()
+            ..(*self.inner).clone()
         })
     }
 
@@ -209,10 +242,10 @@ impl Context {
     /// ```
     #[must_use]
     pub fn published<E: IntegrationEvent>(&self) -> Vec<E> {
-        let Publisher::Test(events) = &self.0.publisher else {
+        let Publisher::Test(events) = &self.inner.publisher else {
             return Vec::new();
         };
-        let events = events.lock().unwrap_or_else(PoisonError::into_inner);
+        let events = events.lock();
         let of_type = events.iter().filter(|event| event.event_type == E::TYPE);
         of_type
             .filter_map(|event| wire::decode_payload(event.version, &event.payload).ok())
@@ -222,87 +255,85 @@ impl Context {
     /// The message's id.
     #[must_use]
     pub fn message_id(&self) -> Uuid {
-        self.0.message.id
+        self.inner.message.id
     }
 
     /// The consumer that handles the message.
     #[must_use]
     pub fn consumer(&self) -> &str {
-        &self.0.consumer
+        &self.inner.consumer
     }
 
     /// The event's stable name.
     #[must_use]
     pub fn event_type(&self) -> &str {
-        &self.0.message.event_type
+        &self.inner.message.event_type
     }
 
     /// The version of the payload as it was published.
     #[must_use]
     pub fn version(&self) -> u16 {
-        self.0.message.version
+        self.inner.message.version
     }
 
     /// The subject that the message was published on.
     #[must_use]
     pub fn subject(&self) -> &str {
-        &self.0.message.subject
+        &self.inner.message.subject
     }
 
     /// The ordering key.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
-        self.0.message.key.as_deref()
+        self.inner.message.key.as_deref()
     }
 
     /// The id that all messages with the same original cause share.
     #[must_use]
     pub fn correlation_id(&self) -> &str {
-        &self.0.message.correlation_id
+        &self.inner.message.correlation_id
     }
 
     /// The id of the message whose handler published this one.
     #[must_use]
     pub fn causation_id(&self) -> Option<&str> {
-        self.0.message.causation_id.as_deref()
+        self.inner.message.causation_id.as_deref()
     }
 
     /// The publisher's trace context.
     #[must_use]
     pub fn trace(&self) -> &TraceContext {
-        &self.0.message.trace
+        &self.inner.message.trace
     }
 
     /// The headers that the publisher added.
     #[must_use]
     pub fn headers(&self) -> &Headers {
-        &self.0.message.headers
+        &self.inner.message.headers
     }
 
-    /// Where the message is stored. `None` in unit tests, and for all messages of a batch except the first.
+    /// Where the message is stored. `None` for [`Context::test`], and for all messages of a batch except the first.
     #[must_use]
     pub fn origin(&self) -> Option<&Origin> {
-        self.0.origin.as_ref()
+        self.inner.origin.as_deref()
     }
 
     /// The number of this attempt: the failures so far plus one. Deploys, outages and crashes do not count.
     #[must_use]
     pub fn attempt(&self) -> u32 {
-        self.0.attempt
+        self.inner.attempt
     }
 
     /// How often the broker has delivered the message, including this time.
     #[must_use]
     pub fn deliveries(&self) -> u64 {
-        self.0.deliveries
+        self.inner.deliveries
     }
 
-    /// The time until the handler's time-out. `None` in unit tests.
+    /// The time until the handler's time-out. `None` for [`Context::test`].
     #[must_use]
     pub fn time_remaining(&self) -> Option<Duration> {
-        self.0
-            .deadline
-            .map(|deadline| deadline.saturating_duration_since(Instant::now()))
+        self.inner.timer.as_ref().map(Timer::remaining)
     }
 
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of
@@ -310,14 +341,14 @@ impl Context {
     /// from the message's source and id.
     #[must_use]
     pub fn idempotency_key(&self) -> String {
-        let message = &self.0.message;
+        let message = &self.inner.message;
         let id = store::in_source(&message.source, message.id);
-        format!("{}:{id}", self.0.consumer)
+        format!("{}:{id}", self.inner.consumer)
     }
 
     /// The consumer's store. `None` in unit tests.
     pub(super) fn store<S: Store>(&self) -> Result<Option<&S>, StoreError> {
-        match &self.0.publisher {
+        match &self.inner.publisher {
             Publisher::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
                 Some(bus) => Ok(Some(bus.store())),
                 None => Err(other_store("find the store")),
@@ -354,11 +385,11 @@ impl Context {
         options: PublishOptions,
     ) -> Publishing<'a> {
         let provenance = Provenance {
-            correlation_id: Some(self.0.message.correlation_id.clone()),
-            causation_id: Some(self.0.message.id),
-            trace: self.0.message.trace.clone(),
+            correlation_id: Some(self.inner.message.correlation_id.clone()),
+            causation_id: Some(self.inner.message.id),
+            trace: self.inner.message.trace.clone(),
         };
-        match &self.0.publisher {
+        match &self.inner.publisher {
             Publisher::Bus { bus, prepare, used } => {
                 let record = prepare.record(event, options, &provenance);
                 used.store(true, Ordering::Relaxed);
@@ -378,7 +409,7 @@ impl Context {
                 Publishing::new(async move {
                     let record = record?;
                     let id = record.id;
-                    let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut events = events.lock();
                     events.push(record);
                     Ok(id)
                 })
@@ -395,10 +426,10 @@ fn other_store(operation: &'static str) -> StoreError {
 impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Context")
-            .field("message_id", &self.0.message.id)
-            .field("consumer", &self.0.consumer)
-            .field("event_type", &self.0.message.event_type)
-            .field("attempt", &self.0.attempt)
+            .field("message_id", &self.inner.message.id)
+            .field("consumer", &self.inner.consumer)
+            .field("event_type", &self.inner.message.event_type)
+            .field("attempt", &self.inner.attempt)
             .finish_non_exhaustive()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{any::type_name, error::Error, fmt, time::Duration};
 
+use super::versions::MissingVersions;
 use crate::error::{BoxError, DecodeError, find};
 
 /// The error of a handler. It also says whether the message is retried.
@@ -27,7 +28,7 @@ use crate::error::{BoxError, DecodeError, find};
 /// ```
 ///
 /// A handler can also return another error type, for example `anyhow::Result<()>`. To reject a message there, return a
-/// [`Rejection`].
+/// [`Rejection`]. To wait for another service, return an [`Unavailable`].
 ///
 /// `HandlerError` does not implement [`std::error::Error`]. Otherwise the conversion from all error types would not be
 /// possible.
@@ -44,6 +45,8 @@ pub enum HandlerErrorKind {
     Retry,
     /// Retried after this delay. Counts as an attempt.
     RetryAfter(Duration),
+    /// Retried after the handler's backoff, for up to its `max_wait`. Does not count as an attempt.
+    Unavailable,
     /// Becomes a dead letter at once.
     Reject,
     /// The payload cannot be decoded. Becomes a dead letter at once.
@@ -61,10 +64,20 @@ impl HandlerError {
         }
     }
 
-    /// Retries the message after `delay`.
+    /// Retries the message after `delay`, or later while many messages of the consumer fail.
     pub fn retry_after(source: impl Into<BoxError>, delay: Duration) -> Self {
         Self {
             kind: HandlerErrorKind::RetryAfter(delay),
+            source: source.into(),
+        }
+    }
+
+    /// Says that a service which the handler needs is unavailable. The message is retried after the handler's backoff,
+    /// and uses no attempt. It becomes a dead letter after [`max_wait`](crate::HandlerOptions::max_wait), by default a
+    /// day.
+    pub fn unavailable(source: impl Into<BoxError>) -> Self {
+        Self {
+            kind: HandlerErrorKind::Unavailable,
             source: source.into(),
         }
     }
@@ -124,11 +137,17 @@ impl HandlerError {
 impl<E: Into<BoxError> + 'static> From<E> for HandlerError {
     fn from(error: E) -> Self {
         let source = error.into();
-        match find::<Rejected>(source.as_ref()) {
-            Some(_) => Self::reject(source),
-            None => Self::retry(source),
-        }
+        let kind = marked_kind(source.as_ref()).unwrap_or(HandlerErrorKind::Retry);
+        Self { kind, source }
     }
+}
+
+/// The kind that `error` or one of its causes asks for.
+pub(crate) fn marked_kind(error: &(dyn Error + 'static)) -> Option<HandlerErrorKind> {
+    let missing = || find::<MissingVersions>(error).map(|_| HandlerErrorKind::Unavailable);
+    find::<Marker>(error)
+        .map(|marker| marker.0.kind)
+        .or_else(missing)
 }
 
 // So that a test that calls a handler may use `?`. There can be no conversion into `BoxError`: what converts into that
@@ -154,7 +173,7 @@ impl fmt::Display for HandlerError {
     }
 }
 
-/// An error that rejects a message, for handlers that do not return [`HandlerError`].
+/// An error that rejects a message, for layers and for handlers that do not return [`HandlerError`].
 ///
 /// ```
 /// use outbox_core::{HandlerError, HandlerErrorKind, Rejection};
@@ -171,42 +190,47 @@ impl fmt::Display for HandlerError {
 /// ```
 ///
 /// The message is also rejected if the `Rejection` is the cause of another error.
-#[derive(Debug)]
-pub struct Rejection(Rejected);
-
-/// The cause of each rejection. Some wrappers, such as `anyhow::Error`, hide the type of the error that they wrap, but
-/// not that of its cause.
-#[derive(Debug)]
-struct Rejected(BoxError);
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.0)]
+pub struct Rejection(#[source] Marker);
 
 impl Rejection {
     /// Rejects the message because of `source`.
     pub fn new(source: impl Into<BoxError>) -> Self {
-        Self(Rejected(source.into()))
+        Self(Marker(HandlerError::reject(source)))
     }
 }
 
-impl fmt::Display for Rejection {
+/// An error with the effect of [`HandlerError::unavailable`], for layers and for handlers that do not return
+/// [`HandlerError`]. It has this effect also as the cause of another error.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.0)]
+pub struct Unavailable(#[source] Marker);
+
+impl Unavailable {
+    /// Lets the message wait because of `source`.
+    pub fn new(source: impl Into<BoxError>) -> Self {
+        Self(Marker(HandlerError::unavailable(source)))
+    }
+}
+
+/// The cause of both errors above. Some wrappers, such as `anyhow::Error`, hide the type of the error that they wrap,
+/// but not that of its cause.
+#[derive(Debug)]
+struct Marker(HandlerError);
+
+impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.0.fmt(f)
+        f.write_str(match self.0.kind {
+            HandlerErrorKind::Reject => "the message is rejected",
+            _ => "a service is unavailable",
+        })
     }
 }
 
-impl Error for Rejection {
+impl Error for Marker {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.0)
-    }
-}
-
-impl fmt::Display for Rejected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the message is rejected")
-    }
-}
-
-impl Error for Rejected {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.source()
+        self.0.source.source()
     }
 }
 

@@ -23,11 +23,10 @@ pub trait Handler: Default + Send + Sync + 'static {
     const CONSUMER: &'static str;
     /// Whether it takes several events at once.
     const TAKES_BATCHES: bool = false;
-    /// Whether it may use the delivery's transaction. If not, none is open while it runs, unless the consumer has
-    /// layers in the transaction.
+    /// Whether it may use the delivery's transaction. If not, none is open when it starts.
     const TAKES_TRANSACTION: bool = true;
     /// All of that.
-    const ABOUT: About = About {
+    const INFO: HandlerInfo = HandlerInfo {
         name: Self::NAME,
         consumer: Self::CONSUMER,
         event_type: Self::Event::TYPE,
@@ -51,7 +50,7 @@ pub trait Handler: Default + Send + Sync + 'static {
 
 /// What is known of a handler without calling it. See the constants of [`Handler`].
 #[derive(Debug, Clone, Copy)]
-pub struct About {
+pub struct HandlerInfo {
     pub(crate) name: &'static str,
     pub(crate) consumer: &'static str,
     pub(crate) event_type: &'static str,
@@ -70,7 +69,7 @@ pub struct About {
     reason = "only evaluated at compile time, where a panic is the error"
 )]
 #[track_caller]
-pub const fn check(handlers: &[About]) {
+pub const fn check(handlers: &[HandlerInfo]) {
     let mut this = 0;
     while this < handlers.len() {
         let mut other = this + 1;

@@ -30,16 +30,25 @@
 /// All functions in the list must have the same consumer name in their attribute, and each must handle a different
 /// event. The compiler checks both.
 ///
+/// A handler can have its own [layers](crate::middleware::TransactionLayer). They run inside the inbox:
+/// `handlers![create_shipment.layer(audit), cancel_shipment]`.
+///
 /// If the compiler says "expected type, found function `create_shipment`", the function has no `#[handler]`.
 #[macro_export]
 macro_rules! handlers {
-    ($($handler:path),+ $(,)?) => {{
+    (@build $($handler:path [$($layer:expr),*])+) => {{
         const _: () = $crate::__private::check(&[
-            $(<$handler as $crate::__private::Handler>::ABOUT),+
+            $(<$handler as $crate::__private::Handler>::INFO),+
         ]);
         let consumer = $crate::__private::consumer();
         // An alias, so that a function without `#[handler]` gives one compile error, not two.
-        $(let consumer = { type __Handler = $handler; consumer.handler::<__Handler>() };)+
+        $(let consumer = { type __Handler = $handler; consumer.handler::<__Handler>()$(.layer_on_last($layer))* };)+
         consumer
     }};
+    ($($handler:path),+ $(,)?) => {
+        $crate::handlers!(@build $($handler [])+)
+    };
+    ($($($segment:ident)::+ $(.layer($layer:expr))*),+ $(,)?) => {
+        $crate::handlers!(@build $($($segment)::+ [$($layer),*])+)
+    };
 }

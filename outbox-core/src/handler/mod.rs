@@ -6,17 +6,23 @@ mod error;
 mod extract;
 mod function;
 mod macros;
+mod message;
 mod options;
 mod state;
+mod timer;
+mod transaction;
 mod versions;
 
 pub use call::HandlerCall;
 pub use context::Context;
-pub(crate) use context::{Inner as ContextParts, MessageInfo, Publisher};
-pub use error::{HandlerError, HandlerErrorKind, HandlerReturn, Rejection};
+pub use error::{HandlerError, HandlerErrorKind, HandlerReturn, Rejection, Unavailable};
 pub use extract::{AnyTransaction, EventArgument, FromDelivery, State};
-pub use function::{About, Handler, HandlerFuture, check};
+pub use function::{Handler, HandlerFuture, HandlerInfo, check};
 pub use options::HandlerOptions;
 pub use state::Requirements;
 pub(crate) use state::{Missing, StateMap};
-pub use versions::VersionError;
+pub use versions::{MissingVersions, VersionError};
+pub(crate) use {
+    context::Publisher, error::marked_kind, message::Message, timer::Timer,
+    transaction::TransactionSlot,
+};

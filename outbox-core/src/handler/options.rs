@@ -15,6 +15,8 @@ pub struct HandlerOptions {
     pub max_attempts: u32,
     /// See [`max_crashes`](Self::max_crashes).
     pub max_crashes: u32,
+    /// See [`max_wait`](Self::max_wait).
+    pub max_wait: Duration,
     /// See [`backoff`](Self::backoff).
     pub backoff: Backoff,
     /// See [`timeout`](Self::timeout).
@@ -26,21 +28,23 @@ impl HandlerOptions {
     #[must_use]
     pub const fn new() -> Self {
         Self {
-            max_attempts: 5,
+            max_attempts: 20,
+            max_wait: Duration::from_hours(24),
             max_crashes: 3,
             backoff: Backoff::exponential(Duration::from_secs(1), Duration::from_secs(300)),
             timeout: Duration::from_secs(60),
         }
     }
 
-    /// The number of failures after which a message becomes a dead letter. Default 5.
+    /// The number of failures after which a message becomes a dead letter. Default 20. With the default backoff,
+    /// that takes 29 to 59 minutes.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// The number of crashes after which a message becomes a dead letter. Only crashes while the consumer handles no
+    /// The number of crashes after which a message becomes a dead letter. Only crashes while the runtime handles no
     /// other message count. Default 3.
     #[must_use]
     pub const fn max_crashes(mut self, crashes: u32) -> Self {
@@ -48,15 +52,27 @@ impl HandlerOptions {
         self
     }
 
+    /// How long a message can wait for an [unavailable](crate::HandlerError::unavailable)
+    /// service or for an [earlier version](crate::Context::is_next). Then it becomes a dead letter. Default 24 hours.
+    #[must_use]
+    pub const fn max_wait(mut self, wait: Duration) -> Self {
+        self.max_wait = wait;
+        self
+    }
+
     /// The delay between attempts. Default: 1 s, doubling to 5 min, with jitter.
+    ///
+    /// While many messages of a consumer fail, the delays are longer, so that retries leave time for new messages.
     #[must_use]
     pub const fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = backoff;
         self
     }
 
-    /// The time-out of one attempt, including layers and commit. Default 60 s, at most a week. It applies at `.await`
-    /// points: a handler that blocks its thread cannot be cancelled.
+    /// The time-out of one attempt. Default 60 s, at most a week. It starts with the handler, and excludes the wait
+    /// for a connection and the commit.
+    ///
+    /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

@@ -26,12 +26,19 @@ impl StateMap {
         if self.get::<T>().is_some() {
             return Err(type_name::<T>());
         }
-        Arc::make_mut(&mut self.0).push(Value {
+        self.replace(value);
+        Ok(())
+    }
+
+    /// Adds a value in place of any other value of its type.
+    pub(crate) fn replace<T: Send + Sync + 'static>(&mut self, value: T) {
+        let values = Arc::make_mut(&mut self.0);
+        values.retain(|value| value.id != TypeId::of::<T>());
+        values.push(Value {
             id: TypeId::of::<T>(),
             name: type_name::<T>(),
             value: Arc::new(value),
         });
-        Ok(())
     }
 
     pub(crate) fn get<T: 'static>(&self) -> Option<&T> {

@@ -14,18 +14,8 @@ use crate::{
 #[non_exhaustive]
 pub enum VersionError {
     /// An earlier version is missing.
-    #[error(
-        "version {version} of an entity arrived, but version {} has not been applied: version {} is late, is a dead letter, or \
-         was never delivered to this consumer",
-        .applied + 1,
-        .applied + 1
-    )]
-    Missing {
-        /// The version that came.
-        version: u64,
-        /// The last one that was applied.
-        applied: u64,
-    },
+    #[error("an earlier version is missing")]
+    Missing(#[source] MissingVersions),
     /// The entity's name is empty or too long.
     #[error("the name of an entity must have 1 to 255 bytes, but this one has {length}")]
     Entity {
@@ -35,6 +25,26 @@ pub enum VersionError {
     /// The database returned an error.
     #[error("the version of an entity could not be read or written")]
     Store(#[from] StoreError),
+}
+
+/// The gap between a version that has arrived and the last one that was applied.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "version {version} of an entity arrived, but version {} is late, is a dead letter, or was never delivered to this consumer",
+    .applied + 1
+)]
+#[non_exhaustive]
+pub struct MissingVersions {
+    /// The version that has arrived.
+    pub version: u64,
+    /// The last version that was applied; 0 if none.
+    pub applied: u64,
+}
+
+impl MissingVersions {
+    pub(crate) const fn count(&self) -> u64 {
+        self.version.saturating_sub(self.applied).saturating_sub(1)
+    }
 }
 
 impl Context {
@@ -58,8 +68,8 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message is retried, and becomes a
-    /// dead letter if the earlier version does not come. A consumer that cannot get version 1, because it started later, must
+    /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message waits without using an attempt,
+    /// for up to the handler's `max_wait`. A consumer that cannot get version 1, because it started later, must
     /// first apply an event with the whole state of the entity: see [`is_newer`](Self::is_newer).
     pub fn is_next<'a, S: VersionStore>(
         &'a self,
@@ -104,9 +114,11 @@ impl Context {
                 return Ok(false);
             }
             if version > applied + 1 && !with_gaps {
-                return Err(VersionError::Missing { version, applied });
+                return Err(VersionError::Missing(MissingVersions { version, applied }));
             }
-            store.set_version(tx, consumer, &entity, version).await?;
+            store
+                .set_version(tx, consumer, &entity, applied, version)
+                .await?;
             Ok(true)
         }
     }

@@ -41,6 +41,7 @@ struct State {
     dead_letters: Option<u64>,
     /// What the runtime has found about its settings.
     settings: Vec<String>,
+    connection_limit: Option<String>,
 }
 
 /// A backlog, and when it was measured.
@@ -138,38 +139,10 @@ impl Health {
             }
         }
         for consumer in &consumers {
-            if let ConsumerState::Failing(error) = &consumer.state {
-                problems.push(format!("consumer `{}`: {error}", consumer.name));
-            }
+            database &= consumer.store_error.is_none();
+            problems.extend(problems_of_consumer(consumer));
         }
-        for consumer in &consumers {
-            if let Some(time) = consumer.pending.and_then(|pending| pending.paused_for) {
-                problems.push(format!(
-                    "consumer `{}` is paused at the broker for another {} s; `nats consumer resume` resumes it",
-                    consumer.name,
-                    time.as_secs()
-                ));
-            }
-        }
-        for consumer in &consumers {
-            if let Some(by) = &consumer.paused_by {
-                problems.push(format!("consumer `{}` is paused by {by}", consumer.name));
-            }
-        }
-        for consumer in &consumers {
-            if let Some(error) = &consumer.store_error {
-                database = false;
-                problems.push(format!(
-                    "consumer `{}` cannot write to its database: {error}",
-                    consumer.name
-                ));
-            }
-        }
-        for consumer in &consumers {
-            if let Some(error) = &consumer.replay_error {
-                problems.push(format!("replays of consumer `{}`: {error}", consumer.name));
-            }
-        }
+        problems.extend(state.connection_limit.clone());
         problems.extend(state.settings.iter().cloned());
         let live = state.running;
         match &state.failure {
@@ -242,6 +215,13 @@ impl Health {
         self.lock().dead_letters = count;
     }
 
+    pub(super) fn connection_limit(&self, problem: Option<String>) {
+        let before = std::mem::replace(&mut self.lock().connection_limit, problem.clone());
+        if let (None, Some(problem)) = (before, problem) {
+            tracing::warn!("{problem}");
+        }
+    }
+
     pub(super) fn wrong_setting(&self, problem: String) {
         self.lock().settings.push(problem);
     }
@@ -249,6 +229,46 @@ impl Health {
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn problems_of_consumer(consumer: &ConsumerStatus) -> Vec<String> {
+    let (name, pending) = (&consumer.name, consumer.pending.unwrap_or_default());
+    let mut problems = Vec::new();
+    if let ConsumerState::Failing(error) = &consumer.state {
+        problems.push(format!("consumer `{name}`: {error}"));
+    }
+    if let Some(time) = pending.paused_for {
+        problems.push(format!(
+            "consumer `{name}` is paused at the broker for another {} s; `nats consumer resume` resumes it",
+            time.as_secs()
+        ));
+    }
+    if let Some(by) = &consumer.paused_by {
+        problems.push(format!("consumer `{name}` is paused by {by}"));
+    }
+    if let Some(error) = &consumer.store_error {
+        problems.push(format!(
+            "consumer `{name}` cannot write to its database: {error}"
+        ));
+    }
+    if let Some(error) = &consumer.replay_error {
+        problems.push(format!("replays of consumer `{name}`: {error}"));
+    }
+    if let Some(failures) = &consumer.failures {
+        problems.push(format!("consumer `{name}`: {failures}"));
+    }
+    if let Some(id) = consumer.isolated.first() {
+        problems.push(format!(
+            "consumer `{name}`: message {id} may have crashed a process, so all other handlers wait while it runs"
+        ));
+    }
+    if pending.blocked_keys > 0 {
+        problems.push(format!(
+            "consumer `{name}`: dead letters block {} of its ordering keys; replay, discard or release them",
+            pending.blocked_keys
+        ));
+    }
+    problems
 }
 
 fn problems_of(relay: &RelayStatus) -> Vec<String> {

@@ -22,6 +22,7 @@ use crate::{
     consumer::{Consumer, ConsumerError, SharedConsumerStatus},
     error::StoreError,
     handler::StateMap,
+    middleware::DeliveryLayer,
     pauses::Pauses,
     relay::{Relay, RelayOptions},
     store::{RelayStore, Store},
@@ -30,7 +31,7 @@ use crate::{
 /// Runs the relay and the consumers of one process.
 ///
 /// ```no_run
-/// # use outbox_core::{Bus, HandlerError, IntegrationEvent, MemoryBroker, State, handler, handlers};
+/// # use outbox_core::{Bus, HandlerError, IntegrationEvent, State, broker::Broker, handler, handlers};
 /// # use outbox_core::store::{AdminStore, InboxStore, RelayStore};
 /// # use serde::{Deserialize, Serialize};
 /// # #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -41,11 +42,11 @@ use crate::{
 /// # #[handler(consumer = "mails")]
 /// # async fn send_mail(_: OrderPlaced, _: State<Mailer>) -> Result<(), HandlerError> { Ok(()) }
 /// # async fn example<S: RelayStore + InboxStore + AdminStore>(
-/// #     bus: Bus<S>, mailer: Mailer,
+/// #     bus: Bus<S>, broker: impl Broker, mailer: Mailer,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// let running = bus
 ///     .runtime()
-///     .broker(MemoryBroker::new())
+///     .broker(broker)
 ///     .state(mailer) // for `State<Mailer>` arguments
 ///     .consumer(handlers![send_mail])
 ///     .start()
@@ -67,6 +68,7 @@ pub struct Runtime<S: Store, B = <S as Store>::Broker> {
     relay: Option<RelayOptions>,
     targets: Vec<OtherTarget<S>>,
     consumers: Vec<(Consumer, SharedConsumerStatus)>,
+    layers: Vec<Box<dyn DeliveryLayer>>,
     stop_timeout: Duration,
     inbox_retention: Duration,
     health: Health,
@@ -102,6 +104,7 @@ impl<S: Store> Bus<S> {
             relay: Some(RelayOptions::default()),
             targets: Vec::new(),
             consumers: Vec::new(),
+            layers: Vec::new(),
             stop_timeout: Duration::from_secs(25),
             inbox_retention: Duration::from_secs(7 * 24 * 60 * 60),
             health: Health::default(),
@@ -149,6 +152,7 @@ impl<S: Store, B> Runtime<S, B> {
             relay: self.relay,
             targets: self.targets,
             consumers: self.consumers,
+            layers: self.layers,
             stop_timeout: self.stop_timeout,
             inbox_retention: self.inbox_retention,
             health: self.health,
@@ -211,6 +215,16 @@ impl<S: Store, B> Runtime<S, B> {
         let status = SharedConsumerStatus::new(consumer.name());
         self.health.add_consumer(status.clone());
         self.consumers.push((consumer, status));
+        self
+    }
+
+    /// Adds a layer around every consumer of this runtime, including consumers that are added later. It wraps the
+    /// consumers' own layers, and the layers that were added here before it.
+    ///
+    /// Each consumer gets a separate service from the layer. For one limit across all consumers, use tower's
+    /// `GlobalConcurrencyLimitLayer`.
+    pub fn layer(mut self, layer: impl DeliveryLayer) -> Self {
+        self.layers.push(Box::new(layer));
         self
     }
 

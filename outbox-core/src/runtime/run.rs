@@ -60,13 +60,18 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         }
         let mut built = Vec::new();
         let mut names = HashSet::new();
+        let inboxes = self
+            .consumers
+            .iter()
+            .filter(|(consumer, _)| consumer.has_inbox())
+            .count();
         for (consumer, status) in self.consumers {
             let name = consumer.name();
             if !names.insert(name) {
                 let why = "it was added twice; put all its functions into one `handlers![..]`";
                 return Err(ConsumerError::new(name, why).into());
             }
-            let consumer = consumer.build(&self.bus, &self.state)?;
+            let consumer = consumer.build(&self.bus, &self.state, inboxes, &self.layers)?;
             let concurrency = consumer.settings.concurrency;
             status.update(|status| status.concurrency = concurrency);
             built.push((consumer, status));
@@ -143,6 +148,10 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         background.spawn(operators::run_replays(letters));
         background.spawn(upkeep::observe(broker.clone(), self.health.clone()));
         background.spawn(backlog::observe(self.bus.clone(), self.health.clone()));
+        background.spawn(upkeep::check_connection_limit(
+            store.clone(),
+            self.health.clone(),
+        ));
         background.spawn(upkeep::prune(
             store.clone(),
             broker,

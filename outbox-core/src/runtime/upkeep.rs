@@ -7,11 +7,13 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use super::Health;
 use crate::{
     broker::{Broker, ConsumerSpec},
+    error::BoxError,
     store::{InboxStore, Pruned},
     telemetry::{self, Chain},
 };
 
 const OBSERVE_EVERY: Duration = Duration::from_secs(10);
+const CHECK_LIMIT_EVERY: Duration = Duration::from_secs(55);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// Rows deleted with one statement, and the pause between two: small steps that leave the table to
 /// others.
@@ -39,6 +41,19 @@ pub(super) async fn observe<B: Broker>(broker: B, health: Health) {
     }
 }
 
+/// Reports a database whose connection limit is too low for this process.
+pub(super) async fn check_connection_limit<S: InboxStore>(store: S, health: Health) {
+    loop {
+        match store.check_connection_limit().await {
+            Ok(problem) => health.connection_limit(problem),
+            Err(error) => {
+                tracing::debug!(error = %Chain(&error), "the database's connection limit is unknown")
+            }
+        }
+        sleep(CHECK_LIMIT_EVERY).await;
+    }
+}
+
 /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
 /// that the broker may still deliver stay.
 pub(super) async fn prune<S: InboxStore, B: Broker>(
@@ -59,6 +74,9 @@ pub(super) async fn prune<S: InboxStore, B: Broker>(
         let Some(age) = needed_for(&broker, &specs, retention).await else {
             continue;
         };
+        if let Err(error) = prune_tombstones(&store, &broker, &specs, age).await {
+            tracing::debug!(error = %Chain(error.as_ref()), "old tombstones stay for now");
+        }
         pruned.complete = false;
         while !pruned.complete {
             let before = pruned.rows;
@@ -71,6 +89,28 @@ pub(super) async fn prune<S: InboxStore, B: Broker>(
             }
         }
     }
+}
+
+/// Deletes the old tombstones of each consumer that has no dead letter.
+async fn prune_tombstones<S: InboxStore, B: Broker>(
+    store: &S,
+    broker: &B,
+    specs: &[ConsumerSpec],
+    age: Duration,
+) -> Result<(), BoxError> {
+    let consumers = store.consumers_with_tombstones(age).await?;
+    for spec in specs.iter().filter(|spec| consumers.contains(&spec.name)) {
+        let letters = timeout(OBSERVE_EVERY, broker.dead_letters(Some(&spec.name), 0, 1));
+        // In this order: a replay moves a dead letter to the unsettled messages.
+        if letters.await??.is_empty()
+            && timeout(OBSERVE_EVERY, broker.oldest_unsettled(spec))
+                .await??
+                .is_none()
+        {
+            store.prune_tombstones(&spec.name, age).await?;
+        }
+    }
+    Ok(())
 }
 
 /// How long the inbox has to remember: for `retention`, and longer if an older message is not settled. `None` if the

@@ -18,10 +18,18 @@ pub struct AttemptLog {
     pub attempts: u32,
     /// Starts whose end was never recorded: the process died, or is still at it.
     pub open_starts: u32,
-    /// Those of them that ran alone in their consumer.
-    pub lone_starts: u32,
-    /// Uncounted ends (busy, outage) in a row.
+    /// Those of them that were isolated.
+    pub isolated_starts: u32,
+    /// One of them is still exclusive. It is running, or its process has died within the last ack wait.
+    pub running: bool,
+    /// Ends with [`Charge::Uncounted`] since the last counted one.
     pub uncounted: u32,
+    /// The number of the latest [`Charge::Wait`].
+    pub waits: u32,
+    /// When `waits` was last set to 1.
+    pub waiting_since: Option<SystemTime>,
+    /// The handler has ended its transaction, so the message must become a dead letter.
+    pub transaction_ended: bool,
     /// The first failure's text.
     pub first_error: Option<String>,
     /// The latest failure's text.
@@ -38,8 +46,10 @@ pub struct AttemptLog {
 pub struct AttemptStart {
     /// Identifies the start. Recording the same start again changes nothing but its expiry.
     pub start: Uuid,
-    /// It runs alone.
-    pub lone: bool,
+    /// This is a first delivery, so the log probably has nothing about the message.
+    pub first: bool,
+    /// No other handler runs.
+    pub isolated: bool,
     /// For how long no other start is recorded, unless this one ends before. Zero if copies may run at the same time.
     pub exclusive_for: Duration,
 }
@@ -52,12 +62,27 @@ pub struct AttemptEnd {
     pub start: Uuid,
     /// The start had been recorded and is to be closed.
     pub opened: bool,
-    /// It had run alone.
-    pub lone: bool,
-    /// The failure counts as an attempt.
-    pub counted: bool,
+    /// It was isolated. Its end shows that the message did not cause the earlier crashes, so no start stays open.
+    pub isolated: bool,
+    /// How the failure counts.
+    pub charge: Charge,
     /// The failure's text.
     pub error: Option<String>,
+}
+
+/// How the end of an attempt changes the [`AttemptLog`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Charge {
+    /// No counter changes.
+    Nothing,
+    /// Adds one to `uncounted`.
+    Uncounted,
+    /// Sets `waits`.
+    Wait(u32),
+    /// Adds one to `attempts`, and resets `uncounted`.
+    Attempt,
+    /// As `Attempt`, and sets `transaction_ended`.
+    TransactionEnded,
 }
 
 /// Records attempts, so that a message that crashes its process, or fails again and again, is noticed.
@@ -76,13 +101,13 @@ pub trait AttemptStore: Store {
         id: Uuid,
     ) -> impl Future<Output = Result<AttemptLog, StoreError>> + Send;
 
-    /// Records a start before the handler runs: adds one to `open_starts`, and to `lone_starts` if it runs alone.
+    /// Records a start before the handler runs: adds one to `open_starts`, and to `isolated_starts` if it is isolated.
     /// Returns `false` and records nothing while another start is exclusive.
     ///
     /// # Errors
     ///
     /// [`StoreError`]. Repeating the call is harmless.
-    fn open_start(
+    fn start_attempt(
         &self,
         consumer: &str,
         id: Uuid,
@@ -94,7 +119,7 @@ pub trait AttemptStore: Store {
     /// # Errors
     ///
     /// [`StoreError`].
-    fn renew_start(
+    fn renew_attempt(
         &self,
         consumer: &str,
         id: Uuid,
@@ -106,26 +131,14 @@ pub trait AttemptStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]. Repeating the call is harmless.
-    fn end_start(
+    fn finish_attempt(
         &self,
         consumer: &str,
         id: Uuid,
         end: &AttemptEnd,
     ) -> impl Future<Output = Result<AttemptLog, StoreError>> + Send;
 
-    /// Forgets the attempts inside `tx`, as part of a success.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn clear_in(
-        &self,
-        tx: &Self::Tx,
-        consumer: &str,
-        id: Uuid,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// Forgets the attempts: a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
+    /// Forgets the attempts: a success, a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
     /// another start than `own` is exclusive.
     ///
     /// # Errors

@@ -8,11 +8,11 @@ use std::{
 use uuid::Uuid;
 
 use super::{
-    Pool,
     attempts::AttemptStore,
-    message_key::{MessageKey, Recorded},
+    message_key::{InboxWriter, MessageKey, Recorded},
     ordering::OrderedStore,
-    savepoints::SavepointStore,
+    shared_transaction::SharedTransactionStore,
+    tombstones::TombstoneStore,
 };
 use crate::error::StoreError;
 
@@ -34,9 +34,11 @@ pub struct Pruned {
 ///
 /// Methods without a transaction run on connections outside the handlers' pool, so that hung
 /// handlers cannot starve them.
-pub trait InboxStore: AttemptStore + SavepointStore + OrderedStore {
-    /// Records that `consumer` handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
-    /// `messages` twice, the second is [`Before`](Recorded::Before).
+pub trait InboxStore:
+    AttemptStore + SharedTransactionStore + TombstoneStore + OrderedStore
+{
+    /// Records that a consumer handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
+    /// `messages` twice, the second is [`Duplicate`](Recorded::Duplicate).
     ///
     /// A concurrent transaction that has recorded the same id and not ended is waited for.
     ///
@@ -46,12 +48,12 @@ pub trait InboxStore: AttemptStore + SavepointStore + OrderedStore {
     fn record(
         &self,
         tx: &Self::Tx,
-        consumer: &str,
+        writer: InboxWriter<'_>,
         messages: &[MessageKey],
     ) -> impl Future<Output = Result<Vec<Recorded>, StoreError>> + Send;
 
     /// Begins a guarded transaction on the handlers' connections and [records](Self::record) in it that
-    /// `consumer` handles `messages`. Stores can do both in fewer round trips than one after
+    /// a consumer handles `messages`. Stores can do both in fewer round trips than one after
     /// the other takes.
     ///
     /// # Cancel safety
@@ -63,15 +65,43 @@ pub trait InboxStore: AttemptStore + SavepointStore + OrderedStore {
     /// As [`begin`](super::Store::begin) and [`record`](Self::record).
     fn begin_recorded(
         &self,
+        writer: InboxWriter<'_>,
+        messages: &[MessageKey],
+    ) -> impl Future<Output = Result<(Self::Tx, Vec<Recorded>), StoreError>> + Send;
+
+    /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and
+    /// the caller uses [`begin_recorded`](Self::begin_recorded).
+    fn try_record(
+        &self,
         consumer: &str,
         messages: &[MessageKey],
-    ) -> impl Future<Output = Result<(Self::Tx, Vec<Recorded>), StoreError>> + Send {
-        async move {
-            let tx = self.begin(Pool::Consumer).await?;
-            let recorded = self.record(&tx, consumer, messages).await?;
-            Ok((tx, recorded))
-        }
-    }
+    ) -> impl Future<Output = bool> + Send;
+
+    /// Whether the inbox row that `writer` has written for `message` is committed.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn is_committed(
+        &self,
+        writer: InboxWriter<'_>,
+        message: MessageKey,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
+    /// The maximum number of connections for handlers.
+    fn handler_connections(&self) -> usize;
+
+    /// Whether only one transaction can write at a time.
+    fn has_single_writer(&self) -> bool;
+
+    /// A sentence for the health report if the database would refuse connections that this process can need.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn check_connection_limit(
+        &self,
+    ) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
 
     /// What the inbox knows of each of `messages`, read outside the handler's transaction. Changes nothing.
     ///
@@ -86,7 +116,7 @@ pub trait InboxStore: AttemptStore + SavepointStore + OrderedStore {
 
     /// Deletes inbox rows and attempts of `consumers` that are older than `age`, in steps. A step looks at up to
     /// `limit` rows of each table, the oldest first, and begins where the last one has ended. Rows of other consumers
-    /// stay, since their services may need them for longer.
+    /// stay, since their services may need them for longer. So do inbox rows with a tombstone.
     ///
     /// # Errors
     ///

@@ -100,6 +100,15 @@ pub enum Identity {
     OtherContent,
 }
 
+/// The consumer and the transaction that write inbox rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InboxWriter<'a> {
+    /// The consumer's name.
+    pub consumer: &'a str,
+    /// A random number per transaction. The rows keep it, which shows later whether this transaction was committed.
+    pub transaction: i64,
+}
+
 /// What the inbox knows of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "store adapters build it")]
@@ -107,7 +116,7 @@ pub enum Recorded {
     /// The message was not recorded before.
     New,
     /// The message was recorded before.
-    Before,
+    Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
 }

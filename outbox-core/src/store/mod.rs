@@ -4,19 +4,19 @@
 //! |---|---|
 //! | publish events | [`Store`] |
 //! | run a relay | [`LeaseStore`], [`RelayStore`] |
-//! | run consumers | [`InboxStore`], [`AttemptStore`] |
+//! | run consumers | [`InboxStore`], [`AttemptStore`], [`SharedTransactionStore`], [`TombstoneStore`] |
 //! | show what waits, replay dead events, and remember what operators do | [`AdminStore`], [`JournalStore`], [`ReplayStore`] |
 //! | resend events that a stream has lost | [`ConfirmedStore`], optional |
-//! | handle several messages in one transaction | [`SavepointStore`], optional |
 //! | handle the messages of a key in their order | [`OrderedStore`], which can return the broker as it is |
 //! | apply the versions of an entity in their order | [`VersionStore`], if handlers need it |
 //!
-//! [`ConfirmedStore`] and [`SavepointStore`] have defaults: for a store that cannot do this, write an empty `impl`.
+//! [`ConfirmedStore`] has defaults: for a store that cannot do this, write an empty `impl`.
 //!
 //! All times are computed by the database's clock; durations are passed, never instants.
 
 mod admin;
 mod attempts;
+mod budget;
 mod confirmed;
 mod held;
 mod inbox;
@@ -28,27 +28,30 @@ mod publishing;
 mod relay;
 mod replays;
 mod row;
-mod savepoints;
+mod shared_transaction;
+mod tombstones;
 mod versions;
 
+pub(crate) use budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share};
 pub(crate) use message_key::in_source;
 pub(crate) use publishing::{AnyTxGuard, TxGuard};
 pub use {
     admin::{
         ActiveRelay, AdminStore, Backlog, ConsumerTrace, Handled, MessageTrace, WaitingMessage,
     },
-    attempts::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore},
+    attempts::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge},
     confirmed::ConfirmedStore,
     held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
     inbox::{InboxStore, Pruned},
     journal::{ChangedLetter, JournalEntry, JournalStore},
     lease::{Lease, LeaseStore},
-    message_key::{Identity, MessageKey, Recorded},
+    message_key::{Identity, InboxWriter, MessageKey, Recorded},
     ordering::OrderedStore,
     publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     replays::{Replay, ReplayState, ReplayStore, ReplayedLetter},
     row::{OutboxRecord, OutboxRow, Settled},
-    savepoints::SavepointStore,
+    shared_transaction::SharedTransactionStore,
+    tombstones::TombstoneStore,
     versions::VersionStore,
 };

@@ -4,7 +4,7 @@ use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
 use tokio::runtime::Handle;
 
-use super::row::OutboxRecord;
+use super::{budget::ConnectionPermit, row::OutboxRecord};
 use crate::{
     bus::Written,
     error::{StoreError, StoreErrorKind},
@@ -232,19 +232,22 @@ pub(crate) struct TxGuard<S: Store> {
     store: S,
     tx: Option<S::Tx>,
     runtime: Handle,
+    /// Held until the transaction has ended. A rollback waits for a cancelled statement.
+    permit: Option<ConnectionPermit>,
 }
 
 impl<S: Store> TxGuard<S> {
     pub(crate) async fn begin(store: &S, pool: Pool) -> Result<Self, StoreError> {
-        Ok(Self::of(store, store.begin(pool).await?))
+        Ok(Self::of(store, store.begin(pool).await?, None))
     }
 
     /// Takes over a transaction that has just begun.
-    pub(crate) fn of(store: &S, tx: S::Tx) -> Self {
+    pub(crate) fn of(store: &S, tx: S::Tx, permit: Option<ConnectionPermit>) -> Self {
         Self {
             store: store.clone(),
             tx: Some(tx),
             runtime: Handle::current(),
+            permit,
         }
     }
 
@@ -302,8 +305,9 @@ impl<S: Store> AnyTxGuard for TxGuard<S> {
 impl<S: Store> Drop for TxGuard<S> {
     fn drop(&mut self) {
         if let Some(tx) = self.tx.take() {
-            let store = self.store.clone();
+            let (store, permit) = (self.store.clone(), self.permit.take());
             self.runtime.spawn(async move {
+                let _permit = permit;
                 if let Err(error) = store.rollback(tx).await {
                     tracing::debug!(%error, "a dropped transaction could not be rolled back; the database rolls it back when the connection closes");
                 }

@@ -8,7 +8,7 @@ use crate::error::StoreError;
 /// Remembers versions, for [`Context::is_next`](crate::Context::is_next).
 pub trait VersionStore: Store {
     /// The last version of `entity` that `consumer` has applied; 0 if none. Until the end of `tx`, no other transaction changes
-    /// it.
+    /// a version above 0.
     ///
     /// # Errors
     ///
@@ -20,7 +20,8 @@ pub trait VersionStore: Store {
         entity: &str,
     ) -> impl Future<Output = Result<u64, StoreError>> + Send;
 
-    /// Records inside `tx` the last version that `consumer` has applied.
+    /// Records inside `tx` the last version that `consumer` has applied. `applied` is the result of
+    /// [`version`](Self::version).
     ///
     /// # Errors
     ///
@@ -30,6 +31,7 @@ pub trait VersionStore: Store {
         tx: &Self::Tx,
         consumer: &str,
         entity: &str,
+        applied: u64,
         version: u64,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 }

@@ -14,7 +14,7 @@ use crate::{
     root::Root,
     symbol::{
         BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, MAX_ATTEMPTS, MAX_CRASHES,
-        TIMEOUT,
+        MAX_WAIT, TIMEOUT,
     },
 };
 
@@ -66,6 +66,10 @@ impl HandlerAttr {
                     input,
                     "a `Backoff`, such as `Backoff::fixed(Duration::from_secs(1))`",
                 )?,
+            ),
+            MAX_WAIT => (
+                MAX_WAIT,
+                no_literal(input, "a `Duration`, such as `Duration::from_hours(6)`")?,
             ),
             _ => (
                 TIMEOUT,

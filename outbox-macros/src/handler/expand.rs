@@ -1,4 +1,4 @@
-//! The struct that `handlers!` names, and its impl.
+//! The struct that `handlers!` names, and its impls of `Handler` and `tower::Service`.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -33,6 +33,7 @@ pub(crate) fn expand(
         } else {
             (TokenStream::new(), body::stub(attr))
         };
+        let service = service(function, attr);
         let private = attr.root.private_at(name.span());
         quote! {
             #cfgs
@@ -45,6 +46,8 @@ pub(crate) fn expand(
                     #constants
                     #methods
                 }
+
+                #service
             };
         }
     });
@@ -56,6 +59,39 @@ pub(crate) fn expand(
         #vis struct #name {}
 
         #handler
+    }
+}
+
+fn service(function: &Function, attr: &HandlerAttr) -> TokenStream {
+    let (name, private) = (&function.sig.ident, attr.root.private());
+    quote! {
+        #[allow(unreachable_pub, clippy::implicit_return)]
+        impl #name {
+            /// The handler as a `tower::Service`.
+            #[must_use]
+            pub const fn service() -> Self {
+                Self {}
+            }
+        }
+
+        #[automatically_derived]
+        #[allow(clippy::absolute_paths, clippy::implicit_return)]
+        impl #private::Service<#private::TransactionalDelivery> for #name {
+            type Response = #private::HandledDelivery;
+            type Error = #private::DeliveryError;
+            type Future = #private::ServiceFuture;
+
+            fn poll_ready(
+                &mut self,
+                _: &mut #private::TaskContext<'_>,
+            ) -> #private::Poll<#private::Result<(), Self::Error>> {
+                #private::Poll::Ready(#private::Ok(()))
+            }
+
+            fn call(&mut self, outbox_request: #private::TransactionalDelivery) -> Self::Future {
+                #private::call_handler::<Self>(outbox_request)
+            }
+        }
     }
 }
 

@@ -265,6 +265,7 @@ impl Subscription for JetStreamSubscription {
                     Ok(Pending {
                         waiting: info.num_pending,
                         unsettled: info.num_ack_pending,
+                        blocked_keys: 0,
                         paused_for: info
                             .paused
                             .then(|| Duration::from_nanos(info.pause_remaining)),

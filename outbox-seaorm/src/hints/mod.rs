@@ -17,10 +17,7 @@ use std::{
 };
 
 use sea_orm::DbBackend;
-use tokio::{
-    runtime::Handle,
-    time::{Instant, sleep_until},
-};
+use tokio::{runtime::Handle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::state::{Hints, Listener, News};
@@ -38,27 +35,21 @@ impl SeaOrm {
         else {
             return;
         };
-        let at = {
-            let sending = self.inner.hints.sending(news);
-            let mut last = sending.lock().unwrap_or_else(PoisonError::into_inner);
-            let now = Instant::now();
-            if last.is_some_and(|last| last > now) {
-                // That one is still to come, and tells of this as well.
-                return;
-            }
-            let at = last.map_or(now, |last| now.max(last + PAUSE));
-            *last = Some(at);
-            at
+        let waiting = Arc::clone(&self.inner.hints.sending(news).waiting);
+        let Ok(waiting) = waiting.try_acquire_owned() else {
+            // The hint that waits will tell of this commit, too.
+            return;
         };
         let store = self.clone();
         runtime.spawn(async move {
-            sleep_until(at).await;
+            let _in_flight = store.inner.hints.sending(news).in_flight.lock().await;
+            drop(waiting);
+            let pause = sleep(PAUSE);
             #[cfg(feature = "postgres")]
             if let Err(error) = postgres::send(&store, news).await {
                 tracing::debug!(%error, "other processes are not told, and find out when they look");
             }
-            #[cfg(not(feature = "postgres"))]
-            drop(store);
+            pause.await;
         });
     }
 

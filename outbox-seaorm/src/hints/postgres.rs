@@ -3,9 +3,8 @@
 use std::{error::Error, sync::atomic::Ordering, time::Duration};
 
 use outbox_core::error::StoreError;
-use sqlx::{ConnectOptions as _, Row as _, pool::PoolOptions, postgres::PgListener};
+use sqlx::{Row as _, postgres::PgListener};
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
 
 use super::News;
 use crate::SeaOrm;
@@ -50,7 +49,7 @@ pub(super) async fn listen(store: SeaOrm) {
     }
 }
 
-/// Whether PostgreSQL has started this session for the connection with the unique `application_name`.
+/// Whether PostgreSQL has started this session for the connection whose `application_name` has the unique `name`.
 ///
 /// A pooler's session would keep listening for its next client, whose driver takes a notification for a protocol error.
 /// `RESET` returns to the value of the session's startup message. A pooler writes that message itself, and passes the
@@ -61,47 +60,36 @@ async fn is_direct(listener: &mut PgListener, name: &str) -> Result<bool, sqlx::
     let rows = rows.fetch_all(listener).await?;
     Ok(rows
         .iter()
-        .any(|row| row.try_get(0).is_ok_and(|found: &str| found == name)))
+        .any(|row| row.try_get(0).is_ok_and(|found: &str| found.contains(name))))
 }
 
 /// Returns when hints do not arrive any more.
 async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
-    let name = format!("outbox listener {}", Uuid::new_v4().simple());
-    let user = store
-        .inner
-        .connections
-        .user()
-        .get_postgres_connection_pool();
-    let connect = (*user.connect_options())
-        .clone()
-        .application_name(&name)
-        .disable_statement_logging();
-    let pool = PoolOptions::new()
-        .max_connections(1)
-        .idle_timeout(None)
-        .max_lifetime(None)
-        .connect_lazy_with(connect);
-    let mut listener = PgListener::connect_with(&pool).await?;
-    listener.eager_reconnect(false);
-    if !is_direct(&mut listener, &name).await? {
-        return Ok(End::Pooled);
+    let sentinel = &store.inner.sentinel;
+    let listener = sentinel
+        .listener(store.inner.connections.user(), ANSWER)
+        .await?;
+    {
+        let mut connection = listener.connection.lock().await;
+        let connection = connection.as_mut().ok_or("the connection is broken")?;
+        if !timeout(ANSWER, is_direct(connection, sentinel.role())).await?? {
+            return Ok(End::Pooled);
+        }
+        let channels = [News::Events, News::Messages].map(News::channel);
+        timeout(ANSWER, connection.listen_all(channels)).await??;
     }
-    let channels = [News::Events, News::Messages].map(News::channel);
-    listener.listen_all(channels).await?;
     loop {
         // A dead connection reports no error.
         send(store, News::Messages).await?;
-        let Ok(heard) = timeout(ANSWER, listener.try_recv()).await else {
+        let Ok(Some(_)) = timeout(ANSWER, listener.receive()).await else {
+            sentinel.forget();
             return Ok(End::Disconnected);
         };
-        if heard?.is_none() {
-            return Ok(End::Disconnected);
-        }
         store.inner.hints.arrive.store(true, Ordering::Relaxed);
         store.heard(News::Events);
         store.heard(News::Messages);
-        while let Ok(heard) = timeout(SILENCE, listener.try_recv()).await {
-            match heard? {
+        while let Ok(heard) = timeout(SILENCE, listener.receive()).await {
+            match heard {
                 None => return Ok(End::Disconnected),
                 Some(hint) if hint.payload() == store.inner.hints.sender => {}
                 Some(hint) if hint.channel() == News::Events.channel() => {

@@ -1,11 +1,11 @@
 //! What a process knows of its hints to others, and theirs.
 
 use std::sync::{
-    Mutex, Weak,
+    Arc, Mutex, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
@@ -42,8 +42,21 @@ pub(crate) struct Hints {
     pub(super) listener: Mutex<Weak<Listener>>,
 }
 
-/// When the last hint was sent, or will be.
-pub(super) type Sending = Mutex<Option<Instant>>;
+/// At most one hint is in flight, and one waits.
+#[derive(Debug)]
+pub(super) struct Sending {
+    pub(super) waiting: Arc<Semaphore>,
+    pub(super) in_flight: tokio::sync::Mutex<()>,
+}
+
+impl Default for Sending {
+    fn default() -> Self {
+        Self {
+            waiting: Arc::new(Semaphore::new(1)),
+            in_flight: tokio::sync::Mutex::default(),
+        }
+    }
+}
 
 /// Listens until it is dropped.
 pub(crate) type Listener = AbortOnDropHandle<()>;

@@ -162,6 +162,7 @@ impl<S: Subscription> Subscription for OrderedSubscription<S> {
             Ok(Pending {
                 waiting: source.waiting + queue.waiting,
                 unsettled: source.unsettled + queue.unsettled,
+                blocked_keys: source.blocked_keys + queue.blocked_keys,
                 paused_for: source.paused_for,
             })
         }

@@ -12,7 +12,6 @@ use sea_orm::Statement;
 use tokio::time::Instant;
 
 use super::{
-    batches::Batches,
     claims::{Claim, claims},
     consumer_queue::Queue,
     consumers::{self, ALL},
@@ -21,6 +20,7 @@ use super::{
 };
 use crate::{
     SeaOrm,
+    batches::Batches,
     clock::Clock,
     dialect::{Column, Items},
     hints::News,

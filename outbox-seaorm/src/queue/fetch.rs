@@ -2,12 +2,12 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::Pending, error::StoreError};
 use sea_orm::Value;
 use tokio::time::Instant;
 
 use super::{
-    claims::{Claim, claims},
+    claims::{Claim, DEAD, claims},
     consumer_queue::Queue,
     consumers::{self, locked},
     message::{self, Taken, WIDTH},
@@ -106,11 +106,12 @@ async fn look(queue: &Queue) -> Result<State, StoreError> {
 }
 
 /// How many messages of a queue wait, and how many are delivered and not settled.
-pub(super) async fn pending(queue: &Queue) -> Result<(u64, u64), StoreError> {
+pub(super) async fn pending(queue: &Queue) -> Result<Pending, StoreError> {
     let tables = queue.store.tables();
     let sql = format!(
         "SELECT q.stored - delivered, (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name), \
-         (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND deliveries = 0) FROM {} AS q WHERE name = ?",
+         (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND deliveries = 0), \
+         (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND due_at = {DEAD}) FROM {} AS q WHERE name = ?",
         tables.queue_consumer,
         claims = tables.queue_claim,
     );
@@ -122,7 +123,12 @@ pub(super) async fn pending(queue: &Queue) -> Result<(u64, u64), StoreError> {
     };
     // Messages that wait for others of their key have a claim, and are not delivered.
     let blocked = count(2);
-    Ok((count(0) + blocked, count(1).saturating_sub(blocked)))
+    Ok(Pending {
+        waiting: count(0) + blocked,
+        unsettled: count(1).saturating_sub(blocked),
+        blocked_keys: count(3),
+        paused_for: None,
+    })
 }
 
 /// Takes up to `limit` messages: those that are due again first, then new ones.

@@ -55,7 +55,7 @@ pub(super) fn headers(lines: &str) -> Headers {
 }
 
 /// Nanoseconds since 1970.
-pub(super) fn nanos(time: SystemTime) -> i64 {
+pub(crate) fn nanos(time: SystemTime) -> i64 {
     let since = time
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();

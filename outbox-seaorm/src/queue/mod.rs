@@ -12,7 +12,6 @@
 //! Numbers are given under a lock on the consumer's row, so they become visible in order, and reading from the last
 //! delivered number on misses nothing.
 
-mod batches;
 mod claims;
 mod consumer_queue;
 mod consumers;
@@ -37,7 +36,9 @@ use outbox_core::broker::{
 #[cfg(feature = "testing")]
 pub(crate) use self::{claims::DEAD, search::all};
 use self::{consumer_queue::Queue, consumers::replays, error::broker_error};
-pub(crate) use self::{consumers::locked, enqueue::add, ordering::hash, ready::Subscriptions};
+pub(crate) use self::{
+    consumers::locked, enqueue::add, message::nanos, ordering::hash, ready::Subscriptions,
+};
 pub use self::{
     enqueue::DatabasePublisher, settle::DatabaseDelivery, subscription::DatabaseSubscription,
 };

@@ -11,7 +11,6 @@ use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
 use super::{
-    batches::Batches,
     claims::DEAD,
     consumer_queue::Queue,
     error::broker_error,
@@ -19,7 +18,8 @@ use super::{
     ordering,
 };
 use crate::{
-    clock::duration_micros, hints::News, in_flight::InFlight, system_transaction::SystemTransaction,
+    batches::Batches, clock::duration_micros, hints::News, in_flight::InFlight,
+    system_transaction::SystemTransaction,
 };
 
 const SETTLE: &str = "delete settled messages";

@@ -289,13 +289,6 @@ impl Subscription for DatabaseSubscription {
 
     fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
         let queue = self.queue.clone();
-        async move {
-            let (waiting, unsettled) = fetch::pending(&queue).await.map_err(broker_error)?;
-            Ok(Pending {
-                waiting,
-                unsettled,
-                paused_for: None,
-            })
-        }
+        async move { fetch::pending(&queue).await.map_err(broker_error) }
     }
 }

@@ -49,8 +49,8 @@ pub const PLACED: &str = "all orders are placed";
 const REPORTS: i64 = 3;
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`, and
-/// `sharing` if the consumer's messages share transactions.
+/// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`.
+/// In odd slots, the messages of `shipping` share transactions.
 ///
 /// It works on `DATABASE_URL` until SIGTERM. Its events go through `NATS_URL`, or stay in the database without it. It prints `ready` when it has started and
 /// [`PLACED`] when all its orders are placed.
@@ -100,8 +100,8 @@ async fn run<B: Broker>(
             consumer.ack_wait(Duration::from_secs(1))
         };
         runtime = runtime
-            .consumer(impatient(if roles.contains("sharing") {
-                handlers![ship].messages_per_transaction(8).concurrency(1)
+            .consumer(impatient(if slot % 2 == 1 {
+                handlers![ship].messages_per_transaction(8).concurrency(8)
             } else {
                 handlers![ship].concurrency(8)
             }))

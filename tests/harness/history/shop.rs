@@ -98,11 +98,8 @@ pub(super) async fn ship(
     max_attempts = 5,
     timeout = Duration::from_secs(1)
 )]
-pub(super) async fn follow(
-    order: OrderPlaced,
-    tx: &DatabaseTransaction,
-    cx: Context,
-) -> Result<(), HandlerError> {
+pub(super) async fn follow(order: OrderPlaced, cx: Context) -> Result<(), HandlerError> {
+    let tx = cx.begin().await?;
     misbehave(&order, tx, &cx).await?;
     let number = order.number;
     let sql = match order.customer {

@@ -15,8 +15,10 @@ use super::super::{
     status::SharedStatus,
 };
 use crate::{
-    Bus, MemoryBroker, Relay,
-    broker::{FailureKind, PublishFailure, Publisher, Receipt, WireMessage},
+    Bus, Relay,
+    broker::{
+        BrokerError, FailureKind, PublishFailure, Publisher, PublishingBroker, Receipt, WireMessage,
+    },
     bus::Signal,
     error::{StoreError, StoreErrorKind},
     policy::Backoff,
@@ -429,6 +431,14 @@ impl Publisher for Pub {
         (!self.away).then(|| *self.ended.borrow())
     }
 }
+#[derive(Clone)]
+struct FakeBroker;
+impl PublishingBroker for FakeBroker {
+    type Publisher = Pub;
+    async fn publisher(&self) -> Result<Pub, BrokerError> {
+        Ok(Pub::default())
+    }
+}
 fn engine(
     store: &Fake,
     publisher: Pub,
@@ -721,7 +731,7 @@ async fn a_database_that_is_away_is_asked_ever_less_often() {
     let lines = Arc::new(AtomicUsize::new(0));
     let _guard = tracing::subscriber::set_default(Warnings(Arc::clone(&lines)));
     let store = Fake::default();
-    let relay = Relay::new(Bus::<Fake>::new(store.clone()), MemoryBroker::new());
+    let relay = Relay::new(Bus::<Fake>::new(store.clone()), FakeBroker);
     let stop = CancellationToken::new();
     let running = tokio::spawn({
         let stop = stop.clone();
@@ -783,10 +793,7 @@ async fn a_move_that_fails_holds_up_no_other_row() {
 async fn a_database_that_does_not_answer_is_soon_a_problem() {
     let store = Fake::default();
     store.0.frozen.store(true, Ordering::SeqCst);
-    let relay = Arc::new(Relay::new(
-        Bus::<Fake>::new(store.clone()),
-        MemoryBroker::new(),
-    ));
+    let relay = Arc::new(Relay::new(Bus::<Fake>::new(store.clone()), FakeBroker));
     let stop = CancellationToken::new();
     let running = tokio::spawn({
         let (relay, stop) = (Arc::clone(&relay), stop.clone());

@@ -35,7 +35,7 @@ const TYPES: Types = Types {
     time: "DATETIME(6)",
     name: "VARCHAR(64)",
     long_name: "VARCHAR(255)",
-    reason: "VARCHAR(16) CHARACTER SET ascii COLLATE ascii_bin",
+    reason: "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin",
     message_id: "BINARY(16) NOT NULL",
     event_type: "VARCHAR(255)",
     subject: "VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin",

@@ -48,6 +48,7 @@ fn layers() {
     let _ = handlers![ships].layer(NoLayer);
     let _ = handlers![ships].layer(RetryLayer::new(3));
     let _ = handlers![ships].layer(RateLimitLayer::new(5, Duration::from_secs(1)));
+    let _ = handlers![ships].stack(|router| tower::ServiceBuilder::new().concurrency_limit(8).service(router));
     let _ = handlers![ships].layer_in_transaction(NoLayer);
     let _ = handlers![ships].layer_in_transaction(RateLimitLayer::new(5, Duration::from_secs(1)));
 }

@@ -1,0 +1,200 @@
+//! The steps before a handler runs: group the messages, read the attempt log, and record the start.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use uuid::Uuid;
+
+use super::{
+    classify::Failure,
+    decide::{FailureClass, exhausted, is_isolated},
+    in_flight::{Attempt, InFlight, OpenStart},
+    settings::{HandlerSettings, Settings},
+    shared::Shared,
+};
+use crate::{
+    broker::{DeadLetterBroker, DeadReason, DeliveryHandle},
+    error::DecodeError,
+    handler::Message,
+    middleware::InboxMode,
+    policy::Backoff,
+    store::{AttemptLog, AttemptStart, InboxStore},
+    telemetry::one_line,
+    wire,
+};
+
+/// The delay while another handler keeps a message from running.
+pub(super) const BLOCKED: Backoff =
+    Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
+
+pub(super) fn decode<H>(flight: &InFlight<H>) -> Result<Attempt<'_, H>, DecodeError> {
+    let delivered = &flight.delivered;
+    let envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    Ok(Attempt {
+        flight,
+        message: Message {
+            deliveries: delivered.deliveries,
+            replayed: delivered.replay.is_some(),
+            ..Message::new(envelope, delivered.origin.clone())
+        },
+        log: AttemptLog::default(),
+    })
+}
+
+/// Adds a message to the group that it can run with, or to a new one.
+pub(super) fn join_group<'a, H>(
+    settings: &Settings,
+    groups: &mut Vec<Vec<Attempt<'a, H>>>,
+    attempt: Attempt<'a, H>,
+) {
+    let event_type = &attempt.message.envelope.event_type;
+    let handler = settings.handler(event_type);
+    let can_join = attempt.is_first() && handler.is_some_and(|handler| handler.takes_groups);
+    let fits = |other: &Attempt<'_, H>| {
+        other.is_first() && other.message.envelope.event_type == *event_type
+    };
+    match groups
+        .iter_mut()
+        .find(|group| can_join && group.first().is_some_and(fits))
+    {
+        Some(group) => group.push(attempt),
+        None => groups.push(vec![attempt]),
+    }
+}
+
+impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+    /// Reads the history of a message, and returns its handler. Settles a message that must not run.
+    ///
+    /// A message that can join a group is always admitted.
+    pub(super) async fn admit<H: DeliveryHandle>(
+        &self,
+        attempt: &mut Attempt<'_, H>,
+    ) -> Option<&HandlerSettings> {
+        let postponed =
+            (attempt.message.deliveries > 1).then(|| self.retries().postpone(attempt.log_id()));
+        if let Some(delay) = postponed.flatten() {
+            self.nak(attempt.flight, delay).await;
+            return None;
+        }
+        let Some(log) = self.read_log(attempt).await else {
+            self.nak(attempt.flight, Duration::ZERO).await;
+            return None;
+        };
+        // It is not known yet whether that start is a crash.
+        if log.running {
+            let delay = BLOCKED.delay(attempt.flight.deliveries());
+            self.nak(attempt.flight, delay).await;
+            return None;
+        }
+        attempt.message.attempt = log.attempts + 1;
+        attempt.log = log;
+        let (log, event_type) = (&attempt.log, &attempt.message.envelope.event_type);
+        let Some(handler) = self.settings.handler(event_type) else {
+            // Builds share the durable, so a newer build may have the handler.
+            let failure = Failure {
+                class: FailureClass::Unsupported(DeadReason::UnknownType),
+                text: format!(
+                    "no handler of consumer `{}` takes events of type `{}`; it takes {:?}",
+                    self.settings.name,
+                    one_line(event_type, 200),
+                    self.settings.handlers.keys().collect::<Vec<_>>()
+                ),
+            };
+            self.fail(attempt, &failure, Duration::ZERO).await;
+            return None;
+        };
+        let Some(reason) = exhausted(log, &handler.options) else {
+            return Some(handler);
+        };
+        let error = match reason {
+            DeadReason::Crashed => format!(
+                "the process crashed {} times while it handled only this message: look for aborts, stack overflows, or \
+                 too much memory",
+                log.isolated_starts
+            ),
+            _ => log.last_error.clone().unwrap_or_default(),
+        };
+        let key = Some(attempt.message.key);
+        self.dead_letter(attempt.flight, key, reason, error, log.clone())
+            .await;
+        None
+    }
+
+    /// A first delivery needs no statement. `None` if the runtime stops.
+    async fn read_log<H>(&self, attempt: &Attempt<'_, H>) -> Option<AttemptLog> {
+        let (consumer, id) = (&self.settings.name, attempt.log_id());
+        if attempt.message.deliveries > 1 {
+            let read = || self.store.attempt_log(consumer, id);
+            return self.until_database_works(read).await;
+        }
+        if attempt.message.replayed {
+            let clear = || self.store.clear(consumer, id, None);
+            self.until_database_works(clear).await?;
+        }
+        Some(AttemptLog::default())
+    }
+
+    /// Records the starts that have to be recorded. Settles and removes the messages that cannot start.
+    ///
+    /// After a redelivery, a start without an end shows a crash. Without a transaction, the start keeps copies out.
+    pub(super) async fn start<H: DeliveryHandle>(
+        &self,
+        attempts: &mut Vec<Attempt<'_, H>>,
+        handler: &HandlerSettings,
+    ) {
+        let exclusive_for = match handler.mode {
+            InboxMode::Deferred if self.settings.with_inbox => self.settings.ack_wait,
+            _ if attempts
+                .iter()
+                .any(|attempt| attempt.message.deliveries > 1) =>
+            {
+                Duration::ZERO
+            }
+            _ => return,
+        };
+        let starts = attempts
+            .iter()
+            .map(|attempt| self.start_one(attempt, exclusive_for));
+        let mut started = join_all(starts).await.into_iter();
+        attempts.retain(|_| started.next() == Some(true));
+    }
+
+    async fn start_one<H: DeliveryHandle>(
+        &self,
+        attempt: &Attempt<'_, H>,
+        exclusive_for: Duration,
+    ) -> bool {
+        let (consumer, id, flight) = (&self.settings.name, attempt.log_id(), attempt.flight);
+        let mut open = flight.start.lock().await;
+        // The messages of a split batch keep their starts.
+        if open.is_some() {
+            return true;
+        }
+        let start = AttemptStart {
+            start: Uuid::now_v7(),
+            first: attempt.is_first(),
+            isolated: is_isolated(&attempt.log),
+            exclusive_for,
+        };
+        let record = || self.store.start_attempt(consumer, id, &start);
+        let local = OpenStart::new(id, start, &self.exclusive);
+        let recorded = match local {
+            Some(_) => self.until_database_works(record).await,
+            None => Some(false),
+        };
+        let delay = match recorded {
+            Some(true) => {
+                *open = local;
+                return true;
+            }
+            Some(false) => {
+                tracing::debug!(%consumer, message_id = %attempt.message.envelope.id, "the message is already being handled; this delivery waits");
+                BLOCKED.delay(flight.deliveries())
+            }
+            None => Duration::ZERO,
+        };
+        drop((open, local));
+        self.nak(flight, delay).await;
+        false
+    }
+}

@@ -1,0 +1,70 @@
+//! Collects fetched messages into deliveries of up to a given size.
+
+use tokio::time::Instant;
+
+use super::settings::Grouping;
+use crate::broker::{BrokerError, Delivered, Subscription};
+
+/// Requests only the messages that fit into the current group. Further messages would wait here while another process
+/// is idle.
+pub(super) struct Collector<H> {
+    grouping: Grouping,
+    collected: Vec<Delivered<H>>,
+    /// When the current group is complete. `None` while the first message is awaited.
+    deadline: Option<Instant>,
+    /// The last group was full, so more messages probably wait.
+    was_full: bool,
+}
+
+impl<H> Collector<H> {
+    pub(super) const fn new(grouping: Grouping) -> Self {
+        Self {
+            grouping,
+            collected: Vec::new(),
+            deadline: None,
+            was_full: false,
+        }
+    }
+
+    /// Waits for at least one group, and at most `groups`. Cancel safe.
+    pub(super) async fn next(
+        &mut self,
+        subscription: &mut impl Subscription<Handle = H>,
+        groups: usize,
+    ) -> Result<Vec<Vec<Delivered<H>>>, BrokerError> {
+        let Grouping { size, linger } = self.grouping;
+        if size == 1 {
+            let messages = subscription.pull(groups).await?;
+            return Ok(messages.into_iter().map(|message| vec![message]).collect());
+        }
+        if std::mem::take(&mut self.was_full) {
+            self.deadline = Some(Instant::now() + linger);
+        }
+        while self.collected.len() < size {
+            let missing = size - self.collected.len();
+            let pulled = match self.deadline {
+                None => subscription.pull(1).await?,
+                Some(_) if linger.is_zero() => subscription.pull_waiting(missing).await?,
+                Some(deadline) => {
+                    let left = deadline.saturating_duration_since(Instant::now());
+                    subscription.pull_within(missing, left).await?
+                }
+            };
+            let is_last = self.deadline.is_some() && (pulled.is_empty() || linger.is_zero());
+            if self.collected.is_empty() {
+                self.deadline = (!pulled.is_empty()).then(|| Instant::now() + linger);
+            }
+            self.collected.extend(pulled);
+            if is_last && !self.collected.is_empty() {
+                break;
+            }
+        }
+        (self.was_full, self.deadline) = (self.collected.len() >= size, None);
+        Ok(vec![std::mem::take(&mut self.collected)])
+    }
+
+    /// The messages of an incomplete group.
+    pub(super) fn into_rest(self) -> Vec<Delivered<H>> {
+        self.collected
+    }
+}

@@ -1,0 +1,248 @@
+//! The rules for attempts, delays and dead letters. All functions are pure.
+
+use std::time::Duration;
+
+use crate::{
+    broker::DeadReason,
+    handler::HandlerOptions,
+    policy::Backoff,
+    store::{AttemptLog, Charge},
+};
+
+/// So many conflicts in a row count as one attempt. The message may be their cause.
+const CONFLICTS_PER_ATTEMPT: u32 = 20;
+/// How often a message waits for a build that can handle it.
+const DEPLOY_TRIES: u32 = 15;
+/// A message is isolated after so many starts without an end. One is usual after a process was killed.
+const CRASHES_BEFORE_ISOLATION: u32 = 2;
+
+const BUSY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration::from_secs(2));
+/// Grows, so that a message that brings the database down returns less and less often.
+pub(super) const AFTER_OUTAGE: Backoff =
+    Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60));
+/// The expected time to apply one version of an entity, and the longest wait for earlier versions.
+const PER_VERSION: Duration = Duration::from_millis(20);
+const LONGEST_VERSION_WAIT: Duration = Duration::from_secs(60);
+
+/// Why a delivery did not succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureClass {
+    /// The runtime stops.
+    Cancelled,
+    /// The database is unavailable.
+    Outage,
+    /// The database was unavailable during the attempt, and is back.
+    Interrupted,
+    /// A layer or the inbox could not take the message. The handler did not run.
+    NotStarted,
+    /// A deadlock or a lock time-out.
+    Busy,
+    /// An error or a panic, with the delay that the handler asks for.
+    Failed(Option<Duration>),
+    TimedOut,
+    /// The handler needs a service that is unavailable.
+    Unavailable,
+    /// So many earlier versions of the entity are missing.
+    MissingVersions(u64),
+    /// Only another build can handle the message.
+    Unsupported(DeadReason),
+    /// Another attempt cannot help.
+    Fatal(DeadReason),
+}
+
+/// The limits of one handler.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) options: HandlerOptions,
+    pub(super) unsupported_retry_delay: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// Redeliver after this time.
+    Nak(Duration),
+    /// Redeliver after a random time between half of this and all of it.
+    Backoff(Duration),
+    DeadLetter(DeadReason),
+    /// Run the messages again in smaller groups, until the message that fails is alone.
+    Bisect,
+    /// Run each message again alone.
+    Separate,
+}
+
+/// How the failure of a single message changes its attempt log. `error` is the failure's text.
+pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Charge {
+    use FailureClass as F;
+    match failure {
+        F::Cancelled | F::Outage => Charge::Nothing,
+        F::Busy | F::Interrupted if log.uncounted + 1 >= CONFLICTS_PER_ATTEMPT => Charge::Attempt,
+        F::Busy | F::Interrupted | F::Unsupported(_) => Charge::Uncounted,
+        // The text names the first missing version. It changes when the entity makes progress.
+        F::MissingVersions(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
+        // Only the error is recorded.
+        F::NotStarted => Charge::Wait(log.waits),
+        F::Unavailable | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
+        F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
+        F::Failed(_) | F::TimedOut | F::Fatal(_) => Charge::Attempt,
+    }
+}
+
+/// Decides about a failed delivery of `size` messages. For a single message, `log` includes this failure.
+pub(super) fn decide(
+    failure: FailureClass,
+    log: &AttemptLog,
+    limits: &Limits,
+    deliveries: u32,
+    size: usize,
+) -> Decision {
+    use FailureClass as F;
+    let options = &limits.options;
+    match failure {
+        F::Cancelled => Decision::Nak(Duration::ZERO),
+        F::Outage => Decision::Backoff(AFTER_OUTAGE.base(deliveries)),
+        // Each half would take as long again.
+        F::TimedOut | F::NotStarted if size > 1 => Decision::Separate,
+        _ if size > 1 => Decision::Bisect,
+        F::Fatal(reason) => Decision::DeadLetter(reason),
+        F::Unsupported(reason) if log.uncounted >= DEPLOY_TRIES => Decision::DeadLetter(reason),
+        F::Unsupported(_) => Decision::Nak(limits.unsupported_retry_delay),
+        F::NotStarted => Decision::Backoff(BUSY.base(deliveries)),
+        F::Unavailable | F::MissingVersions(_) if waiting_for(log) >= options.max_wait => {
+            Decision::DeadLetter(DeadReason::Unavailable)
+        }
+        F::Unavailable => Decision::Backoff(options.backoff.base(log.waits)),
+        // Proportional to the gap and without jitter, so that the versions return in their order.
+        F::MissingVersions(missing) => {
+            let expected = PER_VERSION.saturating_mul(missing.try_into().unwrap_or(u32::MAX));
+            Decision::Nak(Backoff::exponential(expected, LONGEST_VERSION_WAIT).base(log.waits))
+        }
+        _ if log.attempts >= options.max_attempts => {
+            Decision::DeadLetter(DeadReason::OutOfAttempts)
+        }
+        F::Busy => Decision::Backoff(BUSY.base(log.uncounted)),
+        F::Interrupted => Decision::Backoff(AFTER_OUTAGE.base(log.uncounted)),
+        F::Failed(Some(delay)) => Decision::Nak(delay),
+        F::Failed(None) | F::TimedOut => Decision::Backoff(options.backoff.base(log.attempts)),
+    }
+}
+
+/// Why a message with this log must not run again. Its dead letter was not stored yet, or a limit was lowered.
+pub(super) fn exhausted(log: &AttemptLog, options: &HandlerOptions) -> Option<DeadReason> {
+    if log.transaction_ended {
+        return Some(DeadReason::TransactionEnded);
+    }
+    if log.attempts >= options.max_attempts {
+        return Some(DeadReason::OutOfAttempts);
+    }
+    (log.isolated_starts >= options.max_crashes).then_some(DeadReason::Crashed)
+}
+
+/// Whether a message with this log may have crashed its process.
+pub(super) const fn is_isolated(log: &AttemptLog) -> bool {
+    log.open_starts >= CRASHES_BEFORE_ISOLATION
+}
+
+/// The time from the first wait to the latest failure, by the database's clock.
+fn waiting_for(log: &AttemptLog) -> Duration {
+    let times = log.waiting_since.zip(log.last_failed_at);
+    let age = times.and_then(|(first, last)| last.duration_since(first).ok());
+    age.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::{
+        DeadReason as R,
+        Decision::{Backoff, Bisect, DeadLetter, Nak, Separate},
+        FailureClass as F, *,
+    };
+
+    const LIMITS: Limits = Limits {
+        options: HandlerOptions::new(),
+        unsupported_retry_delay: Duration::from_secs(60),
+    };
+
+    fn log([attempts, uncounted, waits, hours]: [u32; 4]) -> AttemptLog {
+        AttemptLog {
+            attempts,
+            uncounted,
+            waits,
+            last_error: Some("the same".to_owned()),
+            waiting_since: Some(SystemTime::UNIX_EPOCH),
+            last_failed_at: Some(SystemTime::UNIX_EPOCH + Duration::from_hours(hours.into())),
+            ..AttemptLog::default()
+        }
+    }
+
+    #[test]
+    fn decisions() {
+        let ms = Duration::from_millis;
+        #[rustfmt::skip]
+        let table = [
+            // failure, [attempts, uncounted, waits, hours], alone, in a group
+            (F::Cancelled,                     [20, 0, 0, 0],  Nak(ms(0)),                   Nak(ms(0))),
+            (F::Outage,                        [20, 0, 0, 99], Backoff(ms(400)),             Backoff(ms(400))),
+            (F::NotStarted,                    [0, 0, 99, 99], Backoff(ms(100)),             Separate),
+            (F::Interrupted,                   [0, 3, 0, 0],   Backoff(ms(800)),             Bisect),
+            (F::Busy,                          [0, 2, 0, 0],   Backoff(ms(100)),             Bisect),
+            (F::Busy,                          [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Bisect),
+            (F::Failed(None),                  [1, 0, 0, 0],   Backoff(ms(1000)),            Bisect),
+            (F::Failed(None),                  [19, 0, 0, 99], Backoff(ms(300_000)),         Bisect),
+            (F::Failed(None),                  [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Bisect),
+            (F::Failed(Some(ms(7))),           [19, 0, 0, 0],  Nak(ms(7)),                   Bisect),
+            (F::Failed(Some(ms(7))),           [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Bisect),
+            (F::TimedOut,                      [3, 0, 0, 0],   Backoff(ms(4000)),            Separate),
+            (F::TimedOut,                      [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Separate),
+            (F::Unavailable,                   [0, 0, 2, 0],   Backoff(ms(2000)),            Bisect),
+            (F::Unavailable,                   [0, 0, 99, 23], Backoff(ms(300_000)),         Bisect),
+            (F::Unavailable,                   [0, 0, 99, 24], DeadLetter(R::Unavailable),   Bisect),
+            (F::MissingVersions(5),            [0, 0, 2, 0],   Nak(ms(200)),                 Bisect),
+            (F::MissingVersions(u64::MAX),     [0, 0, 99, 0],  Nak(ms(60_000)),              Bisect),
+            (F::MissingVersions(1),            [0, 0, 1, 24],  DeadLetter(R::Unavailable),   Bisect),
+            (F::Unsupported(R::NewerVersion),  [0, 14, 99, 0], Nak(ms(60_000)),              Bisect),
+            (F::Unsupported(R::NewerVersion),  [0, 15, 0, 0],  DeadLetter(R::NewerVersion),  Bisect),
+            (F::Fatal(R::Rejected),            [1, 0, 0, 0],   DeadLetter(R::Rejected),      Bisect),
+        ];
+        for (failure, counters, alone, in_a_group) in table {
+            let decided = [1, 2].map(|size| decide(failure, &log(counters), &LIMITS, 2, size));
+            assert_eq!(decided, [alone, in_a_group], "{failure:?} {counters:?}");
+        }
+    }
+
+    #[test]
+    fn charges() {
+        #[rustfmt::skip]
+        let table = [
+            (F::Cancelled,                   19, "the same", Charge::Nothing),
+            (F::Outage,                      19, "the same", Charge::Nothing),
+            (F::Busy,                        18, "the same", Charge::Uncounted),
+            (F::Busy,                        19, "the same", Charge::Attempt),
+            (F::Interrupted,                 18, "the same", Charge::Uncounted),
+            (F::Unsupported(R::UnknownType), 19, "the same", Charge::Uncounted),
+            (F::NotStarted,                  19, "the same", Charge::Wait(7)),
+            (F::Unavailable,                 19, "another",  Charge::Wait(8)),
+            (F::MissingVersions(1),          19, "the same", Charge::Wait(8)),
+            (F::MissingVersions(1),          19, "another",  Charge::Wait(1)),
+            (F::Failed(None),                0,  "the same", Charge::Attempt),
+            (F::TimedOut,                    0,  "the same", Charge::Attempt),
+            (F::Fatal(R::TransactionEnded),  0,  "the same", Charge::TransactionEnded),
+        ];
+        for (failure, uncounted, error, expected) in table {
+            let charged = charge(failure, &log([0, uncounted, 7, 0]), error);
+            assert_eq!(charged, expected, "{failure:?} {uncounted}");
+        }
+    }
+
+    #[test]
+    fn the_shortest_default_delays_outlast_an_outage_of_twenty_minutes() {
+        let delays = (1..).map_while(|attempts| {
+            match decide(F::Failed(None), &log([attempts, 0, 0, 0]), &LIMITS, 1, 1) {
+                Backoff(longest) => Some(longest / 2),
+                _ => None,
+            }
+        });
+        assert!(delays.sum::<Duration>() > Duration::from_mins(29));
+    }
+}

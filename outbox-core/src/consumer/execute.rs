@@ -1,0 +1,304 @@
+//! The executor: takes fetched messages through their handler to their settlement.
+//!
+//! A failure counts only for a message that ran alone. A group that fails is split, and its parts run again.
+
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{join, join_all},
+    stream::FuturesUnordered,
+};
+use tokio::time::Instant;
+
+use super::{
+    admit::{BLOCKED, decode, join_group},
+    classify::Failure,
+    decide::{Decision, FailureClass, decide, is_isolated},
+    heartbeat::heartbeats,
+    in_flight::{Attempt, InFlight},
+    permits::{FetchPermit, Permits},
+    shared::Shared,
+};
+use crate::{
+    broker::{DeadLetterBroker, DeadReason, Delivered, DeliveryHandle},
+    handler::Message,
+    middleware::{DeliveryOutcome, MessageOutcome, Panicked, Progress, Uncommitted},
+    store::{AttemptLog, InboxStore, InboxWriter},
+};
+
+const TRANSACTION_ENDED: &str = "the handler ended its transaction, with COMMIT, ROLLBACK or a statement that commits \
+    implicitly. A part of its work can be in the database, and its events can be missing";
+
+/// Messages that run together.
+type Group<'a, H> = Vec<Attempt<'a, H>>;
+
+/// Groups that have to run.
+struct Work<'a, H> {
+    groups: Vec<Group<'a, H>>,
+    fetch_permit: Option<FetchPermit>,
+}
+
+/// Handles and settles the messages of one fetch.
+pub(super) async fn execute<S: InboxStore, B: DeadLetterBroker, H: DeliveryHandle>(
+    shared: Arc<Shared<S, B>>,
+    deliveries: Vec<Delivered<H>>,
+    permits: Arc<Permits>,
+    fetch_permit: FetchPermit,
+) {
+    let flights: Vec<_> = deliveries.into_iter().map(InFlight::new).collect();
+    let work = AssertUnwindSafe(shared.run_all(&flights, &permits, fetch_permit));
+    tokio::select! {
+        biased;
+        result = work.catch_unwind() => if let Err(panic) = result {
+            tracing::error!(
+                consumer = %shared.settings.name, panic = %Panicked::from_payload(panic.as_ref()),
+                "handling a message panicked outside its handler; the message is redelivered after the ack wait"
+            );
+        },
+        never = heartbeats(&shared, &flights) => match never {},
+    }
+}
+
+impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+    async fn run_all<H: DeliveryHandle>(
+        &self,
+        flights: &[InFlight<H>],
+        permits: &Permits,
+        fetch_permit: FetchPermit,
+    ) {
+        let mut groups = Vec::new();
+        for flight in flights {
+            match decode(flight) {
+                Ok(attempt) => join_group(&self.settings, &mut groups, attempt),
+                Err(error) => {
+                    let (reason, log) = (DeadReason::Undecodable, AttemptLog::default());
+                    self.retries().failed(&error.to_string());
+                    self.dead_letter(flight, None, reason, error.to_string(), log)
+                        .await;
+                }
+            }
+        }
+        let mut running = FuturesUnordered::new();
+        let fetch_permit = Some(fetch_permit);
+        let mut next = Some(Work {
+            groups,
+            fetch_permit,
+        });
+        loop {
+            if let Some(Work {
+                groups,
+                fetch_permit,
+            }) = next
+            {
+                for group in groups {
+                    running.push(self.run(group, permits, fetch_permit.clone()));
+                }
+            }
+            let Some(again) = running.next().await else {
+                return;
+            };
+            next = again;
+        }
+    }
+
+    /// Runs one group. Returns the messages that are not settled.
+    async fn run<'a, H: DeliveryHandle>(
+        &self,
+        mut group: Group<'a, H>,
+        permits: &Permits,
+        fetch_permit: Option<FetchPermit>,
+    ) -> Option<Work<'a, H>> {
+        if group.len() > 1 && self.is_sharing_suspended() {
+            let groups = separate(group);
+            return Some(Work {
+                groups,
+                fetch_permit,
+            });
+        }
+        let Some(run_permit) = permits.run().await else {
+            self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
+                .await;
+            return None;
+        };
+        let began = Instant::now();
+        let first = group.first_mut()?;
+        let handler = self.admit(first).await?;
+        let isolated = is_isolated(&first.log);
+        let _reported = isolated.then(|| self.status.isolating(first.message.envelope.id));
+        let entering = self.isolation.enter(isolated);
+        let isolation = match self.stop.run_until_cancelled(entering).await {
+            Some(Some(guard)) => guard,
+            Some(None) => {
+                let delay = BLOCKED.delay(first.flight.deliveries());
+                self.nak(first.flight, delay).await;
+                return None;
+            }
+            None => {
+                self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
+                    .await;
+                return None;
+            }
+        };
+
+        let progress = Progress::new(handler.options.timeout, self.connections.clone());
+        progress.state().fetch_permit = fetch_permit;
+        let result = self.call(&mut group, handler, &progress).await;
+        let state = std::mem::take(&mut *progress.state());
+        drop(state.connection);
+        // An isolated message keeps the lock until its end is recorded. Otherwise the next crash would count against it.
+        let _isolation = isolated.then_some(isolation);
+
+        let ended = self
+            .ended_by_handler(state.uncommitted, result.as_ref().err())
+            .await;
+        let mut fetch_permit = state.fetch_permit;
+        let groups = match result {
+            _ if !ended.is_empty() => self.after_ended(group, &ended, result.err()).await,
+            Ok(outcome) => {
+                drop(run_permit);
+                fetch_permit.take_if(|_| !outcome.messages().contains(&MessageOutcome::Skipped));
+                self.after_success(group, &outcome).await
+            }
+            Err(failure) => {
+                self.after_failure(group, &failure, state.failed, began.elapsed())
+                    .await
+            }
+        };
+        Some(Work {
+            groups,
+            fetch_permit,
+        })
+    }
+
+    async fn after_success<'a, H: DeliveryHandle>(
+        &self,
+        group: Group<'a, H>,
+        outcome: &DeliveryOutcome,
+    ) -> Vec<Group<'a, H>> {
+        let mut outcomes = outcome.messages().iter();
+        let (mut done, mut skipped) = (Vec::new(), Vec::new());
+        for attempt in group {
+            match outcomes.next() {
+                Some(MessageOutcome::Skipped) | None => skipped.push(attempt),
+                Some(outcome) => {
+                    self.report_success(&attempt, *outcome);
+                    done.push(attempt.flight);
+                }
+            }
+        }
+        if !skipped.is_empty() {
+            self.suspend_sharing();
+        }
+        let finish = |flight| join(self.ack(flight), self.clear_start(flight));
+        join_all(done.into_iter().map(finish)).await;
+        separate(skipped)
+    }
+
+    /// `failed` is the message whose call failed, if that is known. `cost` is how long the group had its run permit.
+    async fn after_failure<'a, H: DeliveryHandle>(
+        &self,
+        group: Group<'a, H>,
+        failure: &Failure,
+        failed: Option<Message>,
+        cost: Duration,
+    ) -> Vec<Group<'a, H>> {
+        let Some(first) = group.first() else {
+            return Vec::new();
+        };
+        let (event_type, size) = (&first.message.envelope.event_type, group.len());
+        let decision = decide(
+            failure.class,
+            &first.log,
+            &self.settings.limits(event_type),
+            1,
+            size,
+        );
+        if !matches!(decision, Decision::Bisect | Decision::Separate) {
+            self.fail_all(&group, failure, cost).await;
+            return Vec::new();
+        }
+        tracing::warn!(
+            consumer = %self.settings.name, event_type, messages = size, error = failure.text,
+            "messages failed together; they run again in smaller groups"
+        );
+        if failure.class == FailureClass::Busy {
+            self.suspend_sharing();
+        }
+        match decision {
+            Decision::Bisect => bisect(group, failed.as_ref()),
+            _ => separate(group),
+        }
+    }
+
+    /// The messages whose handler has ended its transaction. A redelivery would look like a duplicate, or repeat an
+    /// effect.
+    async fn ended_by_handler(
+        &self,
+        uncommitted: Vec<Uncommitted>,
+        failure: Option<&Failure>,
+    ) -> Vec<Message> {
+        // Another process may reach the database, so the messages do not wait here.
+        let is_outage = failure.is_some_and(|failure| failure.class == FailureClass::Outage);
+        let mut ended = Vec::new();
+        for tx in uncommitted {
+            let writer = InboxWriter {
+                consumer: &self.settings.name,
+                transaction: tx.transaction,
+            };
+            let ask = || self.store.is_committed(writer, tx.messages[0].key);
+            if tx.autocommit || !is_outage && self.until_database_works(ask).await == Some(true) {
+                ended.extend_from_slice(&tx.messages);
+            }
+        }
+        ended
+    }
+
+    async fn after_ended<'a, H: DeliveryHandle>(
+        &self,
+        group: Group<'a, H>,
+        ended: &[Message],
+        cause: Option<Failure>,
+    ) -> Vec<Group<'a, H>> {
+        let failure = Failure {
+            class: FailureClass::Fatal(DeadReason::TransactionEnded),
+            text: match cause.filter(|cause| !cause.text.is_empty()) {
+                Some(cause) => format!("{TRANSACTION_ENDED}. Then: {}", cause.text),
+                None => TRANSACTION_ENDED.to_owned(),
+            },
+        };
+        let (ended, others): (Vec<_>, Vec<_>) = group
+            .into_iter()
+            .partition(|attempt| ended.iter().any(|message| message.is(&attempt.message)));
+        self.fail_all(&ended, &failure, Duration::ZERO).await;
+        separate(others)
+    }
+
+    async fn fail_all<H: DeliveryHandle>(
+        &self,
+        group: &[Attempt<'_, H>],
+        failure: &Failure,
+        cost: Duration,
+    ) {
+        join_all(
+            group
+                .iter()
+                .map(|attempt| self.fail(attempt, failure, cost)),
+        )
+        .await;
+    }
+}
+
+fn separate<H>(group: Group<'_, H>) -> Vec<Group<'_, H>> {
+    group.into_iter().map(|attempt| vec![attempt]).collect()
+}
+
+/// Splits a group around the message that `failed`, or in halves.
+fn bisect<'a, H>(mut group: Group<'a, H>, failed: Option<&Message>) -> Vec<Group<'a, H>> {
+    let at = failed.and_then(|failed| group.iter().position(|attempt| attempt.message.is(failed)));
+    let after = group.split_off(at.map_or(group.len() / 2, |at| at + 1));
+    let alone = group.split_off(at.unwrap_or(group.len()));
+    let mut groups = vec![group, alone, after];
+    groups.retain(|group| !group.is_empty());
+    groups
+}

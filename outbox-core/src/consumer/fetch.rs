@@ -1,0 +1,290 @@
+//! The fetch loop: requests as many deliveries as there are free permits, and starts a task for each.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, Interval, MissedTickBehavior, sleep, timeout};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
+
+use super::{
+    collect::Collector,
+    execute::execute,
+    permits::Permits,
+    shared::Shared,
+    status::{ConsumerState, SharedConsumerStatus},
+};
+use crate::{
+    broker::{
+        BrokerError, BrokerErrorKind, DeadLetterBroker, Delivered, DeliveryHandle, History,
+        Subscription,
+    },
+    policy::Backoff,
+    store::InboxStore,
+    telemetry::{self, OutageLog},
+};
+
+const REOPEN: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(10));
+const PENDING_EVERY: Duration = Duration::from_secs(10);
+/// How long it may take to return the messages that have not started.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Replayed dead letters that are handled at once, beside the consumer's own messages.
+const REPLAY_CONCURRENCY: usize = 2;
+
+/// What kind of messages a fetcher takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Messages,
+    Replays,
+}
+
+pub(super) struct Fetcher<S: InboxStore, B: DeadLetterBroker> {
+    pub(super) shared: Arc<Shared<S, B>>,
+    pub(super) kind: Kind,
+    pub(super) tasks: TaskTracker,
+}
+
+impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
+    pub(super) async fn open(&self) -> Result<B::Subscription, BrokerError> {
+        let shared = &self.shared;
+        let mut spec = shared.settings.spec();
+        let opened = match self.kind {
+            Kind::Messages => shared.broker.subscribe(&spec).await,
+            Kind::Replays => shared.broker.subscribe_replays(&spec).await,
+        };
+        match opened {
+            Err(error) if error.kind() == BrokerErrorKind::PositionLost => {
+                spec.history = history(&shared.store, &spec.name).await?;
+                shared.broker.subscribe(&spec).await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Fetches until the runtime stops. Opens the subscription again whenever it fails.
+    pub(super) async fn run(self, mut subscription: Option<B::Subscription>) {
+        let stop = &self.shared.stop;
+        let mut outage = OutageLog::new("the consumer's subscription");
+        let permits = Permits::new(match self.kind {
+            Kind::Messages => self.shared.settings.concurrency,
+            Kind::Replays => REPLAY_CONCURRENCY,
+        });
+        let name = Arc::clone(&self.shared.settings.name);
+        while !stop.is_cancelled() {
+            self.wait_while_paused(stop).await;
+            let opened = match subscription.take() {
+                Some(subscription) => Ok(subscription),
+                None => tokio::select! {
+                    opened = self.open() => opened,
+                    () = stop.cancelled() => break,
+                },
+            };
+            let error = match opened {
+                Ok(mut opened) => {
+                    self.tell(ConsumerState::Running);
+                    match self.fetch(&mut opened, &permits, &mut outage).await {
+                        Ok(Ended::Stopped) => break,
+                        Ok(Ended::Paused) => {
+                            subscription = Some(opened);
+                            continue;
+                        }
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            outage.failed(&name, &error);
+            self.tell(ConsumerState::Failing(telemetry::Chain(&error).to_string()));
+            tokio::select! {
+                () = sleep(REOPEN.delay(outage.failures())) => {}
+                () = stop.cancelled() => break,
+            }
+        }
+        permits.close();
+        self.tell(ConsumerState::Stopped);
+    }
+
+    /// Tells what this fetcher is doing: of the messages as the consumer's state, of replays apart.
+    fn tell(&self, state: ConsumerState) {
+        self.shared
+            .status
+            .update(|status| match (self.kind, state) {
+                (Kind::Messages, state) => status.state = state,
+                (Kind::Replays, ConsumerState::Failing(error)) => status.replay_error = Some(error),
+                (Kind::Replays, _) => status.replay_error = None,
+            });
+    }
+
+    /// Fetches until the runtime stops, the consumer is paused, or the subscription fails. Then the messages that have
+    /// not started are redelivered.
+    async fn fetch(
+        &self,
+        subscription: &mut B::Subscription,
+        permits: &Arc<Permits>,
+        outage: &mut OutageLog,
+    ) -> Result<Ended, BrokerError> {
+        let (shared, name) = (&self.shared, &self.shared.settings.name);
+        let mut grouping = shared.settings.grouping;
+        if self.kind == Kind::Replays {
+            grouping.size = 1;
+        }
+        let mut collector = Collector::new(grouping);
+        let mut backlog = BacklogReport::new();
+        let (mut stopped, mut paused) =
+            (pin!(shared.stop.cancelled()), pin!(shared.until_paused()));
+        let ended = loop {
+            let available = permits.available();
+            tokio::select! {
+                biased;
+                () = &mut stopped => {
+                    permits.close();
+                    break Ok(Ended::Stopped);
+                }
+                () = &mut paused => break Ok(Ended::Paused),
+                () = backlog.due(), if self.kind == Kind::Messages => backlog.ask(subscription, name, &shared.status),
+                fetched = collector.next(subscription, available), if available > 0 => match fetched {
+                    Ok(groups) => {
+                        outage.worked(name);
+                        for group in groups {
+                            self.tasks.spawn(execute(Arc::clone(shared), group, Arc::clone(permits), permits.fetch()));
+                        }
+                    }
+                    Err(error) => break Err(error),
+                },
+                // Requests more single messages. The collection of a group is not interrupted.
+                () = permits.released(), if available == 0 || grouping.size == 1 => {}
+            }
+        };
+        let mut rest = collector.into_rest();
+        let closing = async {
+            rest.extend(subscription.close().await);
+            nak_all(rest).await;
+        };
+        // An unavailable broker must not delay a stop: it redelivers the messages after the ack wait.
+        if timeout(CLOSE_TIMEOUT, closing).await.is_err() {
+            tracing::debug!(consumer = %name, "the broker does not answer; messages that were not started are delivered again after the ack wait");
+        }
+        ended
+    }
+
+    /// Waits while the database is unavailable or an operator has paused the consumer, or until `stop` is cancelled.
+    async fn wait_while_paused(&self, stop: &CancellationToken) {
+        if !self.shared.is_paused() {
+            return;
+        }
+        let by = self.shared.pauses.of(&self.shared.part);
+        let _pause = Pause::begin(&self.shared.settings.name, &self.shared.status, by);
+        tokio::select! {
+            () = self.shared.until_resumed() => {}
+            () = stop.cancelled() => {}
+        }
+    }
+}
+
+/// Why a fetcher stopped pulling.
+enum Ended {
+    Stopped,
+    /// The database is away, or an operator has paused the consumer.
+    Paused,
+}
+
+/// Reports a consumer as paused until this value is dropped.
+struct Pause {
+    consumer: Arc<str>,
+    status: SharedConsumerStatus,
+}
+
+impl Pause {
+    fn begin(consumer: &Arc<str>, status: &SharedConsumerStatus, by: Option<String>) -> Self {
+        let pause = Self {
+            consumer: Arc::clone(consumer),
+            status: status.clone(),
+        };
+        pause.tell(true);
+        status.update(|status| status.paused_by = by);
+        pause
+    }
+
+    fn tell(&self, paused: bool) {
+        self.status.update(|status| status.paused = paused);
+        telemetry::consumer_paused(&self.consumer, paused);
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        self.tell(false);
+        self.status.update(|status| status.paused_by = None);
+    }
+}
+
+/// Reports every few seconds how many messages wait in the stream. The broker is asked in a task, so that pulling does
+/// not wait for its answer.
+struct BacklogReport {
+    every: Interval,
+    asking: Option<AbortOnDropHandle<()>>,
+}
+
+impl BacklogReport {
+    fn new() -> Self {
+        let mut every = tokio::time::interval(PENDING_EVERY);
+        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            every,
+            asking: None,
+        }
+    }
+
+    async fn due(&mut self) {
+        self.every.tick().await;
+    }
+
+    fn ask(
+        &mut self,
+        subscription: &impl Subscription,
+        consumer: &Arc<str>,
+        status: &SharedConsumerStatus,
+    ) {
+        let pending = subscription.pending();
+        let (consumer, status) = (Arc::clone(consumer), status.clone());
+        self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let asked_at = Instant::now();
+            let pending = pending.await;
+            let is_empty = pending.as_ref().is_ok_and(|pending| pending.unsettled == 0);
+            status.retries().expire(is_empty.then_some(asked_at));
+            if let Ok(pending) = pending {
+                telemetry::consumer_pending(&consumer, pending);
+                status.update(|status| status.pending = Some(pending));
+            }
+        })));
+    }
+}
+
+/// What the inbox remembers of a consumer whose position the broker does not know.
+async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, BrokerError> {
+    match store.handled(consumer).await {
+        Ok(Some((oldest, latest))) => Ok(History::Handled { oldest, latest }),
+        Ok(None) => Ok(History::Empty),
+        // Asked again: a consumer that starts as a new one could miss messages.
+        Err(error) => {
+            let message = format!(
+                "the broker does not know the position of consumer `{consumer}`, and the inbox does not answer"
+            );
+            Err(BrokerError::new(BrokerErrorKind::Unavailable, message).with_source(error))
+        }
+    }
+}
+
+/// Returns messages that have not started.
+async fn nak_all<H: DeliveryHandle>(rest: Vec<Delivered<H>>) {
+    let returned = join_all(
+        rest.iter()
+            .map(|delivered| delivered.handle.nak(Duration::ZERO)),
+    )
+    .await;
+    for error in returned.into_iter().filter_map(Result::err) {
+        tracing::debug!(error = %telemetry::Chain(&error), "a message could not be returned; it is delivered again after the ack wait");
+    }
+}

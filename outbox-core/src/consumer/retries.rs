@@ -1,0 +1,204 @@
+//! The messages of a consumer that have failed in this process and wait for a retry.
+
+use std::{collections::HashMap, time::Duration};
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// Health reports a message after so many failures.
+const STUCK_FAILURES: u32 = 3;
+/// Health reports a message whose failed attempt and delay take so long together.
+const STUCK_TIME: Duration = Duration::from_secs(45);
+/// Health reports a consumer after so many failures without a success.
+const FAILING_STREAK: u32 = 10;
+/// That report ends so long after the last failure, unless messages are stuck.
+const FAILING_TIME: Duration = Duration::from_secs(60);
+/// A longer paced delay is sent in steps, so that it can end when the consumer recovers.
+const PACING_STEP: Duration = Duration::from_mins(5);
+/// A retry that is overdue for so long has gone to another process.
+const OVERDUE: Duration = Duration::from_secs(30);
+/// The most messages that are tracked.
+const CAPACITY: usize = 200_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    waiting: HashMap<Uuid, Retry>,
+    /// The sum of their costs.
+    cost: Duration,
+    failures_in_a_row: u32,
+    /// A retry has succeeded since the last failure.
+    retries_succeed: bool,
+    last_failure: Option<(Instant, String)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Retry {
+    pub(super) failed_at: Instant,
+    /// The broker redelivers the message so long after `failed_at`.
+    pub(super) delay: Duration,
+    /// The result of [`Retries::least_delay`].
+    pub(super) paced: Duration,
+    /// How long the failed attempt took.
+    pub(super) cost: Duration,
+    pub(super) failures: u32,
+    /// The broker counts replays separately.
+    pub(super) replayed: bool,
+}
+
+impl Retry {
+    pub(super) fn after(delay: Duration) -> Self {
+        Self {
+            failed_at: Instant::now(),
+            delay,
+            paced: Duration::ZERO,
+            cost: Duration::ZERO,
+            failures: 1,
+            replayed: false,
+        }
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.failures >= STUCK_FAILURES || self.delay.saturating_add(self.cost) >= STUCK_TIME
+    }
+}
+
+impl Retries {
+    pub(super) fn succeeded(&mut self, id: Uuid) {
+        self.failures_in_a_row = 0;
+        self.retries_succeed |= self.waiting.contains_key(&id);
+        self.remove(id);
+    }
+
+    pub(super) fn failed(&mut self, error: &str) {
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        self.last_failure = Some((Instant::now(), error.to_owned()));
+    }
+
+    /// The least delay with which retries use under two thirds of the consumer's time.
+    ///
+    /// Brokers deliver due retries before new messages. Without this delay, many retries would stop all new messages.
+    pub(super) fn least_delay(&self, concurrency: usize) -> Duration {
+        if self.waiting.len() <= concurrency {
+            return Duration::ZERO;
+        }
+        let one_round = self.cost / u32::try_from(concurrency).unwrap_or(u32::MAX);
+        one_round.mul_f64(1.5 + 1.5 * fastrand::f64())
+    }
+
+    /// Returns the delay for the broker.
+    pub(super) fn insert(&mut self, id: Uuid, mut retry: Retry) -> Duration {
+        self.retries_succeed = false;
+        self.remove(id);
+        retry.delay = retry.delay.max(retry.paced.min(PACING_STEP));
+        let delay = retry.delay;
+        if self.waiting.len() < CAPACITY {
+            self.cost += retry.cost;
+            self.waiting.insert(id, retry);
+        }
+        delay
+    }
+
+    /// The next step of a redelivered message's paced delay. `None` if the message can run.
+    pub(super) fn postpone(&mut self, id: Uuid) -> Option<Duration> {
+        let retry = self
+            .waiting
+            .get_mut(&id)
+            .filter(|retry| retry.paced > retry.delay && !self.retries_succeed)?;
+        let step = (retry.paced - retry.delay).min(PACING_STEP);
+        retry.delay += step;
+        Some(step)
+    }
+
+    pub(super) fn remove(&mut self, id: Uuid) {
+        if let Some(retry) = self.waiting.remove(&id) {
+            self.cost -= retry.cost;
+        }
+    }
+
+    /// Removes the messages that other processes have taken. At `empty_at`, the broker had no unsettled message.
+    pub(super) fn expire(&mut self, empty_at: Option<Instant>) {
+        self.waiting.retain(|_, retry| {
+            let expected = retry.delay.saturating_add(retry.cost + OVERDUE);
+            retry.failed_at.elapsed() < expected
+                && empty_at.is_none_or(|at| retry.replayed || at < retry.failed_at)
+        });
+        self.waiting.shrink_to(self.waiting.len() * 2);
+        self.cost = self.waiting.values().map(|retry| retry.cost).sum();
+    }
+
+    /// The sentence for the health report, if messages are stuck or all attempts fail.
+    pub(super) fn problem(&self) -> Option<String> {
+        let (at, error) = self.last_failure.as_ref()?;
+        let stuck = self
+            .waiting
+            .values()
+            .filter(|retry| retry.is_stuck())
+            .count();
+        let failures = self.failures_in_a_row;
+        let only_fails = failures >= FAILING_STREAK && (stuck > 0 || at.elapsed() < FAILING_TIME);
+        let state = match (only_fails, stuck) {
+            (true, _) => format!("its last {failures} deliveries have all failed"),
+            (false, 0) => return None,
+            (false, 1) => "1 message has failed and waits for a retry".to_owned(),
+            (false, _) => format!("{stuck} messages have failed and wait for a retry"),
+        };
+        Some(format!("{state}; the latest error: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn many_retries_leave_time_for_new_messages() {
+        let mut retries = Retries::default();
+        for id in 0..10_000 {
+            assert_eq!(retries.least_delay(10).is_zero(), id <= 10);
+            retries.insert(
+                Uuid::from_u128(id),
+                Retry {
+                    cost: SECOND,
+                    ..Retry::after(SECOND)
+                },
+            );
+        }
+        let (id, paced) = (Uuid::max(), retries.least_delay(10));
+        assert!((1500..=3000).contains(&paced.as_secs()));
+        assert_eq!(
+            retries.insert(
+                id,
+                Retry {
+                    paced,
+                    ..Retry::after(SECOND)
+                }
+            ),
+            PACING_STEP
+        );
+        assert_eq!(retries.postpone(id), Some(PACING_STEP));
+        retries.succeeded(Uuid::nil());
+        assert_eq!(retries.postpone(id), None, "the outage is over");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_that_another_process_has_taken_is_no_problem() {
+        for broker_is_empty in [false, true] {
+            let mut retries = Retries::default();
+            retries.failed("closed");
+            retries.insert(
+                Uuid::nil(),
+                Retry {
+                    failures: 3,
+                    ..Retry::after(SECOND)
+                },
+            );
+            retries.expire(None);
+            assert!(retries.problem().is_some());
+            tokio::time::advance(if broker_is_empty { SECOND } else { 2 * OVERDUE }).await;
+            retries.expire(broker_is_empty.then(Instant::now));
+            assert_eq!(retries.problem(), None);
+        }
+    }
+}

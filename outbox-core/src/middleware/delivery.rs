@@ -1,0 +1,228 @@
+//! Request and response of the layers around the inbox.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::progress::Progress;
+use crate::{
+    broker::Origin,
+    bus::{Prepare, Provenance, PublishOptions},
+    envelope::Envelope,
+    error::PublishError,
+    event::IntegrationEvent,
+    handler::{HandlerOptions, Message, StateMap},
+    store::{MessageKey, Recorded},
+};
+
+/// One or more messages for one consumer. This is the request of layers around the inbox.
+///
+/// A delivery has several messages only for a handler that takes a `Vec`, and with
+/// [`messages_per_transaction`](crate::Consumer::messages_per_transaction). They have the same event type.
+///
+/// A retry layer can clone a delivery and handle it again. Each call runs in a new transaction.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    /// Never empty.
+    pub(crate) messages: Arc<[Message]>,
+    pub(crate) consumer: Arc<str>,
+    pub(crate) mode: InboxMode,
+    pub(crate) state: StateMap,
+    pub(crate) progress: Arc<Progress>,
+}
+
+/// How the inbox records the messages of a handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InboxMode {
+    /// One transaction, and one call with all messages.
+    Transaction,
+    /// One transaction, and one call per message.
+    Shared,
+    /// The handler starts without a transaction.
+    Deferred,
+}
+
+impl Delivery {
+    /// A delivery for a unit test of a layer or a handler: the first attempt at a new message, for the consumer `test`.
+    ///
+    /// # Errors
+    ///
+    /// The event cannot be serialised, or its key is not valid.
+    pub fn test<E: IntegrationEvent>(event: &E) -> Result<Self, PublishError> {
+        Ok(Self {
+            messages: Arc::new([test_message(event, 1)?]),
+            consumer: Arc::from("test"),
+            mode: InboxMode::Transaction,
+            state: StateMap::default(),
+            progress: Progress::new(HandlerOptions::new().timeout, None),
+        })
+    }
+
+    /// A delivery for a unit test of a handler that takes a `Vec`.
+    ///
+    /// # Errors
+    ///
+    /// As [`test`](Self::test).
+    pub fn test_batch<E: IntegrationEvent>(first: &E, others: &[E]) -> Result<Self, PublishError> {
+        let events = std::iter::once(first).chain(others).zip(1..);
+        let messages = events.map(|(event, sequence)| test_message(event, sequence));
+        Ok(Self::test(first)?.of(messages.collect::<Result<_, _>>()?))
+    }
+
+    /// Sets the value that the handler gets as `State<T>` in this delivery.
+    #[must_use]
+    pub fn with_state<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.state.replace(value);
+        self
+    }
+
+    /// Adds a header to each message. The broker's copy does not change.
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        for message in Arc::make_mut(&mut self.messages) {
+            let headers = &mut Arc::make_mut(&mut message.envelope).headers;
+            headers.append(name.to_owned(), value.to_owned());
+        }
+        self
+    }
+
+    /// The first message, with its payload not decoded.
+    #[must_use]
+    pub fn envelope(&self) -> &Envelope<Bytes> {
+        &self.first().envelope
+    }
+
+    /// All messages: at least one.
+    #[must_use]
+    pub fn envelopes(&self) -> impl ExactSizeIterator<Item = &Envelope<Bytes>> {
+        self.messages.iter().map(|message| &*message.envelope)
+    }
+
+    /// The name of the consumer.
+    #[must_use]
+    pub fn consumer(&self) -> &str {
+        &self.consumer
+    }
+
+    /// The value of type `T` that was given to [`Runtime::state`](crate::Runtime::state).
+    #[must_use]
+    pub fn state<T: 'static>(&self) -> Option<&T> {
+        self.state.get()
+    }
+
+    /// Where the first message is stored.
+    #[must_use]
+    pub fn origin(&self) -> &Origin {
+        &self.first().origin
+    }
+
+    /// The number of this attempt, starting at 1. Always 1 for several messages.
+    #[must_use]
+    pub fn attempt(&self) -> u32 {
+        self.first().attempt
+    }
+
+    /// How often the message has been delivered, including this time. Always 1 for several messages.
+    #[must_use]
+    pub fn deliveries(&self) -> u64 {
+        self.first().deliveries
+    }
+
+    pub(crate) fn first(&self) -> &Message {
+        &self.messages[0]
+    }
+
+    pub(super) fn keys(&self) -> Vec<MessageKey> {
+        self.messages.iter().map(|message| message.key).collect()
+    }
+
+    /// The same delivery with other messages: at least one.
+    pub(super) fn of(&self, messages: Arc<[Message]>) -> Self {
+        Self {
+            messages,
+            ..self.clone()
+        }
+    }
+
+    /// The messages that are new. `None` if there are none.
+    pub(super) fn only_new(&self, recorded: &[Recorded]) -> Option<Self> {
+        let new = self.messages.iter().zip(recorded);
+        let new = new.filter(|(_, recorded)| **recorded == Recorded::New);
+        let new: Arc<[_]> = new.map(|(message, _)| message.clone()).collect();
+        (!new.is_empty()).then(|| self.of(new))
+    }
+}
+
+fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message, PublishError> {
+    let record = Prepare::for_tests().record(event, PublishOptions::new(), &Provenance::none())?;
+    let envelope = Envelope {
+        event_type: record.event_type,
+        version: record.version,
+        subject: record.subject,
+        key: record.key,
+        ..Envelope::for_tests(record.payload)
+    };
+    let origin = Origin {
+        stream: "test".to_owned(),
+        sequence,
+        stored_at: envelope.occurred_at,
+    };
+    Ok(Message::new(envelope, origin))
+}
+
+/// The result of a successful delivery: one outcome per message.
+///
+/// Layers cannot create or copy it, so they cannot report success for a message that was not handled.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DeliveryOutcome(pub(super) Vec<MessageOutcome>);
+
+/// The outcome of one message of a delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MessageOutcome {
+    /// The handler has succeeded, and its transaction is committed.
+    Handled,
+    /// The message was handled before. The handler did not run.
+    Duplicate,
+    /// A shared transaction was committed before this message's turn. The message follows in another delivery.
+    Skipped,
+}
+
+impl DeliveryOutcome {
+    /// The outcome after all new messages were handled.
+    pub(super) fn of(recorded: &[Recorded]) -> Self {
+        let outcome = |recorded: &Recorded| match recorded {
+            Recorded::New => MessageOutcome::Handled,
+            Recorded::Duplicate | Recorded::ReusedId => MessageOutcome::Duplicate,
+        };
+        Self(recorded.iter().map(outcome).collect())
+    }
+
+    /// The outcomes, in the order of [`Delivery::envelopes`].
+    #[must_use]
+    pub fn messages(&self) -> &[MessageOutcome] {
+        &self.0
+    }
+
+    /// Whether all messages were duplicates, so that the handler did not run.
+    #[must_use]
+    pub fn is_duplicate(&self) -> bool {
+        self.duplicates() == self.0.len()
+    }
+
+    /// The number of messages that were handled.
+    #[must_use]
+    pub fn handled(&self) -> usize {
+        self.count(MessageOutcome::Handled)
+    }
+
+    /// The number of duplicates.
+    #[must_use]
+    pub fn duplicates(&self) -> usize {
+        self.count(MessageOutcome::Duplicate)
+    }
+
+    fn count(&self, wanted: MessageOutcome) -> usize {
+        self.0.iter().filter(|outcome| **outcome == wanted).count()
+    }
+}

@@ -1,0 +1,152 @@
+//! Errors of deliveries.
+
+use std::{error::Error, fmt, time::Duration};
+
+use bytes::Bytes;
+
+use crate::{
+    envelope::Envelope,
+    error::{BoxError, StoreError, StoreErrorKind},
+    handler::{HandlerError, HandlerErrorKind},
+    telemetry::one_line,
+};
+
+/// The error of a handler or of the inbox. Layers get it in a [`BoxError`]: use `downcast_ref`.
+#[derive(Debug)]
+pub struct DeliveryError {
+    kind: DeliveryErrorKind,
+    source: BoxError,
+}
+
+/// Why a delivery failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeliveryErrorKind {
+    /// The handler returned an error.
+    Handler(HandlerErrorKind),
+    /// The handler panicked.
+    Panicked,
+    /// The handler took longer than its time-out.
+    TimedOut(Duration),
+    /// A statement of outbox failed: begin, inbox, or commit.
+    Store(StoreErrorKind),
+    /// The consumer has already handled a different event with the same source and id.
+    ReusedId,
+}
+
+impl DeliveryError {
+    pub(crate) fn new(kind: DeliveryErrorKind, source: impl Into<BoxError>) -> Self {
+        Self {
+            kind,
+            source: source.into(),
+        }
+    }
+
+    pub(crate) fn reused_id(message: &Envelope<Bytes>) -> Self {
+        let text = format!(
+            "this consumer has already handled a different event of source `{}` with the same id; the publisher must \
+             give each event a new id. To handle this event too, replay it",
+            one_line(&message.source, 200)
+        );
+        Self::new(DeliveryErrorKind::ReusedId, text)
+    }
+
+    pub(crate) fn panicked(payload: &(dyn std::any::Any + Send)) -> Self {
+        Self::new(DeliveryErrorKind::Panicked, Panicked::from_payload(payload))
+    }
+
+    /// Why it failed.
+    #[must_use]
+    pub const fn kind(&self) -> DeliveryErrorKind {
+        self.kind
+    }
+}
+
+impl From<HandlerError> for DeliveryError {
+    fn from(error: HandlerError) -> Self {
+        Self::new(
+            DeliveryErrorKind::Handler(error.kind()),
+            error.into_source(),
+        )
+    }
+}
+
+impl From<StoreError> for DeliveryError {
+    fn from(error: StoreError) -> Self {
+        Self::new(DeliveryErrorKind::Store(error.kind()), error)
+    }
+}
+
+impl fmt::Display for DeliveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            DeliveryErrorKind::Handler(HandlerErrorKind::Reject) => {
+                f.write_str("the handler rejected the message")
+            }
+            DeliveryErrorKind::Handler(
+                HandlerErrorKind::Undecodable | HandlerErrorKind::NewerVersion,
+            ) => f.write_str("the payload cannot be decoded"),
+            DeliveryErrorKind::Handler(_) => f.write_str("the handler failed"),
+            DeliveryErrorKind::Panicked => f.write_str("the handler panicked"),
+            DeliveryErrorKind::TimedOut(after) => {
+                write!(f, "the handler took longer than {after:?}")
+            }
+            DeliveryErrorKind::Store(_) => f.write_str("the inbox could not use its database"),
+            DeliveryErrorKind::ReusedId => f.write_str("another event has the same id"),
+        }
+    }
+}
+
+impl Error for DeliveryError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(self.source.as_ref())
+    }
+}
+
+/// A layer failed in `poll_ready`, or was not ready in time.
+#[derive(Debug, thiserror::Error)]
+#[error("the handler could not start")]
+pub(crate) struct NotReady(#[source] pub(crate) BoxError);
+
+/// A call in a shared transaction was cancelled.
+#[derive(Debug, thiserror::Error)]
+#[error("a handler was too slow for a shared transaction, or waited for a lock")]
+pub(crate) struct Contended;
+
+/// The text of a panic.
+#[derive(Debug, Clone)]
+pub(crate) struct Panicked(String);
+
+impl Panicked {
+    pub(crate) fn from_payload(payload: &(dyn std::any::Any + Send)) -> Self {
+        let text = payload
+            .downcast_ref::<&'static str>()
+            .map(|text| (*text).to_owned())
+            .or_else(|| payload.downcast_ref::<String>().cloned())
+            .unwrap_or_else(|| "with a value that is not text".to_owned());
+        Self(text)
+    }
+}
+
+impl fmt::Display for Panicked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Error for Panicked {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_tells_its_text_if_it_has_one() {
+        let text = |payload: Box<dyn std::any::Any + Send>| {
+            Panicked::from_payload(payload.as_ref()).to_string()
+        };
+        assert_eq!(text(Box::new("a literal")), "a literal");
+        assert_eq!(text(Box::new("a string".to_owned())), "a string");
+        assert_eq!(text(Box::new(17)), "with a value that is not text");
+    }
+}

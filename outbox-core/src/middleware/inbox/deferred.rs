@@ -1,0 +1,117 @@
+//! Handlers that take no transaction. Their inbox rows are written in `Context::begin`, or after their success.
+//!
+//! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
+//! block all other writers. Without a transaction, the attempt log keeps copies of the message out.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::session::{Session, with_second_key};
+use crate::{
+    error::{BoxError, StoreError, StoreErrorKind},
+    handler::TransactionSlot,
+    middleware::{Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionService},
+    policy::Backoff,
+    store::{AnyTxGuard, InboxStore, Recorded, TxGuard},
+    telemetry::Chain,
+};
+
+const RECORD: &str = "record a message in the inbox";
+const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(2));
+/// The time-out of one try to begin a transaction.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(45);
+
+pub(super) async fn handle<S: InboxStore>(
+    session: Session<S>,
+    mut delivery: Delivery,
+    mut inner: TransactionService,
+) -> Result<DeliveryOutcome, BoxError> {
+    let mut recorded = look_up(&session, &delivery).await?;
+    if recorded.contains(&Recorded::ReusedId) {
+        delivery = with_second_key(&delivery)?;
+        recorded = look_up(&session, &delivery).await?;
+    }
+    let Some(new) = delivery.only_new(&recorded) else {
+        return Ok(DeliveryOutcome::of(&recorded));
+    };
+    let slot = TransactionSlot::lazy(Box::new({
+        let (session, new) = (session.clone(), new.clone());
+        move || Box::pin(begin_for_handler(session.clone(), new.clone()))
+    }));
+    let tx = session.call(&mut inner, new.clone(), slot).await?;
+    session.fetch_next();
+    match tx {
+        Some(tx) => session.commit(tx).await?,
+        None => until_done(&session, || record(&session, &new)).await,
+    }
+    Ok(DeliveryOutcome::of(&recorded))
+}
+
+async fn look_up<S: InboxStore>(
+    session: &Session<S>,
+    delivery: &Delivery,
+) -> Result<Vec<Recorded>, DeliveryError> {
+    let keys = delivery.keys();
+    Ok(session.store().look_up(&delivery.consumer, &keys).await?)
+}
+
+async fn begin_for_handler<S: InboxStore>(
+    session: Session<S>,
+    delivery: Delivery,
+) -> Result<Box<dyn AnyTxGuard>, StoreError> {
+    let phase = std::mem::replace(&mut session.progress.state().phase, Phase::Beginning);
+    let (tx, recorded) = until_done(&session, || begin(&session, &delivery)).await;
+    session.progress.state().phase = phase;
+    if recorded.iter().any(|recorded| *recorded != Recorded::New) {
+        let reason = "another process has handled the message meanwhile";
+        return Err(StoreError::new(StoreErrorKind::Busy, RECORD, reason));
+    }
+    session.track(&delivery);
+    Ok(Box::new(tx))
+}
+
+async fn begin<S: InboxStore>(
+    session: &Session<S>,
+    delivery: &Delivery,
+) -> Result<(TxGuard<S>, Vec<Recorded>), StoreError> {
+    let keys = delivery.keys();
+    let begin = async {
+        let begin = session.store().begin_recorded(session.writer(), &keys);
+        let begun = timeout(BEGIN_TIMEOUT, begin).await;
+        begun.map_err(|elapsed| StoreError::new(StoreErrorKind::Unavailable, RECORD, elapsed))?
+    };
+    session.begin(begin).await
+}
+
+/// Writes the inbox rows of a handler that has begun no transaction.
+async fn record<S: InboxStore>(
+    session: &Session<S>,
+    delivery: &Delivery,
+) -> Result<(), StoreError> {
+    let keys = delivery.keys();
+    if session.store().try_record(&delivery.consumer, &keys).await {
+        return Ok(());
+    }
+    begin(session, delivery).await?.0.commit().await
+}
+
+/// Repeats a write, without a time-out. The handler has had its effect outside the database, and an error would make it
+/// run again.
+async fn until_done<S: InboxStore, T, F>(session: &Session<S>, write: impl Fn() -> F) -> T
+where
+    F: Future<Output = Result<T, StoreError>>,
+{
+    let _paused = session.progress.timer.pause();
+    let mut failures = 0;
+    loop {
+        let result = write().await;
+        let error = result.as_ref().err().map(|error| Chain(error).to_string());
+        session.progress.state().store_error = error;
+        if let Ok(value) = result {
+            return value;
+        }
+        failures += 1;
+        sleep(RETRY.delay(failures)).await;
+    }
+}

@@ -1,0 +1,128 @@
+//! The inbox as a tower layer.
+
+use std::{
+    cell::RefCell,
+    fmt,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::{TryFutureExt, future::BoxFuture};
+use tower::{Layer, Service, ServiceExt, service_fn};
+
+use super::{deferred, session::Session, shared, transaction};
+use crate::{
+    bus::{Bus, BusId},
+    error::BoxError,
+    handler::Publisher,
+    middleware::{
+        BoxedService, Delivery, DeliveryOutcome, DeliveryService, HandledDelivery, InboxMode,
+        MessageOutcome, Router, TransactionalDelivery,
+    },
+    store::{InboxStore, Store},
+};
+
+/// Gives each message its effect once per consumer.
+///
+/// The inbox begins a transaction, inserts the message's inbox row, calls the inner service, and commits. A message
+/// that has a row is a duplicate, and the inner service is not called. After an error or a cancellation, the
+/// transaction is rolled back.
+///
+/// For a handler without a transaction, the inbox writes the row in `Context::begin`, or after the handler has
+/// succeeded.
+///
+/// A consumer has this layer by default. Name it only in [`Consumer::stack`](crate::Consumer::stack).
+#[derive(Clone)]
+pub struct InboxLayer<S: Store> {
+    bus: Bus<S>,
+}
+
+impl<S: InboxStore> InboxLayer<S> {
+    /// An inbox in the database of `bus`. The runtime must be created from the same bus, or from a clone.
+    #[must_use]
+    pub fn new(bus: &Bus<S>) -> Self {
+        Self { bus: bus.clone() }
+    }
+}
+
+impl<S: Store, T> Layer<T> for InboxLayer<S> {
+    type Service = Inbox<S, T>;
+
+    fn layer(&self, inner: T) -> Inbox<S, T> {
+        let _ = INBOXES.try_with(|inboxes| inboxes.borrow_mut().push(self.bus.id()));
+        let bus = Arc::new(self.bus.clone());
+        Inbox { bus, inner }
+    }
+}
+
+tokio::task_local! {
+    static INBOXES: RefCell<Vec<BusId>>;
+}
+
+/// Builds a stack, and returns the buses of its inboxes. Other layers hide an inbox, so the stack cannot be asked.
+pub(crate) fn inboxes_of<T>(build: impl FnOnce() -> T) -> (T, Vec<BusId>) {
+    INBOXES.sync_scope(RefCell::default(), || {
+        (build(), INBOXES.with(RefCell::take))
+    })
+}
+
+/// The service of an [`InboxLayer`].
+#[derive(Clone)]
+pub struct Inbox<S: Store, T> {
+    bus: Arc<Bus<S>>,
+    inner: T,
+}
+
+impl<S: InboxStore, T> Service<Delivery> for Inbox<S, T>
+where
+    T: Service<
+            TransactionalDelivery,
+            Response = HandledDelivery,
+            Error: Into<BoxError>,
+            Future: Send + 'static,
+        > + Clone
+        + Send
+        + 'static,
+{
+    type Response = DeliveryOutcome;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<DeliveryOutcome, BoxError>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.inner.poll_ready(cx).map_err(Into::into)
+    }
+
+    fn call(&mut self, delivery: Delivery) -> Self::Future {
+        let inner = BoxedService::take_ready(&mut self.inner);
+        let session = Session::new(&self.bus, &delivery);
+        match delivery.mode {
+            InboxMode::Deferred => Box::pin(deferred::handle(session, delivery, inner)),
+            InboxMode::Shared if delivery.messages.len() > 1 => {
+                Box::pin(shared::handle(session, delivery, inner))
+            }
+            _ => Box::pin(transaction::handle(session, delivery, inner)),
+        }
+    }
+}
+
+/// The service of a consumer that has no inbox.
+pub(crate) fn without_inbox<S: Store>(bus: &Bus<S>, router: Router) -> DeliveryService {
+    let publisher = Publisher::new(Arc::new(bus.clone()));
+    BoxedService::new(service_fn(move |delivery: Delivery| {
+        let outcome = DeliveryOutcome(vec![MessageOutcome::Handled; delivery.messages.len()]);
+        let request = TransactionalDelivery::new(delivery, publisher.clone(), Arc::default());
+        router.clone().oneshot(request).map_ok(|_| outcome)
+    }))
+}
+
+impl<S: Store> fmt::Debug for InboxLayer<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("InboxLayer").field(&self.bus).finish()
+    }
+}
+
+impl<S: Store, T> fmt::Debug for Inbox<S, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Inbox").field(&self.bus).finish()
+    }
+}

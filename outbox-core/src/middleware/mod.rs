@@ -1,0 +1,40 @@
+//! Handlers as [`tower`] services, and the layers around them.
+//!
+//! ```text
+//! Delivery ──► outer layers ──► InboxLayer ──► inner layers ──► Router ──► handler
+//!                                          TransactionalDelivery
+//! ```
+//!
+//! Outer layers see every [`Delivery`], including duplicates. [`InboxLayer`] removes the duplicates and begins the
+//! transaction. Inner layers see a [`TransactionalDelivery`]. A handler's failure is an `Err` to all of them.
+//!
+//! Attempts, heartbeats and acknowledgements are not layers. The consumer does them around the whole stack.
+
+mod boxed;
+mod delivery;
+mod error;
+mod from_fn;
+mod inbox;
+mod progress;
+mod router;
+mod transactional;
+
+#[doc(hidden)]
+pub use self::router::{ServiceFuture, call_handler};
+pub use self::{
+    boxed::{
+        BoxedService, DeliveryLayer, DeliveryService, Stack, TransactionLayer, TransactionService,
+    },
+    delivery::{Delivery, DeliveryOutcome, MessageOutcome},
+    error::{DeliveryError, DeliveryErrorKind},
+    from_fn::{FromFn, FromFnLayer, Next, Request, from_fn},
+    inbox::{Inbox, InboxLayer},
+    router::Router,
+    transactional::{HandledDelivery, TransactionalDelivery},
+};
+pub(crate) use self::{
+    delivery::InboxMode,
+    error::{Contended, NotReady, Panicked},
+    inbox::{inboxes_of, without_inbox},
+    progress::{Phase, Progress, Uncommitted},
+};

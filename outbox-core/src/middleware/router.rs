@@ -1,0 +1,85 @@
+//! Handlers as services, and the service that chooses one by the event type.
+
+use std::{
+    collections::HashMap,
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use tower::{Service, ServiceExt};
+
+use super::{
+    boxed::TransactionService,
+    error::{DeliveryError, NotReady},
+    progress::Phase,
+    transactional::{HandledDelivery, TransactionalDelivery},
+};
+use crate::{
+    error::BoxError,
+    handler::{Handler, HandlerCall},
+};
+
+/// The future of a handler's service.
+pub type ServiceFuture = BoxFuture<'static, Result<HandledDelivery, DeliveryError>>;
+
+/// The `Service::call` that `#[handler]` generates. A panic becomes an error.
+#[must_use]
+pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture {
+    Box::pin(async move {
+        let call = HandlerCall {
+            messages: &request.delivery.messages,
+            context: &request.context,
+            tx: request.transaction.get(),
+            state: &request.delivery.state,
+        };
+        let progress = &request.delivery.progress;
+        progress.timer.start();
+        progress.state().phase = Phase::Running;
+        let handling = AssertUnwindSafe(async { H::default().handle(call).await });
+        let result = handling.catch_unwind().await;
+        progress.state().phase = Phase::Returned;
+        result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))??;
+        Ok(HandledDelivery(request))
+    })
+}
+
+/// The innermost service of a consumer. It calls the handler of a delivery's event type.
+///
+/// [`Consumer::stack`](crate::Consumer::stack) provides it.
+#[derive(Debug, Clone)]
+pub struct Router {
+    /// The mutex is there because layers need not be `Sync`.
+    handlers: Arc<Mutex<HashMap<&'static str, TransactionService>>>,
+}
+
+impl Router {
+    pub(crate) fn new(handlers: HashMap<&'static str, TransactionService>) -> Self {
+        Self {
+            handlers: Arc::new(Mutex::new(handlers)),
+        }
+    }
+}
+
+impl Service<TransactionalDelivery> for Router {
+    type Response = HandledDelivery;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<HandledDelivery, BoxError>>;
+
+    /// Always ready, because the handler is not known yet. The call waits for the handler's own layers.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: TransactionalDelivery) -> Self::Future {
+        let event_type = request.delivery.envelope().event_type.as_str();
+        let handler = self.handlers.lock().get(event_type).cloned();
+        Box::pin(async move {
+            let handler = handler.ok_or("no handler of this consumer takes events of this type")?;
+            let mut handler = handler.ready_oneshot().await.map_err(NotReady)?;
+            handler.call(request).await
+        })
+    }
+}

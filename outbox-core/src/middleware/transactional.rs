@@ -1,0 +1,123 @@
+//! Request and response of handlers, and of the layers inside the inbox.
+
+use std::{fmt, sync::Arc};
+
+use super::delivery::Delivery;
+use crate::handler::{Context, Publisher, TransactionSlot};
+
+/// New messages with their transaction. This is the request of a handler, and of layers inside the inbox.
+///
+/// It cannot be cloned, so a retry layer does not compile here. A second call in the same transaction would also commit
+/// the changes of the failed call. Put retry layers around the inbox.
+///
+/// ```compile_fail,E0277
+/// # use outbox_core::TransactionalDelivery;
+/// fn try_again<Request: Clone>() {}
+///
+/// fn in_the_same_transaction() {
+///     try_again::<TransactionalDelivery>();
+/// }
+/// ```
+pub struct TransactionalDelivery {
+    pub(super) delivery: Delivery,
+    pub(super) context: Context,
+    pub(super) transaction: Arc<TransactionSlot>,
+}
+
+impl TransactionalDelivery {
+    pub(super) fn new(
+        delivery: Delivery,
+        publisher: Publisher,
+        transaction: Arc<TransactionSlot>,
+    ) -> Self {
+        let (consumer, timer) = (&delivery.consumer, &delivery.progress.timer);
+        Self {
+            context: Context::new(delivery.first(), consumer, timer, publisher, &transaction),
+            delivery,
+            transaction,
+        }
+    }
+
+    /// A request for a unit test of a handler or a layer. It has no inbox. Published events are not written to the
+    /// database: [`Context::published`] returns them.
+    ///
+    /// ```
+    /// # use outbox_core::{BoxError, Delivery, HandlerError, IntegrationEvent, State, TransactionalDelivery, handler};
+    /// # #[derive(serde::Serialize, serde::Deserialize, IntegrationEvent)]
+    /// # #[event(subject = "shop.orders.placed")]
+    /// # struct OrderPlaced { cents: u64 }
+    /// use tower::ServiceExt;
+    ///
+    /// #[handler(consumer = "limits")]
+    /// async fn check(order: OrderPlaced, limit: State<u64>) -> Result<(), HandlerError> {
+    ///     if order.cents > *limit { Err(HandlerError::reject("over the limit")) } else { Ok(()) }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), BoxError> {
+    /// let delivery = Delivery::test(&OrderPlaced { cents: 900 })?.with_state(500_u64);
+    /// let result = check::service().oneshot(TransactionalDelivery::test(delivery)).await;
+    /// assert!(result.is_err());
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn test(delivery: Delivery) -> Self {
+        Self::new(delivery, Publisher::Test(Arc::default()), Arc::default())
+    }
+
+    /// Gives a request from [`test`](Self::test) a transaction, as [`Context::with_transaction`] does.
+    #[must_use]
+    pub fn with_transaction<T: Send + Sync + 'static>(mut self, tx: Arc<T>) -> Self {
+        self.context = self.context.with_transaction(tx);
+        self
+    }
+
+    /// The delivery, without duplicates.
+    #[must_use]
+    pub const fn delivery(&self) -> &Delivery {
+        &self.delivery
+    }
+
+    /// The handler's context.
+    #[must_use]
+    pub const fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// The open transaction. With SeaORM, `T` is `DatabaseTransaction`.
+    ///
+    /// `None` if the handler takes no transaction: a layer does not change that. To write with every handler, call
+    /// `begin` on the [context of the response](HandledDelivery::context).
+    #[must_use]
+    pub fn tx<T: 'static>(&self) -> Option<&T> {
+        self.transaction.get()?.downcast_ref()
+    }
+}
+
+impl fmt::Debug for TransactionalDelivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TransactionalDelivery")
+            .field("delivery", &self.delivery)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The response of a handler that has succeeded. Its transaction is not committed yet.
+///
+/// Only a handler can create it, so a layer cannot turn a failure into a success.
+#[derive(Debug)]
+pub struct HandledDelivery(pub(super) TransactionalDelivery);
+
+impl HandledDelivery {
+    /// The delivery, without duplicates.
+    #[must_use]
+    pub const fn delivery(&self) -> &Delivery {
+        self.0.delivery()
+    }
+
+    /// The handler's context. A layer can still write and publish in the handler's transaction.
+    #[must_use]
+    pub const fn context(&self) -> &Context {
+        self.0.context()
+    }
+}

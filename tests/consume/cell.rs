@@ -1,0 +1,92 @@
+//! The dimensions of the matrix. A new broker or mode needs a variant, and an entry in `matrix!`.
+
+use futures_util::future::LocalBoxFuture;
+use outbox::{Consumer, handlers};
+use outbox_tests::Database;
+
+use super::service::{work, work_in_batches, work_without_transaction};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Broker {
+    JetStream,
+    Database,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    Ordered,
+    Shared,
+    Batch,
+    WithoutTransaction,
+}
+
+impl Mode {
+    /// The consumer `worker`, with default settings.
+    pub(super) fn consumer(self) -> Consumer {
+        match self {
+            Self::Plain => handlers![work],
+            Self::Ordered => handlers![work].ordered(),
+            Self::Shared => handlers![work].messages_per_transaction(8),
+            Self::Batch => handlers![work_in_batches],
+            Self::WithoutTransaction => handlers![work_without_transaction],
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cell {
+    pub(super) broker: Broker,
+    pub(super) mode: Mode,
+    pub(super) database: Database,
+}
+
+impl Cell {
+    /// A cell with the broker in the database.
+    pub(super) const fn of(mode: Mode, database: Database) -> Self {
+        Self {
+            broker: Broker::Database,
+            mode,
+            database,
+        }
+    }
+}
+
+/// Not generic, so that hundreds of tests compile quickly.
+pub(super) fn run(test: LocalBoxFuture<'static, ()>) {
+    tokio::runtime::Runtime::new().unwrap().block_on(test);
+}
+
+/// Makes the tests `name::broker::mode::database` of each `async fn name(cell: Cell)`.
+///
+/// `tests/select-cells` chooses those that run by default.
+macro_rules! matrix {
+    ($($name:ident),+ $(,)?) => {$(
+        mod $name {
+            use super::$name as guarantee;
+            use $crate::consume::cell::*;
+            matrix!(@brokers jetstream JetStream, database Database);
+        }
+    )+};
+    (@brokers $($module:ident $broker:ident),+) => {$(
+        mod $module {
+            use super::*;
+            matrix!(@modes $broker: plain Plain, ordered Ordered, shared Shared, batch Batch, without_tx WithoutTransaction);
+        }
+    )+};
+    (@modes $broker:ident: $($module:ident $mode:ident),+) => {$(
+        mod $module {
+            use super::*;
+            matrix!(@databases $broker $mode: postgres, mariadb, mysql, sqlite);
+        }
+    )+};
+    (@databases $broker:ident $mode:ident: $($database:ident),+) => {$(
+        #[test]
+        fn $database() {
+            let database = outbox_tests::test_on!(@$database);
+            run(Box::pin(guarantee(Cell { broker: Broker::$broker, mode: Mode::$mode, database })));
+        }
+    )+};
+}
+
+pub(super) use matrix;

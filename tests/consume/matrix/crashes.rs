@@ -1,0 +1,85 @@
+//! Messages that end their process.
+
+use std::{env, sync::Arc, time::Duration};
+
+use outbox::{Bus, Consumer, handlers};
+use outbox_tests::{Child, connect, eventually};
+
+use crate::{
+    consume::{
+        cell::{Cell, matrix},
+        service::{Mail, Probe, Step, send, third_has},
+        world::World,
+    },
+    guarantees::shop::{DEADLINE, connect_to},
+};
+
+matrix!(only_the_message_that_crashes_is_blamed);
+
+const DATABASE: &str = "CRASHING_DATABASE_URL";
+const NATS: &str = "CRASHING_NATS_URL";
+
+/// Runs the current test in another process. The test must begin with [`serve_if_spawned`].
+pub(in crate::consume) fn spawn(world: &World) -> Child {
+    let nats = world
+        .nats
+        .as_ref()
+        .map(|nats| (NATS, nats.server.nats().url()));
+    let env: Vec<_> = nats
+        .into_iter()
+        .chain([(DATABASE, world.db.url.as_str())])
+        .collect();
+    let (program, test) = (env::current_exe().unwrap(), std::thread::current());
+    Child::spawn(
+        program.to_str().unwrap(),
+        &[test.name().unwrap(), "--exact", "--nocapture"],
+        &env,
+    )
+}
+
+/// In a process from [`spawn`], runs the cell's consumer and a second one, and never returns.
+pub(in crate::consume) async fn serve_if_spawned(cell: Cell) {
+    let Ok(url) = env::var(DATABASE) else { return };
+    // The test clock cannot end JetStream's ack wait.
+    let impatient = |consumer: Consumer| consumer.ack_wait(Duration::from_secs(1));
+    let runtime = Bus::new(connect(&url, 2).await.unwrap())
+        .runtime()
+        .without_relay();
+    let runtime = runtime
+        .state(Arc::<Probe>::default())
+        .consumer(impatient(cell.mode.consumer()))
+        .consumer(impatient(handlers![send]));
+    let _running = match env::var(NATS) {
+        Ok(url) => runtime
+            .broker(connect_to(&url).await)
+            .start()
+            .await
+            .unwrap(),
+        Err(_) => runtime.start().await.unwrap(),
+    };
+    std::future::pending().await
+}
+
+/// Its neighbours and the slow message of another consumer die with it, and are handled in the end.
+async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
+    serve_if_spawned(cell).await;
+    let world = World::open(cell).await;
+    world.publish(&[Mail(Duration::from_secs(3))]).await;
+    world.publish(&third_has(5, &Step::Abort)).await;
+    for deaths in 0.. {
+        assert!(
+            deaths <= 7,
+            "up to three before the isolation, three isolated, and a late copy"
+        );
+        let process = spawn(&world);
+        let is_done = eventually("a crash, or the end", DEADLINE, async || {
+            let is_done = !world.dead_letters().await.is_empty() && world.is_settled().await;
+            (is_done || process.has_exited()).then_some(is_done)
+        });
+        if is_done.await {
+            break;
+        }
+    }
+    assert_eq!(world.count("mails").await, 1);
+    world.assert_result([1, 2, 4, 5], &["crashed"]).await;
+}

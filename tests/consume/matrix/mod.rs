@@ -1,0 +1,8 @@
+//! Each guarantee of a consumer, on each broker, in each mode, and on each database.
+//!
+//! The consumers have their default settings, unless a test is about an option. `tests/run all matrix::` runs all cells.
+
+pub(super) mod crashes;
+mod effects;
+mod failures;
+mod options;

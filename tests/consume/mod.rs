@@ -1,0 +1,11 @@
+//! Consumers: the matrix of their guarantees, and the tests that need only some of its cells.
+
+mod cell;
+mod clock;
+mod connections;
+mod matrix;
+mod retries;
+mod service;
+mod services;
+mod shared_transaction;
+mod world;

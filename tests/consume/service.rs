@@ -1,0 +1,204 @@
+//! The service of these tests. Each job has one effect and one event, unless its fault prevents that.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use outbox::{BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, State, handler};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+pub(super) const RETRY_AFTER: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.jobs.added", key = key)]
+pub(super) struct Job {
+    pub(super) number: i64,
+    pub(super) key: Option<String>,
+    pub(super) steps: Vec<Step>,
+}
+
+/// It is published with a long delay, so it stays in the table `outbox_held`.
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.jobs.done")]
+struct Done {}
+
+/// What a handler does between its effect and its event, until the test calls [`Probe::repair`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    Fail,
+    RetryAfter,
+    Unavailable,
+    Reject,
+    Panic,
+    /// Ends the process.
+    Abort,
+    /// Waits for the repair.
+    Hang,
+    Sleep(Duration),
+    /// Runs a statement, and ignores its error.
+    Sql(String),
+    /// The same in a savepoint.
+    OptionalSql(String),
+    /// The job's number is the next version of an entity.
+    NextVersion,
+}
+
+pub(super) fn sql(sql: &str) -> Step {
+    Step::Sql(sql.to_owned())
+}
+
+/// The jobs from 1 to `count`, of which some have steps.
+pub(super) fn jobs(count: i64, steps: impl Fn(i64) -> Vec<Step>) -> Vec<Job> {
+    let job = |number: i64| Job {
+        number,
+        key: Some(number.to_string()),
+        steps: steps(number),
+    };
+    (1..=count).map(job).collect()
+}
+
+/// The jobs from 1 to `count`, of which the third has `step`.
+pub(super) fn third_has(count: i64, step: &Step) -> Vec<Job> {
+    jobs(count, |number| {
+        Vec::from_iter((number == 3).then(|| step.clone()))
+    })
+}
+
+/// Records the calls of the handlers.
+#[derive(Default)]
+pub(super) struct Probe {
+    repaired: CancellationToken,
+    /// Job and attempt.
+    calls: Mutex<Vec<(i64, u32)>>,
+    /// Each running handler has a clone.
+    running: Arc<()>,
+    pub(super) most_at_once: AtomicUsize,
+    pub(super) hangs: AtomicBool,
+}
+
+impl Probe {
+    pub(super) fn repair(&self) {
+        self.repaired.cancel();
+    }
+
+    /// The attempt number of each call for a job.
+    pub(super) fn attempts(&self, number: i64) -> Vec<u32> {
+        let calls = self.calls.lock().unwrap();
+        calls
+            .iter()
+            .filter(|call| call.0 == number)
+            .map(|call| call.1)
+            .collect()
+    }
+
+    pub(super) fn calls(&self) -> usize {
+        self.calls.lock().unwrap().len()
+    }
+
+    pub(super) fn running(&self) -> usize {
+        Arc::strong_count(&self.running) - 1
+    }
+}
+
+#[handler(consumer = "worker")]
+pub(super) async fn work(
+    job: Job,
+    tx: &DatabaseTransaction,
+    probe: State<Arc<Probe>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let _running = Arc::clone(&probe.running);
+    probe.most_at_once.fetch_max(probe.running(), SeqCst);
+    probe.calls.lock().unwrap().push((job.number, cx.attempt()));
+    if job.steps.contains(&Step::NextVersion) {
+        // Boxed, as a handler with another error type would return it.
+        let is_next = cx.is_next(tx, "entity", job.number.try_into()?).await;
+        assert!(is_next.map_err(BoxError::from)?);
+    }
+    tx.execute_unprepared(&format!(
+        "INSERT INTO effects (number) VALUES ({})",
+        job.number
+    ))
+    .await?;
+    let steps = if probe.repaired.is_cancelled() {
+        Vec::new()
+    } else {
+        job.steps
+    };
+    for step in steps {
+        match step {
+            Step::Fail => return Err("the carrier is closed".into()),
+            Step::RetryAfter => {
+                return Err(HandlerError::retry_after(
+                    "the carrier is busy",
+                    RETRY_AFTER,
+                ));
+            }
+            Step::Unavailable => return Err(HandlerError::unavailable("the carrier is down")),
+            Step::Reject => return Err(HandlerError::reject("the carrier refuses")),
+            Step::Panic => panic!("the carrier has a bug"),
+            Step::Abort => std::process::abort(),
+            Step::Hang => {
+                probe.hangs.store(true, SeqCst);
+                probe.repaired.cancelled().await;
+            }
+            Step::Sleep(time) => tokio::time::sleep(time).await,
+            Step::Sql(sql) => drop(tx.execute_unprepared(&sql).await),
+            Step::OptionalSql(sql) => {
+                let savepoint = tx.begin().await?;
+                match savepoint.execute_unprepared(&sql).await {
+                    Ok(_) => savepoint.commit().await?,
+                    Err(_) => savepoint.rollback().await?,
+                }
+            }
+            Step::NextVersion => {}
+        }
+    }
+    let later = PublishOptions::new().delay(Duration::from_hours(24 * 300));
+    cx.publish_with(tx, &Done {}, later).await?;
+    Ok(())
+}
+
+#[handler(consumer = "worker")]
+pub(super) async fn work_in_batches(
+    jobs: Vec<Job>,
+    tx: &DatabaseTransaction,
+    probe: State<Arc<Probe>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    for job in jobs {
+        work(job, tx, probe.clone(), cx.clone()).await?;
+    }
+    Ok(())
+}
+
+#[handler(consumer = "worker")]
+pub(super) async fn work_without_transaction(
+    job: Job,
+    probe: State<Arc<Probe>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    work(job, cx.begin().await?, probe, cx.clone()).await
+}
+
+/// The event of a second consumer.
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.mails.requested")]
+pub(super) struct Mail(pub(super) Duration);
+
+/// Takes the event's time, and then writes a row into `mails`.
+#[handler(consumer = "mailer")]
+pub(super) async fn send(mail: Mail, cx: Context) -> Result<(), HandlerError> {
+    tokio::time::sleep(mail.0).await;
+    cx.begin()
+        .await?
+        .execute_unprepared("INSERT INTO mails (number) VALUES (1)")
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,308 @@
+//! The database, the broker and the test clock of one cell.
+
+use std::{sync::Arc, time::Duration};
+
+use async_nats::{HeaderMap, jetstream};
+use outbox::{
+    Bus, Clock, Consumer, DeadLetterFilter, DeadLetterSummary, IntegrationEvent, JetStream,
+    ManualClock, PublishOptions, Relay, Running, Runtime, SeaOrm,
+};
+use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
+use sea_orm::ConnectionTrait;
+use uuid::Uuid;
+
+use super::{
+    cell::{Broker, Cell},
+    clock::DelayedNaks,
+    service::Probe,
+};
+use crate::guarantees::shop::{DEADLINE, connect, numbers};
+
+/// Evaluates an expression with the world's broker, whose type depends on the cell.
+macro_rules! with_broker {
+    ($world:expr, $broker:ident => $body:expr) => {
+        if let Some(nats) = &$world.nats {
+            let $broker = nats.broker.clone();
+            $body
+        } else {
+            let $broker = $world.bus.broker();
+            $body
+        }
+    };
+}
+
+pub(super) struct World {
+    pub(super) cell: Cell,
+    pub(super) db: TestDatabase,
+    pub(super) bus: Bus,
+    pub(super) clock: ManualClock,
+    pub(super) probe: Arc<Probe>,
+    pub(super) nats: Option<Nats>,
+}
+
+pub(super) struct Nats {
+    pub(super) server: NatsServer,
+    broker: JetStream,
+    jetstream: jetstream::Context,
+    delayed: DelayedNaks,
+}
+
+impl World {
+    pub(super) async fn open(cell: Cell) -> Self {
+        let (db, clock) = (cell.database.fresh().await, ManualClock::default());
+        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone()));
+        let bus = Bus::new(store.build().unwrap());
+        bus.migrate().await.unwrap();
+        let mut nats = None;
+        if cell.broker == Broker::JetStream {
+            let server = NatsServer::start().await;
+            nats = Some(Nats {
+                broker: connect(&server).await,
+                jetstream: server.nats().jetstream().await,
+                delayed: DelayedNaks::observe(server.nats().connect().await, clock.clone()).await,
+                server,
+            });
+        }
+        let world = Self {
+            cell,
+            db,
+            bus,
+            clock,
+            probe: Arc::default(),
+            nats,
+        };
+        let id = match cell.database {
+            Database::Postgres => "BIGSERIAL",
+            Database::MariaDb | Database::MySql => "BIGINT AUTO_INCREMENT",
+            Database::Sqlite => "INTEGER",
+        };
+        for table in ["effects", "mails"] {
+            world
+                .run(&format!(
+                    "CREATE TABLE {table} (id {id} PRIMARY KEY, number BIGINT NOT NULL)"
+                ))
+                .await;
+        }
+        world
+    }
+
+    pub(super) async fn run(&self, sql: &str) {
+        self.db.connection.execute_unprepared(sql).await.unwrap();
+    }
+
+    /// Stores events in the broker. An event's id depends only on its content, so an equal event is a copy.
+    pub(super) async fn publish<E: IntegrationEvent>(&self, events: &[E]) {
+        let payload = |event: &E| serde_json::to_vec(event).unwrap();
+        let id = |event: &E| Uuid::new_v5(&Uuid::NAMESPACE_OID, &payload(event));
+        let Some(nats) = &self.nats else {
+            let tx = self.bus.begin().await.unwrap();
+            for event in events {
+                let options = PublishOptions::new().id(id(event));
+                self.bus.publish_with(&tx, event, options).await.unwrap();
+            }
+            tx.commit().await.unwrap();
+            let relay = Relay::new(self.bus.clone(), self.bus.broker());
+            while self.count("outbox").await > 0 {
+                relay.dispatch_batch().await.unwrap();
+            }
+            return;
+        };
+        // Not through a relay: the stream would drop the copies.
+        for event in events {
+            let mut headers = HeaderMap::new();
+            headers.insert("ce-specversion", "1.0");
+            headers.insert("ce-source", "test");
+            headers.insert("ce-id", id(event).to_string());
+            headers.insert("ce-type", E::TYPE);
+            headers.insert("ce-eventversion", E::VERSION.to_string());
+            if let Some(key) = serde_json::to_value(event).unwrap()["key"].as_str() {
+                headers.insert("ce-partitionkey", key);
+            }
+            let sent =
+                nats.jetstream
+                    .publish_with_headers(E::SUBJECT, headers, payload(event).into());
+            sent.await.unwrap().await.unwrap();
+        }
+    }
+
+    /// Starts the cell's consumer.
+    pub(super) async fn start(&self) -> Running {
+        self.start_consumer(self.cell.mode.consumer()).await
+    }
+
+    pub(super) async fn start_consumer(&self, consumer: Consumer) -> Running {
+        self.start_runtime(self.bus.runtime().consumer(consumer))
+            .await
+    }
+
+    pub(super) async fn start_runtime(&self, runtime: Runtime) -> Running {
+        let runtime = runtime.without_relay().state(Arc::clone(&self.probe));
+        with_broker!(self, broker => runtime.broker(broker).start().await.unwrap())
+    }
+
+    /// Waits for a condition. Whenever nothing runs, the clock jumps to the next retry.
+    pub(super) async fn until(&self, what: &str, condition: impl AsyncFn() -> bool) {
+        let mut last = None;
+        eventually(what, DEADLINE, async || {
+            if condition().await {
+                return Ok(());
+            }
+            let left = self.bus.store().unfinished().await.unwrap();
+            let in_database = left.next_due.filter(|due| *due < Duration::from_hours(1));
+            let in_database = in_database.map(|due| self.clock.now() + due);
+            let in_nats = self.nats.as_ref().and_then(|nats| nats.delayed.next_due());
+            let due = in_database.into_iter().chain(in_nats).min();
+            let state = (left, due, self.probe.calls());
+            let is_idle =
+                last.replace(state) == Some(state) && !left.running && self.probe.running() == 0;
+            if is_idle && let Some(due) = due {
+                self.advance(due.duration_since(self.clock.now()).unwrap_or_default())
+                    .await;
+            }
+            Err(format!("{state:?}, effects {:?}", self.effects().await))
+        })
+        .await;
+    }
+
+    pub(super) async fn advance(&self, time: Duration) {
+        self.clock.advance(time + Duration::from_millis(1));
+        self.bus.store().look();
+        if let Some(nats) = &self.nats {
+            nats.delayed.redeliver_until(self.clock.now()).await;
+        }
+    }
+
+    pub(super) async fn count(&self, from: &str) -> i64 {
+        numbers(
+            &self.db.connection,
+            &format!("SELECT COUNT(*) AS number FROM {from}"),
+        )
+        .await[0]
+    }
+
+    /// The numbers of the jobs, in the order of their effects.
+    pub(super) async fn effects(&self) -> Vec<i64> {
+        numbers(
+            &self.db.connection,
+            "SELECT number FROM effects ORDER BY id",
+        )
+        .await
+    }
+
+    pub(super) async fn until_effects(&self, count: i64) {
+        self.until("the effects", async || self.count("effects").await >= count)
+            .await;
+    }
+
+    /// Waits until health names the consumer with `text`.
+    pub(super) async fn until_stuck(&self, running: &Running, text: &str) {
+        let names_it = |problem: &String| problem.contains("`worker`") && problem.contains(text);
+        self.until("a problem in health", async || {
+            problems(running).iter().any(names_it)
+        })
+        .await;
+    }
+
+    /// Whether the broker has no message for any consumer.
+    pub(super) async fn is_settled(&self) -> bool {
+        use outbox_core::broker::SubscribingBroker;
+        if let Some(nats) = &self.nats {
+            let consumers = nats.broker.consumers().await.unwrap();
+            if consumers
+                .iter()
+                .any(|consumer| consumer.waiting + consumer.unsettled > 0)
+            {
+                return false;
+            }
+        }
+        self.count("queue_message WHERE consumer <> ''").await == 0
+    }
+
+    /// Waits until all messages are settled and health is clean.
+    pub(super) async fn settle(&self, running: &Running) {
+        self.until("all messages are settled", async || self.is_settled().await)
+            .await;
+        eventually("clean health", DEADLINE, async || match problems(running) {
+            problems if problems.is_empty() => Ok(()),
+            problems => Err(problems.join("; ")),
+        })
+        .await;
+    }
+
+    /// Asserts that exactly these jobs have had one effect and one event, and the reasons of the dead letters.
+    pub(super) async fn assert_result(&self, jobs: impl IntoIterator<Item = i64>, dead: &[&str]) {
+        let mut effects = self.effects().await;
+        effects.sort_unstable();
+        let letters = self.dead_letters().await;
+        assert_eq!(effects, Vec::from_iter(jobs), "{letters:?}");
+        assert_eq!(
+            self.count("outbox_held").await,
+            effects.len() as i64,
+            "events"
+        );
+        let mut reasons: Vec<_> = letters
+            .iter()
+            .map(|letter| letter.reason.as_str())
+            .collect();
+        reasons.sort_unstable();
+        assert_eq!(reasons, dead, "{letters:?}");
+    }
+
+    /// Settles, stops, and asserts the result.
+    pub(super) async fn finish(
+        &self,
+        running: Running,
+        jobs: impl IntoIterator<Item = i64>,
+        dead: &[&str],
+    ) {
+        self.settle(&running).await;
+        running.stop().await.unwrap();
+        self.assert_result(jobs, dead).await;
+    }
+
+    pub(super) async fn dead_letters(&self) -> Vec<DeadLetterSummary> {
+        let all = DeadLetterFilter::default();
+        with_broker!(self, broker => self.bus.dead_letters(broker).list(&all).await.unwrap())
+    }
+
+    pub(super) async fn until_dead(&self) -> DeadLetterSummary {
+        self.until("a dead letter", async || {
+            !self.dead_letters().await.is_empty()
+        })
+        .await;
+        self.dead_letters().await.remove(0)
+    }
+
+    pub(super) async fn replay(&self, letter: &DeadLetterSummary) {
+        assert!(
+            with_broker!(self, broker => self.bus.dead_letters(broker).replay(letter.id).await.unwrap())
+        );
+    }
+
+    /// Lets the broker refuse dead letters, or accept them again.
+    pub(super) async fn refuse_dead_letters(&self, refuse: bool) {
+        match &self.nats {
+            Some(nats) => {
+                let stream = nats.jetstream.get_stream("OUTBOX_DLQ").await.unwrap();
+                let mut config = stream.cached_info().config.clone();
+                config.max_bytes = if refuse { 1 } else { -1 };
+                nats.jetstream.update_stream(config).await.unwrap();
+            }
+            None if refuse => {
+                self.run("ALTER TABLE queue_dead RENAME COLUMN error TO other")
+                    .await
+            }
+            None => {
+                self.run("ALTER TABLE queue_dead RENAME COLUMN other TO error")
+                    .await
+            }
+        }
+    }
+}
+
+/// The problems in health, except the connection limit of the server that all tests share.
+pub(super) fn problems(running: &Running) -> Vec<String> {
+    let mut problems = running.health().report().problems;
+    problems.retain(|problem| !problem.starts_with("the server's `max_connections`"));
+    problems
+}
