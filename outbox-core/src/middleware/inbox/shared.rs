@@ -64,7 +64,7 @@ pub(super) async fn handle<S: InboxStore>(
             Some(Recorded::New) => {
                 let began = Instant::now();
                 limit.as_mut().reset(began + LONGEST_CALL);
-                let limit = (done > 0).then(|| limit.as_mut());
+                let limit = (done > 0).then_some(limit.as_mut());
                 tx = call(&session, &mut inner, &delivery, message, tx, limit).await?;
                 last_call = Some(began.elapsed());
             }
