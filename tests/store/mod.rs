@@ -1,5 +1,6 @@
 //! The SeaORM store keeps the contract of every trait method, on every database.
 
+mod blocked_keys;
 mod classify;
 mod guard;
 mod hold;

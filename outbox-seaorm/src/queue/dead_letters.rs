@@ -274,7 +274,7 @@ pub(super) async fn replay(store: &SeaOrm, number: u64) -> Result<bool, StoreErr
 }
 
 /// Delivers a dead message again that is still in its queue.
-async fn deliver_again(
+pub(super) async fn deliver_again(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     seq: i64,

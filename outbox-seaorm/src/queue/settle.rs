@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{
     claims::DEAD,
     consumer_queue::Queue,
+    dead_letters::deliver_again,
     error::broker_error,
     fetch::{counters, read},
     ordering,
@@ -115,7 +116,8 @@ impl Queue {
         self.store.sql(&sql, values)
     }
 
-    /// Leaves a dead message in the queue, so that it blocks its chain. `false` if its letter is gone already.
+    /// Leaves a dead message in the queue, so that it blocks its chain. `false` if it is a copy of a message that
+    /// has died before.
     async fn block(&self, seq: i64, chain: i64) -> Result<bool, StoreError> {
         let tables = self.store.tables();
         let name: Value = self.name.as_ref().into();
@@ -127,17 +129,32 @@ impl Queue {
             tables.queue_dead, tables.queue_message
         );
         let values = vec![seq.into(), name.clone(), name.clone(), seq.into()];
-        let blocks = tx.execute(self.store.sql(&sql, values)).await? > 0;
-        if blocks {
+        if tx.execute(self.store.sql(&sql, values)).await? > 0 {
             let sql = format!(
                 "UPDATE {} SET due_at = {DEAD}, chain = ? WHERE consumer = ? AND seq = ?",
                 tables.queue_claim
             );
             let values = vec![chain.into(), name, seq.into()];
             tx.execute(self.store.sql(&sql, values)).await?;
+            tx.commit().await?;
+            return Ok(true);
+        }
+        let sql = format!(
+            "SELECT 1 FROM {} AS m JOIN {} AS d ON d.consumer = m.consumer AND d.message_id = m.message_id \
+             WHERE m.consumer = ? AND m.seq = ? AND d.payload = m.payload \
+             AND (d.origin_seq <> m.origin_seq OR d.stored_at <> m.stored_at)",
+            tables.queue_message, tables.queue_dead
+        );
+        let originals = tx
+            .query(self.store.sql(&sql, vec![name, seq.into()]))
+            .await?;
+        if originals.is_empty() {
+            // The dead letter was replayed meanwhile. Deleting the message would lose it, or let later ones overtake it.
+            deliver_again(self, &tx, seq).await?;
         }
         tx.commit().await?;
-        Ok(blocks)
+        self.tell_others();
+        Ok(originals.is_empty())
     }
 
     /// Gives messages back: others get them after `delay`.

@@ -1,0 +1,79 @@
+//! A dead message blocks its key in two steps: its dead letter is stored, and its delivery is terminated.
+
+use std::time::{Duration, SystemTime};
+
+use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, Relay, StartAt};
+use outbox_core::broker::{
+    ConsumerSpec, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle, History,
+    SubscribingBroker, Subscription,
+};
+use outbox_tests::{TestDatabase, on_every_database};
+use serde::{Deserialize, Serialize};
+
+use super::support::{MINUTE, store};
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.steps.taken", key = key)]
+struct StepTaken {
+    key: String,
+}
+
+/// The first message of a key dies. An operator replays it, and then a process terminates its delivery.
+async fn replay_before_termination(db: &TestDatabase, is_blocked_already: bool) {
+    let bus = Bus::new(store(db).await);
+    let broker = bus.broker();
+    let spec = ConsumerSpec {
+        name: "following".to_owned(),
+        subjects: vec![StepTaken::SUBJECT.to_owned()],
+        ack_wait: Duration::from_hours(1),
+        start: StartAt::Beginning,
+        order: Some(DeadKeyPolicy::Block),
+        history: History::Unknown,
+    };
+    let tx = bus.begin().await.unwrap();
+    let step = StepTaken {
+        key: "a".to_owned(),
+    };
+    bus.publish_all(&tx, [&step, &step]).await.unwrap();
+    tx.commit().await.unwrap();
+    let relay = Relay::new(bus.clone(), broker.clone());
+    while bus.backlog().await.unwrap().waiting > 0 {
+        relay.dispatch_batch().await.unwrap();
+    }
+    let mut subscription = broker.subscribe(&spec).await.unwrap();
+    let first = subscription.pull_within(2, MINUTE).await.unwrap().remove(0);
+    let letter = DeadLetter {
+        consumer: spec.name,
+        origin: first.origin.clone(),
+        message: first.message,
+        reason: DeadReason::Rejected,
+        error: String::new(),
+        first_error: None,
+        attempts: 1,
+        deliveries: 1,
+        replays: 0,
+        first_failed_at: None,
+        dead_at: SystemTime::now(),
+    };
+    let number = broker.dead_letter(&letter).await.unwrap();
+    if is_blocked_already {
+        first.handle.terminate("rejected").await.unwrap();
+    }
+    assert!(broker.replay(number).await.unwrap());
+    first.handle.terminate("rejected").await.unwrap();
+
+    let next = subscription.pull_within(2, MINUTE).await.unwrap();
+    let next: Vec<_> = next.iter().map(|next| next.origin.sequence).collect();
+    assert_eq!(next, [first.origin.sequence]);
+}
+
+on_every_database! {
+    async fn an_early_replay_keeps_the_order_of_its_key(db: TestDatabase) {
+        replay_before_termination(&db, false).await;
+    }
+
+    /// Two processes had the message, because one was frozen beyond the ack wait.
+    async fn a_late_termination_does_not_delete_a_replayed_message(db: TestDatabase) {
+        replay_before_termination(&db, true).await;
+    }
+}
