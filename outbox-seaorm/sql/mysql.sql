@@ -45,7 +45,7 @@ CREATE TABLE IF NOT EXISTS `inbox` (
     consumer VARCHAR(255) NOT NULL,
     processed_at DATETIME(6) NOT NULL,
     fingerprint BINARY(16),
-    transaction_id BIGINT,
+    unfinished INT,
     PRIMARY KEY (message_id, consumer),
     KEY `inbox_processed` (processed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
@@ -251,4 +251,4 @@ ALTER TABLE `queue_dead` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE a
 
 ALTER TABLE `outbox_held` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL;
 
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 10, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM `inbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM `inbox_attempt` AS t WHERE 1 = 0);
+INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 10, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.unfinished FROM `inbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM `inbox_attempt` AS t WHERE 1 = 0);

@@ -46,7 +46,7 @@ CREATE TABLE IF NOT EXISTS "inbox" (
     consumer TEXT COLLATE "C" NOT NULL,
     processed_at TIMESTAMPTZ(6) NOT NULL,
     fingerprint UUID,
-    transaction_id BIGINT,
+    unfinished INTEGER,
     PRIMARY KEY (message_id, consumer)
 );
 
@@ -263,4 +263,4 @@ CREATE TABLE IF NOT EXISTS "inbox_tombstone" (
     PRIMARY KEY (consumer, fingerprint)
 );
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);
+INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.unfinished FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);

@@ -48,7 +48,7 @@ CREATE TABLE IF NOT EXISTS "inbox" (
     consumer TEXT NOT NULL,
     processed_at INTEGER NOT NULL,
     fingerprint BLOB,
-    transaction_id INTEGER,
+    unfinished INTEGER,
     PRIMARY KEY (message_id, consumer)
 ) STRICT, WITHOUT ROWID;
 
@@ -253,4 +253,4 @@ CREATE TABLE IF NOT EXISTS "inbox_tombstone" (
     PRIMARY KEY (consumer, fingerprint)
 ) STRICT, WITHOUT ROWID;
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.transaction_id FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);
+INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.unfinished FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);

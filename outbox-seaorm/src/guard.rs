@@ -26,25 +26,13 @@ use sea_orm::{
 
 use crate::{
     error::{Code, DatabaseError, code, failed, kind, was_answered},
+    rollback::end,
     uncancelled::{Panicked, persistent},
 };
 
 pub(crate) const BEGIN: &str = "begin a transaction";
 pub(crate) const COMMIT: &str = "commit a transaction";
-pub(crate) const ROLLBACK: &str = "roll a transaction back";
-
-/// Begins an empty transaction in place of the one that was ended, so that SeaORM's count of
-/// transactions still fits, with the savepoints that nested ones may still ask for. Read-only, as
-/// a nested one that lives on must not write and commit by itself; SQLite has no such transactions.
-fn placeholder(backend: DbBackend) -> String {
-    let begin = match backend {
-        DbBackend::Postgres => "BEGIN READ ONLY",
-        DbBackend::MySql => "START TRANSACTION READ ONLY",
-        _ => "BEGIN",
-    };
-    let savepoints = (1..=8).map(|depth| format!("; SAVEPOINT _sqlx_savepoint_{depth}"));
-    savepoints.fold(begin.to_owned(), |sql, savepoint| sql + &savepoint)
-}
+pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
 
 pub(crate) async fn begin(
     db: DatabaseConnection,
@@ -147,10 +135,10 @@ fn options(db: &DatabaseConnection, isolation_level: Option<IsolationLevel>) -> 
     }
 }
 
-/// Proves the transaction, and commits it.
-pub(crate) async fn commit(tx: DatabaseTransaction) -> Result<(), StoreError> {
+/// Runs `last`, which begins with [`RELEASE`], and commits.
+pub(crate) async fn commit(tx: DatabaseTransaction, last: String) -> Result<(), StoreError> {
     let work = persistent(async move {
-        let tx = release(tx).await?;
+        let tx = release(tx, &last).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
         finish(tx).await?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
@@ -168,11 +156,8 @@ pub(crate) async fn commit(tx: DatabaseTransaction) -> Result<(), StoreError> {
 }
 
 /// Releases the guard: fails if the transaction is not the open one that was begun.
-async fn release(tx: DatabaseTransaction) -> Result<DatabaseTransaction, StoreError> {
-    if let Err(error) = tx
-        .execute_unprepared("RELEASE SAVEPOINT outbox_guard")
-        .await
-    {
+async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransaction, StoreError> {
+    if let Err(error) = tx.execute_unprepared(sql).await {
         let error = match kind(&error) {
             Some(StoreErrorKind::Unavailable) => failed(COMMIT, &error),
             _ => StoreError::new(
@@ -233,30 +218,4 @@ async fn finish(tx: DatabaseTransaction) -> Result<(), StoreError> {
 fn lost() -> StoreError {
     let why = DatabaseError::text("a nested transaction was still alive");
     StoreError::new(StoreErrorKind::TransactionLost, COMMIT, why)
-}
-
-pub(crate) async fn rollback(tx: DatabaseTransaction) -> Result<(), StoreError> {
-    ended(persistent(end(tx)).await).map_err(|error| failed(ROLLBACK, &error))?;
-    Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
-    Ok(())
-}
-
-/// Ends the transaction whatever nested ones are alive: SeaORM's `rollback()` would only go back to
-/// the savepoint of the innermost one, and keep the locks.
-async fn end(tx: DatabaseTransaction) -> Result<(), DbErr> {
-    let backend = tx.get_database_backend();
-    let placeholder = placeholder(backend);
-    let statements = if backend == DbBackend::Sqlite {
-        // It refuses a ROLLBACK if there is no transaction any more.
-        vec!["ROLLBACK".to_owned(), placeholder]
-    } else {
-        vec![format!("ROLLBACK; {placeholder}")]
-    };
-    for sql in statements {
-        match tx.execute_unprepared(&sql).await {
-            Err(error) if !was_answered(&error) => return Err(error),
-            _ => {}
-        }
-    }
-    tx.rollback().await
 }

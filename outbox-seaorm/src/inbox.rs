@@ -6,12 +6,13 @@ use std::{
 };
 
 use outbox_core::{
-    error::StoreError,
+    error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
-    store::{Identity, InboxStore, InboxWriter, MessageKey, Pool, Pruned, Recorded, Store as _},
+    store::{CallFailure, Identity, InboxStore, InboxWriter, MessageKey, Pruned, Recorded},
 };
 use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, QueryResult, Statement,
+    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
+    QueryResult, Statement,
 };
 use uuid::Uuid;
 
@@ -20,8 +21,10 @@ use crate::{
     clock::{duration_micros, moment, to_duration},
     coalesce::Step,
     connection_limit,
-    dialect::{Column, Items, binds, padded},
-    error::{failed, is_duplicate},
+    dialect::{Column, Items, binds, literal},
+    error::{DatabaseError, cause, failed, is_duplicate},
+    guard, handler_commit,
+    rollback::{State, rollback},
     rows,
     tables::{Table, Tables},
 };
@@ -36,7 +39,7 @@ impl InboxStore for SeaOrm {
     async fn record(
         &self,
         tx: &DatabaseTransaction,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
         let recorded = record(self, tx, writer, messages).await;
@@ -45,26 +48,41 @@ impl InboxStore for SeaOrm {
         Ok(recorded)
     }
 
-    /// The guard and the row of a single message take one round trip.
     async fn begin_recorded(
         &self,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-        let message = match messages {
-            // In the text of a statement a NUL character would end it.
-            [message] if !writer.consumer.contains('\0') => *message,
-            _ => {
-                let tx = self.begin(Pool::Consumer).await?;
-                let recorded = self.record(&tx, writer, messages).await?;
-                return Ok((tx, recorded));
-            }
-        };
-        let tx = self.begin_handling(None).await?;
-        let recorded = record_guarded(self, &tx, self.handling_guard(), writer, message);
-        let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
-        Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-        Ok((tx, vec![recorded]))
+        begin(self, None, writer, messages).await
+    }
+
+    async fn commit_recorded(
+        &self,
+        tx: DatabaseTransaction,
+        writer: &InboxWriter,
+    ) -> Result<(), StoreError> {
+        let last = handler_commit::before_commit(self, writer);
+        self.committed(guard::commit(tx, last)).await
+    }
+
+    async fn abort(
+        &self,
+        tx: DatabaseTransaction,
+        failure: CallFailure,
+    ) -> Result<bool, StoreError> {
+        Ok(match (rollback(self, tx).await?, failure) {
+            (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
+            // The other databases end a transaction at some errors.
+            (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
+            _ => self.has_autocommit(),
+        })
+    }
+
+    fn is_autocommit(&self, error: &StoreError) -> bool {
+        let code = cause(error).and_then(DatabaseError::code);
+        // The codes of PostgreSQL, MySQL and SQLite for a savepoint that does not exist.
+        let is_guard_gone = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
+        is_guard_gone && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
     }
 
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
@@ -75,15 +93,6 @@ impl InboxStore for SeaOrm {
             messages.iter().map(row).collect::<Vec<_>>(),
         )
         .await
-    }
-
-    async fn is_committed(
-        &self,
-        writer: InboxWriter<'_>,
-        message: MessageKey,
-    ) -> Result<bool, StoreError> {
-        let statement = written_by(self, "SELECT 1", writer, &[message]);
-        Ok(!self.query(LOOK_UP, statement).await?.is_empty())
     }
 
     fn handler_connections(&self) -> usize {
@@ -114,19 +123,15 @@ impl InboxStore for SeaOrm {
             return Ok(Vec::new());
         };
         let found = by_id(&self.query(LOOK_UP, statement).await?);
-        let known = |message: &MessageKey| match found.get(&message.id()) {
-            None => Recorded::New,
-            Some(recorded) => match message.compare(*recorded) {
-                Identity::Same => Recorded::Duplicate,
-                Identity::OtherContent => Recorded::ReusedId,
-                Identity::OtherSource => match found.get(&message.id_in_source()) {
-                    None => Recorded::New,
-                    Some(recorded) if message.compare(*recorded) == Identity::Same => {
-                        Recorded::Duplicate
-                    }
-                    Some(_) => Recorded::ReusedId,
-                },
-            },
+        let known = |message: &MessageKey| {
+            let under = |id| {
+                found
+                    .get(&id)
+                    .map_or(Some(Recorded::New), |row| row.compare(message))
+            };
+            under(message.id())
+                .or_else(|| under(message.id_in_source()))
+                .unwrap_or(Recorded::ReusedId)
         };
         Ok(messages.iter().map(known).collect())
     }
@@ -190,6 +195,11 @@ impl InboxStore for SeaOrm {
 }
 
 impl SeaOrm {
+    /// Whether a handler's statements commit after its transaction has ended. Our own MySQL connections have autocommit off.
+    fn has_autocommit(&self) -> bool {
+        self.dialect().backend() != DbBackend::MySql || self.inner.connections.shared()
+    }
+
     /// The query for the fingerprints of those `ids` that the inbox has; `None` if there are no `ids`.
     fn fingerprints(
         &self,
@@ -201,7 +211,7 @@ impl SeaOrm {
             return None;
         }
         let sql = format!(
-            "SELECT message_id, fingerprint FROM {} WHERE consumer = ? AND message_id IN ({})",
+            "SELECT message_id, fingerprint, unfinished FROM {} WHERE consumer = ? AND message_id IN ({})",
             self.tables().inbox,
             binds(ids.len())
         );
@@ -210,11 +220,65 @@ impl SeaOrm {
     }
 }
 
-/// The fingerprints of recorded messages; rows of older builds have none.
-fn by_id(rows: &[QueryResult]) -> HashMap<Uuid, Option<Uuid>> {
+/// An inbox row that exists.
+#[derive(Clone, Copy, Default)]
+struct Existing {
+    /// Rows of older builds have none.
+    fingerprint: Option<Uuid>,
+    unfinished: bool,
+}
+
+impl Existing {
+    /// What the row says about a message with its id. `None` if the row is of another source.
+    fn compare(self, message: &MessageKey) -> Option<Recorded> {
+        match message.compare(self.fingerprint) {
+            Identity::Same if self.unfinished => Some(Recorded::Unfinished),
+            Identity::Same => Some(Recorded::Duplicate),
+            Identity::OtherContent => Some(Recorded::ReusedId),
+            Identity::OtherSource => None,
+        }
+    }
+}
+
+fn by_id(rows: &[QueryResult]) -> HashMap<Uuid, Existing> {
+    let existing = |row: &QueryResult| Existing {
+        fingerprint: row.try_get_by_index(1).ok().flatten(),
+        unfinished: rows::int(row, 2) == Some(1),
+    };
     rows.iter()
-        .map(|row| (rows::id(row, 0), row.try_get_by_index(1).ok().flatten()))
+        .map(|row| (rows::id(row, 0), existing(row)))
         .collect()
+}
+
+/// Begins an inbox transaction. The guard and the row of a single message take one round trip.
+pub(crate) async fn begin(
+    store: &SeaOrm,
+    isolation: Option<IsolationLevel>,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+    let tx = store.begin_handling(isolation).await?;
+    let guard = handler_commit::after_begin(store, writer);
+    let [message] = messages else {
+        let tx = guard::set(tx, &guard).await?;
+        let recorded = store.record(&tx, writer, messages).await?;
+        return Ok((tx, recorded));
+    };
+    let recorded = record_guarded(store, &tx, &guard, writer, *message);
+    let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
+    Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
+    Ok((tx, vec![recorded]))
+}
+
+/// The value of the column `unfinished` in a new row.
+fn unfinished(store: &SeaOrm) -> u8 {
+    u8::from(!handler_commit::is_prevented(store))
+}
+
+fn note_inserted(store: &SeaOrm, writer: &InboxWriter, id: Uuid) {
+    if !handler_commit::is_prevented(store) {
+        writer.add_unfinished(id);
+    }
 }
 
 /// Inserts the rows of those messages that are new.
@@ -224,7 +288,7 @@ fn by_id(rows: &[QueryResult]) -> HashMap<Uuid, Option<Uuid>> {
 async fn record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    writer: InboxWriter<'_>,
+    writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, DbErr> {
     let mut recorded = vec![None; messages.len()];
@@ -245,7 +309,7 @@ async fn record(
         }
         let fresh = insert(store, tx, writer, &rows).await?;
         let old = rows.iter().zip(&fresh).filter(|(_, fresh)| !**fresh);
-        let mut there = match store.fingerprints(writer.consumer, old.map(|((id, _), _)| *id)) {
+        let mut there = match store.fingerprints(writer.consumer(), old.map(|((id, _), _)| *id)) {
             Some(statement) => by_id(&tx.query_all_raw(statement).await?),
             None => HashMap::new(),
         };
@@ -256,20 +320,20 @@ async fn record(
             // Removed when it is first found: a message that is listed twice is new only once.
             if fresh.remove(&row) == Some(true) {
                 recorded[index] = Some(Recorded::New);
-                there.insert(row.0, Some(row.1));
+                note_inserted(store, writer, row.0);
+                there.entry(row.0).or_default().fingerprint = Some(row.1);
                 continue;
             }
-            let identity = message.compare(there.get(&row.0).copied().flatten());
-            if identity != Identity::Same {
+            recorded[index] = there
+                .get(&row.0)
+                .copied()
+                .unwrap_or_default()
+                .compare(&message);
+            if matches!(recorded[index], None | Some(Recorded::ReusedId)) {
                 others.insert(row.0);
             }
-            recorded[index] = match identity {
-                Identity::Same => Some(Recorded::Duplicate),
-                Identity::OtherContent => Some(Recorded::ReusedId),
-                Identity::OtherSource => None,
-            };
         }
-        keep(store, tx, writer.consumer, &others).await?;
+        keep(store, tx, writer.consumer(), &others).await?;
     }
     let unknown = Recorded::ReusedId;
     Ok(recorded
@@ -285,7 +349,7 @@ async fn record(
 async fn insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    writer: InboxWriter<'_>,
+    writer: &InboxWriter,
     rows: &[(Uuid, Uuid)],
 ) -> Result<Vec<bool>, DbErr> {
     let (ids, fingerprints): (Vec<Uuid>, Vec<Uuid>) = rows.iter().copied().unzip();
@@ -294,12 +358,9 @@ async fn insert(
         Column::new("fingerprint", Items::Ids(fingerprints)),
         Column::new(
             "consumer",
-            Items::Texts(vec![writer.consumer.to_owned(); rows.len()]),
+            Items::Texts(vec![writer.consumer().to_owned(); rows.len()]),
         ),
-        Column::new(
-            "transaction_id",
-            Items::Numbers(vec![writer.transaction; rows.len()]),
-        ),
+        Column::constant("unfinished", unfinished(store).to_string()),
         Column::constant("processed_at", store.now()),
     ];
     let (dialect, inbox) = (store.dialect(), &store.tables().inbox);
@@ -341,10 +402,11 @@ pub(crate) async fn record_guarded(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     guard: &str,
-    writer: InboxWriter<'_>,
+    writer: &InboxWriter,
     message: MessageKey,
 ) -> Result<Recorded, DbErr> {
     if insert_guarded(store, tx, guard, writer, row(&message)).await? {
+        note_inserted(store, writer, message.id());
         return Ok(Recorded::New);
     }
     let recorded = record(store, tx, writer, &[message]).await?;
@@ -355,55 +417,18 @@ fn row(message: &MessageKey) -> (Uuid, Uuid) {
     (message.id(), message.fingerprint())
 }
 
-/// A statement that begins with `verb`, for the rows that `writer` has written for `messages`.
-pub(crate) fn written_by(
-    store: &SeaOrm,
-    verb: &str,
-    writer: InboxWriter<'_>,
-    messages: &[MessageKey],
-) -> Statement {
-    let list = binds(padded(messages).count());
-    let sql = format!(
-        "{verb} FROM {} WHERE consumer = ? AND transaction_id = ? AND message_id IN ({list}, {list}) AND fingerprint IN ({list})",
-        store.tables().inbox
-    );
-    let mut values = vec![writer.consumer.into(), writer.transaction.into()];
-    for column in [
-        MessageKey::id,
-        MessageKey::id_in_source,
-        MessageKey::fingerprint,
-    ] {
-        values.extend(padded(messages).map(|message| column(message).into()));
-    }
-    store.sql(&sql, values)
-}
-
 /// Sets the guard of a transaction and inserts a row, in one round trip: statements without parameters can go together.
 async fn insert_guarded(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     guard: &str,
-    writer: InboxWriter<'_>,
+    writer: &InboxWriter,
     (id, fingerprint): (Uuid, Uuid),
 ) -> Result<bool, DbErr> {
-    let InboxWriter {
-        consumer,
-        transaction,
-    } = writer;
-    let (values, conflict) = match store.dialect().backend() {
-        DbBackend::Postgres => {
-            // In an `E''` string, a backslash is always an escape character.
-            let consumer = consumer.replace('\\', r"\\").replace('\'', "''");
-            let values = format!("'{id}', '{fingerprint}', E'{consumer}'");
-            (values, "ON CONFLICT DO NOTHING")
-        }
-        DbBackend::MySql => {
-            // Hexadecimal digits, as the meaning of a backslash depends on `sql_mode`.
-            let digits: String = consumer.bytes().map(|byte| format!("{byte:02x}")).collect();
-            let (id, fingerprint) = (id.simple(), fingerprint.simple());
-            let values = format!("x'{id}', x'{fingerprint}', _utf8mb4 x'{digits}'");
-            (values, "")
-        }
+    let backend = store.dialect().backend();
+    let conflict = match backend {
+        DbBackend::Postgres => "ON CONFLICT DO NOTHING",
+        DbBackend::MySql => "",
         // SQLite has no round trip to save.
         _ => {
             tx.execute_unprepared(guard).await?;
@@ -412,8 +437,12 @@ async fn insert_guarded(
     };
     let (inbox, now) = (&store.tables().inbox, store.now());
     let sql = format!(
-        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, transaction_id, processed_at) \
-         VALUES ({values}, {transaction}, {now}) {conflict}"
+        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
+         VALUES ({}, {}, {}, {}, {now}) {conflict}",
+        literal::id(backend, id),
+        literal::id(backend, fingerprint),
+        literal::text(backend, writer.consumer()),
+        unfinished(store)
     );
     is_new(tx.execute_unprepared(&sql).await)
 }

@@ -26,6 +26,7 @@ mod faults;
 pub mod fuzzing;
 
 mod guard;
+mod handler_commit;
 mod hints;
 mod in_flight;
 
@@ -42,6 +43,7 @@ mod queue;
 #[cfg(feature = "replication")]
 mod replication;
 mod retry;
+mod rollback;
 mod rows;
 mod schema;
 mod shared_transaction;

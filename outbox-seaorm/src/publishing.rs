@@ -14,6 +14,7 @@ use crate::{
     hints::News,
     migrate, outbox,
     queue::DatabaseBroker,
+    rollback::rollback,
     store::{SeaOrm, overdue},
     transaction::Transaction,
 };
@@ -67,16 +68,12 @@ impl Store for SeaOrm {
     }
 
     async fn commit(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        self.committed(guard::commit(tx)).await
+        self.committed(guard::commit(tx, guard::RELEASE.to_owned()))
+            .await
     }
 
     async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        let done = self
-            .inner
-            .connections
-            .bounded(Duration::ZERO, guard::rollback(tx))
-            .await;
-        done.unwrap_or_else(|| Err(overdue(guard::ROLLBACK)))
+        rollback(self, tx).await.map(drop)
     }
 
     async fn ping(&self) -> Result<u64, StoreError> {

@@ -415,7 +415,7 @@ fn added<'a>(types: &Types, tables: &'a Tables) -> Vec<Added<'a>> {
         (&tables.lease, REPLAYS, "holder", *long_name),
         (&tables.lease, REPLAYS, "taken_at", *time),
         (&tables.lease, REPLAYS, "per_minute", *number),
-        (&tables.inbox, TOMBSTONES, "transaction_id", *number),
+        (&tables.inbox, TOMBSTONES, "unfinished", *count),
         (&tables.attempt, TOMBSTONES, "waits", *count),
         (&tables.attempt, TOMBSTONES, "waiting_since", *time),
         (&tables.attempt, TOMBSTONES, "transaction_ended", *count),

@@ -8,22 +8,19 @@ use std::time::Duration;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
-    store::{InboxStore, InboxWriter, MessageKey, Recorded, SharedTransactionStore},
+    store::{InboxWriter, MessageKey, Recorded, SharedTransactionStore},
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, IsolationLevel};
 
 use crate::{
     SeaOrm,
-    error::{DatabaseError, cause, failed, kind},
-    guard,
-    inbox::{RECORD, record_guarded, written_by},
+    dialect::{binds, padded},
+    error::{DatabaseError, failed, kind},
+    handler_commit,
+    inbox::{self, RECORD, record_guarded},
 };
 
 const CHECK: &str = "check a handler's transaction";
-/// A COMMIT runs the query of each open cursor `WITH HOLD`. This one divides by zero.
-const PREVENT_COMMIT: &str =
-    "DECLARE outbox_no_commit NO SCROLL CURSOR WITH HOLD FOR SELECT 1 / (random() * 0)::int";
-const ALLOW_COMMIT: &str = "CLOSE outbox_no_commit";
 /// Also removes the savepoint of a nested transaction that a handler has left open. Its rollback would undo the work of
 /// later handlers.
 const RENEW_GUARD: &str = "RELEASE SAVEPOINT outbox_guard; SAVEPOINT outbox_guard";
@@ -31,42 +28,35 @@ const RENEW_GUARD: &str = "RELEASE SAVEPOINT outbox_guard; SAVEPOINT outbox_guar
 impl SharedTransactionStore for SeaOrm {
     async fn begin_shared(
         &self,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-        let backend = self.dialect().backend();
-        if let [first, ..] = messages
-            && backend != DbBackend::Postgres
-        {
-            // At REPEATABLE READ, a handler would read the snapshot of an earlier one, even after it has taken a lock.
-            let isolation = (backend == DbBackend::MySql).then_some(IsolationLevel::Serializable);
-            let tx = self.begin_handling(isolation).await?;
-            let recorded = record_guarded(self, &tx, self.handling_guard(), writer, *first).await;
-            return Ok((tx, vec![recorded.map_err(|error| failed(RECORD, &error))?]));
+        match messages {
+            [first, ..] if !handler_commit::is_prevented(self) => {
+                // At REPEATABLE READ, a handler would read the snapshot of an earlier one, even after it has taken a lock.
+                let is_mysql = self.dialect().backend() == DbBackend::MySql;
+                let isolation = is_mysql.then_some(IsolationLevel::Serializable);
+                inbox::begin(self, isolation, writer, &[*first]).await
+            }
+            _ => inbox::begin(self, None, writer, messages).await,
         }
-        let guard = format!("{PREVENT_COMMIT}; {}", self.handling_guard());
-        let tx = guard::set(self.begin_handling(None).await?, &guard).await?;
-        let recorded = self.record(&tx, writer, messages).await?;
-        Ok((tx, recorded))
     }
 
     async fn checkpoint(
         &self,
         tx: &DatabaseTransaction,
-        next: Option<(InboxWriter<'_>, MessageKey)>,
+        writer: &InboxWriter,
+        next: Option<MessageKey>,
         lock_wait: Option<Duration>,
     ) -> Result<Option<Recorded>, StoreError> {
         // The limit of MySQL would outlast the transaction.
         let lock_wait = lock_wait.filter(|_| self.dialect().backend() == DbBackend::Postgres);
-        let limited = lock_wait.map(|wait| {
-            format!(
-                "{RENEW_GUARD}; SET LOCAL lock_timeout = {}",
-                wait.as_millis()
-            )
-        });
-        let sql = limited.as_deref().unwrap_or(RENEW_GUARD);
+        let limit =
+            lock_wait.map(|wait| format!("; SET LOCAL lock_timeout = {}", wait.as_millis()));
+        let finish = handler_commit::finish_rows(self, writer);
+        let sql = &format!("{RENEW_GUARD}{finish}{}", limit.unwrap_or_default());
         let checked = match next {
-            Some((writer, message)) => Box::pin(record_guarded(self, tx, sql, writer, message))
+            Some(message) => Box::pin(record_guarded(self, tx, sql, writer, message))
                 .await
                 .map(Some),
             None => tx.execute_unprepared(sql).await.map(|_| None),
@@ -75,41 +65,29 @@ impl SharedTransactionStore for SeaOrm {
         checked.map_err(|error| lost(&error))
     }
 
-    async fn finish_shared(
+    async fn unrecord(
         &self,
         tx: &DatabaseTransaction,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         skipped: &[MessageKey],
     ) -> Result<(), StoreError> {
-        if self.dialect().backend() != DbBackend::Postgres {
-            return Ok(());
+        // Outside the transaction, the DELETE could remove the rows of another process.
+        self.checkpoint(tx, writer, None, None).await?;
+        let list = binds(padded(skipped).count());
+        let sql = format!(
+            "DELETE FROM {} WHERE consumer = ? AND message_id IN ({list}, {list}) AND fingerprint IN ({list})",
+            self.tables().inbox
+        );
+        let mut values = vec![writer.consumer().into()];
+        for column in [
+            MessageKey::id,
+            MessageKey::id_in_source,
+            MessageKey::fingerprint,
+        ] {
+            values.extend(padded(skipped).map(|message| column(message).into()));
         }
-        let sql = format!("{RENEW_GUARD}; {ALLOW_COMMIT}");
-        tx.execute_unprepared(&sql)
-            .await
-            .map_err(|error| lost(&error))?;
-        if !skipped.is_empty() {
-            let deleted = tx
-                .execute_raw(written_by(self, "DELETE", writer, skipped))
-                .await;
-            deleted.map_err(|error| failed(RECORD, &error))?;
-        }
-        Ok(())
-    }
-
-    fn is_autocommit(&self, error: &StoreError, statement_failed: bool) -> bool {
-        let code = cause(error).and_then(DatabaseError::code);
-        let code = code.filter(|_| error.kind() == StoreErrorKind::TransactionLost);
-        // Each code says that the guard is gone.
-        match (self.dialect().backend(), code) {
-            (DbBackend::Postgres, Some("25P01" | "3B001")) => true,
-            (DbBackend::Sqlite, Some("1")) => !statement_failed,
-            // On our own connections, autocommit is off.
-            (DbBackend::MySql, Some("1305")) => {
-                !statement_failed && self.inner.connections.shared()
-            }
-            _ => false,
-        }
+        let deleted = tx.execute_raw(self.sql(&sql, values)).await;
+        deleted.map(drop).map_err(|error| failed(RECORD, &error))
     }
 }
 

@@ -139,6 +139,26 @@ async fn no_layer_hides_an_ended_transaction() {
     running.stop().await.unwrap();
 }
 
+/// The driver rolls back if the `begin` of a savepoint is cancelled. That is not the handler's ROLLBACK.
+async fn a_time_out_among_savepoints_is_an_ordinary_failure(database: Database) {
+    #[handler(consumer = "worker", timeout = Duration::from_millis(100), max_attempts = 3)]
+    async fn nest(_: Job, tx: &sea_orm::DatabaseTransaction) -> Result<(), BoxError> {
+        loop {
+            sea_orm::TransactionTrait::begin(tx).await?.commit().await?;
+        }
+    }
+    let world = World::open(Cell::of(Mode::Plain, database)).await;
+    world.publish(&jobs(6, |_| vec![])).await;
+    let running = world.start_consumer(handlers![nest]).await;
+    world
+        .until("the end", async || world.is_settled().await)
+        .await;
+    running.stop().await.unwrap();
+    world.assert_result([], &["out-of-attempts"; 6]).await;
+}
+
+outbox_tests::test_on!(a_time_out_among_savepoints_is_an_ordinary_failure: postgres, sqlite);
+
 #[tokio::test]
 async fn options_that_contradict_each_other_are_refused() {
     let world = open().await;

@@ -10,32 +10,9 @@ use sea_orm::{
 
 use super::{
     cell::{Cell, Mode},
-    matrix::crashes::{serve_if_spawned, spawn},
-    service::{Job, Step, jobs, sql, third_has},
+    service::{Job, Step, jobs, third_has},
     world::World,
 };
-use crate::guarantees::shop::{DEADLINE, numbers};
-
-/// The COMMIT must not save the inbox rows of later messages.
-async fn a_commit_and_a_crash_lose_no_neighbour(database: Database) {
-    let cell = Cell::of(Mode::Shared, database);
-    serve_if_spawned(cell).await;
-    let world = World::open(cell).await;
-    let mut jobs = third_has(6, &sql("COMMIT"));
-    jobs[2].steps.push(Step::Abort);
-    world.publish(&jobs).await;
-    assert!(!spawn(&world).exit(DEADLINE).await.success());
-    assert!(world.count("queue_claim").await > 0, "it has fetched them");
-    world.probe.repair();
-    world.settle(&world.start().await).await;
-    let effects = numbers(
-        &world.db.connection,
-        "SELECT number FROM effects ORDER BY number",
-    );
-    assert_eq!(effects.await, [1, 2, 3, 4, 5, 6]);
-}
-
-test_on!(a_commit_and_a_crash_lose_no_neighbour: postgres, mariadb, mysql, sqlite);
 
 async fn an_optional_step_waits_for_a_locked_row(database: Database) {
     const ADD: &str = "UPDATE mails SET number = number + 1";

@@ -12,9 +12,9 @@ use sea_orm::ConnectionTrait;
 use uuid::Uuid;
 
 use super::{
-    cell::{Broker, Cell},
+    cell::{Broker, Cell, Mode},
     clock::DelayedNaks,
-    service::Probe,
+    service::{Job, Probe},
 };
 use crate::guarantees::shop::{DEADLINE, connect, numbers};
 
@@ -246,6 +246,33 @@ impl World {
             .collect();
         reasons.sort_unstable();
         assert_eq!(reasons, dead, "{letters:?}");
+    }
+
+    /// Asserts that each job with steps has a dead letter `transaction-ended`, and each other job one effect.
+    pub(super) async fn assert_ended_transactions(&self, jobs: &[Job]) {
+        let (effects, letters) = (self.effects().await, self.dead_letters().await);
+        assert!(
+            letters
+                .iter()
+                .all(|letter| letter.reason == "transaction-ended"),
+            "{letters:?}"
+        );
+        for job in jobs {
+            let effects = effects
+                .iter()
+                .filter(|number| **number == job.number)
+                .count();
+            let letters = letters
+                .iter()
+                .filter(|letter| letter.key == job.key)
+                .count();
+            match (job.steps.is_empty(), effects, letters) {
+                (true, 1, 0) | (false, 0 | 1, 1) => {}
+                // One call had all messages of the batch.
+                (true, 0 | 1, 1) if self.cell.mode == Mode::Batch => {}
+                _ => panic!("{job:?} has {effects} effects and {letters} dead letters"),
+            }
+        }
     }
 
     /// Settles, stops, and asserts the result.

@@ -498,7 +498,8 @@ on_every_database! {
         for number in 1..=3 {
             shop.order(number).await;
         }
-        shop.await_effects([1, 2, 3]).await;
+        // PostgreSQL refuses the handler's COMMIT.
+        shop.await_effects((1..=3).filter(|number| !postgres || *number != 2)).await;
         // Only PostgreSQL dooms a transaction with an error in it; the others go on.
         eventually("the broken one was tried again", DEADLINE, async || script.starts(1) == if postgres { 2 } else { 1 }).await;
         let dead = shop.await_dead_letters(1).await;

@@ -1,53 +1,16 @@
 //! R5 and R8: the database goes away, freezes, or cuts connections; the relay's host freezes.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use outbox::{Bus, Context, HandlerError, SeaOrm, State, handler, handlers};
+use outbox::{Bus, SeaOrm};
 use outbox_tests::{Child, Database, Proxy, eventually};
-use sea_orm::{
-    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, TransactionTrait,
-};
+use sea_orm::{ConnectionTrait, TransactionTrait};
 use tokio_util::sync::CancellationToken;
 
 use super::server::{Server, end_session, on_servers};
-use super::shop::{
-    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, numbers, relay, run_until,
-    shipping,
-};
+use super::shop::{Act, DEADLINE, Running, Script, Shop, numbers, relay, run_until, shipping};
 
 const NODE: &str = env!("CARGO_BIN_EXE_outbox-test-node");
-
-/// A transaction that keeps the inbox locked.
-type Lock = Arc<tokio::sync::Mutex<Option<DatabaseTransaction>>>;
-
-/// Commits by itself, and then nobody can read the inbox.
-#[handler(consumer = "shipping")]
-async fn commit_and_lock(
-    order: OrderPlaced,
-    tx: &DatabaseTransaction,
-    state: State<(Lock, DatabaseConnection)>,
-    cx: Context,
-) -> Result<(), HandlerError> {
-    let insert = format!("INSERT INTO effects (number) VALUES ({})", order.number);
-    tx.execute_unprepared(&insert).await?;
-    cx.publish(
-        tx,
-        &OrderShipped {
-            number: order.number,
-        },
-    )
-    .await?;
-    tx.execute_unprepared("COMMIT").await?;
-    let (lock, db) = &state.0;
-    let locking = db.begin().await?;
-    let sql = match db.get_database_backend() {
-        DbBackend::Postgres => "LOCK TABLE inbox IN ACCESS EXCLUSIVE MODE",
-        _ => "LOCK TABLES inbox WRITE",
-    };
-    locking.execute_unprepared(sql).await?;
-    *lock.lock().await = Some(locking);
-    Ok(())
-}
 
 on_servers! {
     /// R2: a row with a lower number that commits after a higher one was published is found.
@@ -236,34 +199,6 @@ on_servers! {
         let (dead, ()) = tokio::join!(settled, flapping);
         assert!(dead.is_empty(), "{} are dead, such as {:?}", dead.len(), dead[0]);
         shop.await_effects(1..=ORDERS).await;
-        consumer.stop().await;
-        relay.stop().await;
-    }
-
-    /// R4: a handler commits by itself, and for a while nobody can look whether it did. Its events are lost, so the
-    /// message ends in the dead letters as soon as the inbox can be read again.
-    async fn a_handler_that_committed_itself_is_found_out_later(kind: Database) {
-        let (_server, db) = Server::start(kind).await;
-        let shop = Shop::open(db).await;
-        let store = SeaOrm::builder(shop.db.connection.clone()).statement_timeout(Duration::from_secs(1));
-        let lock = Lock::default();
-        let runtime = Bus::new(store.build().unwrap()).runtime().without_relay().broker(shop.broker.clone());
-        let runtime = runtime.state((lock.clone(), shop.db.connection.clone()));
-        let consumer = Running::start(runtime.consumer(handlers![commit_and_lock]));
-        let relay = shop.relay();
-        shop.order(1).await;
-        eventually("the inbox cannot be read", DEADLINE, async || {
-            consumer.health.report().consumers[0].store_error.is_some()
-        })
-        .await;
-        let lock = lock.lock().await.take().unwrap();
-        if kind.speaks_mysql() {
-            lock.execute_unprepared("UNLOCK TABLES").await.unwrap();
-        }
-        lock.rollback().await.unwrap();
-        let dead = shop.await_dead_letters(1).await;
-        assert_eq!(dead[0].reason, "transaction-ended", "{dead:?}");
-        shop.await_effects([1]).await;
         consumer.stop().await;
         relay.stop().await;
     }

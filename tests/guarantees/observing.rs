@@ -172,7 +172,7 @@ on_every_database! {
             let tx = store.begin(Pool::Consumer).await.unwrap();
             let key = |_| MessageKey::new(uuid::Uuid::now_v7(), "shop", "shop.orders.placed", b"{}");
             let keys: Vec<_> = (0..1500).map(key).collect();
-            store.record(&tx, crate::store::support::writer("shipping"), &keys).await.unwrap();
+            store.record(&tx, &outbox_core::store::InboxWriter::new("shipping"), &keys).await.unwrap();
             store.commit(tx).await.unwrap();
             let start = AttemptStart { start: uuid::Uuid::now_v7(), first: false, isolated: false, exclusive_for: Duration::ZERO };
             store.start_attempt("shipping", keys[0].id_in_source(), &start).await.unwrap();

@@ -24,6 +24,21 @@ async fn things(db: &TestDatabase) -> i64 {
 }
 
 on_every_database! {
+    /// SeaORM takes a cancelled `begin` of a savepoint for the end of the whole transaction.
+    async fn a_cancelled_savepoint_leaves_no_transaction_on_its_connection(db: TestDatabase) {
+        run(&db.connection, "CREATE TABLE notes (number BIGINT)").await;
+        let only = outbox_tests::connect(&db.url, 1).await.expect("connect");
+        let store = migrated(outbox::SeaOrm::new(only.clone())).await;
+        for written in 1..=10 {
+            let tx = store.begin(Pool::User).await.expect("begin");
+            drop(futures_util::FutureExt::now_or_never(tx.begin()));
+            store.rollback(tx).await.expect("roll back");
+            run(&only, "INSERT INTO notes VALUES (1)").await;
+            let notes = crate::guarantees::shop::numbers(&db.connection, "SELECT number FROM notes");
+            assert_eq!(notes.await.len(), written);
+        }
+    }
+
     async fn a_transaction_commits_or_rolls_back(db: TestDatabase) {
         let store = store_and_table(&db).await;
         for pool in [Pool::User, Pool::Consumer] {

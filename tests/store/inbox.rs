@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, StoreErrorKind};
 use outbox_core::store::{
-    AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore, MessageKey,
-    Pool, Pruned, Recorded, Store,
+    AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore,
+    InboxWriter, MessageKey, Pool, Pruned, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -14,10 +14,10 @@ use uuid::Uuid;
 use super::support::*;
 
 async fn record_one(store: &SeaOrm, consumer: &str, ids: &[Uuid]) -> Vec<bool> {
-    let tx = store.begin(Pool::Consumer).await.expect("begin");
-    let fresh = store.record_ids(&tx, consumer, ids).await.expect("record");
-    store.commit(tx).await.expect("commit");
-    fresh
+    let keys: Vec<_> = ids.iter().map(key).collect();
+    let recorded = record_all(store, consumer, &keys).await;
+    assert!(!recorded.contains(&Recorded::Unfinished));
+    new(&recorded)
 }
 
 fn end(opened: bool, isolated: bool, counted: bool, error: Option<&str>) -> AttemptEnd {
@@ -78,21 +78,20 @@ on_every_database! {
         for consumer in ["a", "it's", r"back\slash", r"\'; --", "größer", "A"] {
             let id = Uuid::now_v7();
             for (new, end) in [(true, "roll back"), (true, "commit"), (false, "commit")] {
-                let (tx, fresh) = store.begin_recorded_ids(consumer, &[id]).await.expect("begin");
-                assert_eq!(fresh, [new], "{consumer}");
+                let writer = InboxWriter::new(consumer);
+                let (tx, recorded) = store.begin_recorded(&writer, &[key(&id)]).await.expect("begin");
+                assert_eq!(recorded == [Recorded::New], new, "{consumer}");
                 match end {
-                    "commit" => store.commit(tx).await.expect("commit"),
+                    "commit" => store.commit_recorded(tx, &writer).await.expect("commit"),
                     _ => store.rollback(tx).await.expect("roll back"),
                 }
                 assert_eq!(store.is_recorded(consumer, id).await.expect("look up"), end == "commit", "{consumer}");
             }
             assert_eq!(record_one(&store, consumer, &[id]).await, [false], "{consumer}");
         }
-        let ids = [Uuid::now_v7(), Uuid::now_v7()];
-        let (tx, fresh) = store.begin_recorded_ids("a", &ids).await.expect("begin");
-        assert_eq!(fresh, [true, true]);
-        store.commit(tx).await.expect("commit");
-        assert_eq!(record_one(&store, "a", &ids).await, [false, false]);
+        let ids = [(); 250].map(|()| Uuid::now_v7());
+        assert_eq!(record_one(&store, "a", &ids).await, [true; 250]);
+        assert_eq!(record_one(&store, "a", &ids).await, [false; 250]);
     }
 
     /// Its guard is set: what somebody else has ended is not committed, and not said to be.
@@ -101,7 +100,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         let (tx, _) = store.begin_recorded_ids("a", &[id]).await.expect("begin");
         run(&tx, "ROLLBACK").await;
-        let error = store.commit(tx).await.expect_err("it was ended");
+        let error = store.commit_recorded(tx, &InboxWriter::new("a")).await.expect_err("it was ended");
         assert_eq!(error.kind(), StoreErrorKind::TransactionLost, "{error:?}");
         assert!(!store.is_recorded("a", id).await.expect("look up"));
     }
@@ -320,11 +319,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         let key = |source, payload: &str| MessageKey::new(id, source, "placed", payload.as_bytes());
         let (shop, billing, other) = (key("shop", "1"), key("billing", "1"), key("shop", "2"));
-        let record = async |keys: &[MessageKey]| {
-            let (tx, recorded) = store.begin_recorded(writer("a"), keys).await.expect("begin");
-            store.commit(tx).await.expect("commit");
-            recorded
-        };
+        let record = async |keys: &[MessageKey]| record_all(&store, "a", keys).await;
         use Recorded::{Duplicate, New, ReusedId};
         assert_eq!(store.look_up("a", &[shop, billing]).await.expect("look up"), [New, New]);
         assert_eq!(record(&[shop]).await, [New]);
@@ -348,9 +343,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         let record = async |source| {
             let key = MessageKey::new(id, source, "placed", b"{}");
-            let (tx, recorded) = store.begin_recorded(writer("a"), &[key]).await.expect("begin");
-            store.commit(tx).await.expect("commit");
-            recorded[0]
+            record_all(&store, "a", &[key]).await[0]
         };
         assert_eq!(record("shop").await, Recorded::New);
         clock.advance(3 * MINUTE);

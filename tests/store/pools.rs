@@ -97,9 +97,7 @@ on_every_database! {
         proxy.cut().await;
         proxy.restore().await;
         for _ in 0..4 {
-            let (tx, fresh) = store.begin_recorded_ids("a", &[Uuid::now_v7()]).await.expect("begin");
-            assert_eq!(fresh, [true]);
-            store.commit(tx).await.expect("commit");
+            assert_eq!(new(&record_all(&store, "a", &[key(&Uuid::now_v7())]).await), [true]);
         }
     }
 

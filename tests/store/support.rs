@@ -54,18 +54,19 @@ pub trait ById {
     async fn prune_some(&self, age: Duration, limit: u32) -> Result<u64, StoreError>;
 }
 
-pub const fn writer(consumer: &str) -> InboxWriter<'_> {
-    InboxWriter {
-        consumer,
-        transaction: 1,
-    }
+/// Records messages in a transaction of their own, and commits it.
+pub async fn record_all(store: &SeaOrm, consumer: &str, keys: &[MessageKey]) -> Vec<Recorded> {
+    let writer = InboxWriter::new(consumer);
+    let (tx, recorded) = store.begin_recorded(&writer, keys).await.expect("begin");
+    store.commit_recorded(tx, &writer).await.expect("commit");
+    recorded
 }
 
 pub fn key(id: &Uuid) -> MessageKey {
     MessageKey::new(*id, "test", "test", b"{}")
 }
 
-fn new(recorded: &[Recorded]) -> Vec<bool> {
+pub fn new(recorded: &[Recorded]) -> Vec<bool> {
     let is_new = |recorded: &Recorded| *recorded == Recorded::New;
     recorded.iter().map(is_new).collect()
 }
@@ -78,7 +79,9 @@ impl ById for SeaOrm {
         ids: &[Uuid],
     ) -> Result<Vec<bool>, StoreError> {
         let keys: Vec<_> = ids.iter().map(key).collect();
-        Ok(new(&self.record(tx, writer(consumer), &keys).await?))
+        Ok(new(&self
+            .record(tx, &InboxWriter::new(consumer), &keys)
+            .await?))
     }
 
     async fn begin_recorded_ids(
@@ -87,12 +90,14 @@ impl ById for SeaOrm {
         ids: &[Uuid],
     ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError> {
         let keys: Vec<_> = ids.iter().map(key).collect();
-        let (tx, recorded) = self.begin_recorded(writer(consumer), &keys).await?;
+        let (tx, recorded) = self
+            .begin_recorded(&InboxWriter::new(consumer), &keys)
+            .await?;
         Ok((tx, new(&recorded)))
     }
 
     async fn is_recorded(&self, consumer: &str, id: Uuid) -> Result<bool, StoreError> {
-        Ok(self.look_up(consumer, &[key(&id)]).await? == [Recorded::Duplicate])
+        Ok(self.look_up(consumer, &[key(&id)]).await? != [Recorded::New])
     }
 
     async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError> {

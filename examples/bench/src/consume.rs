@@ -210,10 +210,7 @@ async fn bare(world: &World, concurrency: usize, messages: usize, recorded: bool
                     bus.store()
                         .record(
                             &tx,
-                            InboxWriter {
-                                consumer: "by hand",
-                                transaction: 1,
-                            },
+                            &InboxWriter::new("by hand"),
                             &[MessageKey::new(Uuid::now_v7(), "bench", "bench", b"{}")],
                         )
                         .await?;

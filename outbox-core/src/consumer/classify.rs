@@ -7,7 +7,7 @@ use crate::{
     broker::DeadReason,
     error::{BoxError, StoreErrorKind, find},
     handler::{HandlerErrorKind, MissingVersions, marked_kind},
-    middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase},
+    middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
     store::Store,
     telemetry::{Chain, one_line},
 };
@@ -69,6 +69,7 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
     let started = phase != Phase::NotStarted;
     let refused = find::<NotReady>(error).is_some() || find::<Overloaded>(error).is_some();
     match kind {
+        _ if find::<TransactionEnded>(error).is_some() => F::Fatal(DeadReason::TransactionEnded),
         Some(D::Handler(H::Undecodable)) => F::Fatal(DeadReason::Undecodable),
         Some(D::Handler(H::Reject)) => F::Fatal(DeadReason::Rejected),
         Some(D::ReusedId) => F::Fatal(DeadReason::ReusedId),

@@ -23,12 +23,14 @@ use super::{
 use crate::{
     broker::{DeadLetterBroker, DeadReason, Delivered, DeliveryHandle},
     handler::Message,
-    middleware::{DeliveryOutcome, MessageOutcome, Panicked, Progress, Uncommitted},
-    store::{AttemptLog, InboxStore, InboxWriter},
+    middleware::{
+        DeliveryOutcome, MessageOutcome, Panicked, Progress, ROLLBACK_WAIT, TransactionEnded,
+    },
+    store::{AttemptLog, InboxStore},
 };
 
-const TRANSACTION_ENDED: &str = "the handler ended its transaction, with COMMIT, ROLLBACK or a statement that commits \
-    implicitly. A part of its work can be in the database, and its events can be missing";
+/// How long a delivery waits for its rollback during an outage or a stop. Another process may be able to continue.
+const SHORT_ROLLBACK_WAIT: Duration = Duration::from_millis(100);
 
 /// Messages that run together.
 type Group<'a, H> = Vec<Attempt<'a, H>>;
@@ -144,17 +146,21 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         let progress = Progress::new(handler.options.timeout, self.connections.clone());
         progress.state().fetch_permit = fetch_permit;
         let result = self.call(&mut group, handler, &progress).await;
+        let wait = match result.as_ref().map_err(|failure| failure.class) {
+            Err(FailureClass::Outage | FailureClass::Cancelled) => SHORT_ROLLBACK_WAIT,
+            _ => ROLLBACK_WAIT,
+        };
+        progress.until_rolled_back(wait).await;
         let state = std::mem::take(&mut *progress.state());
         drop(state.connection);
         // An isolated message keeps the lock until its end is recorded. Otherwise the next crash would count against it.
         let _isolation = isolated.then_some(isolation);
 
-        let ended = self
-            .ended_by_handler(state.uncommitted, result.as_ref().err())
-            .await;
         let mut fetch_permit = state.fetch_permit;
         let groups = match result {
-            _ if !ended.is_empty() => self.after_ended(group, &ended, result.err()).await,
+            _ if !state.ended.is_empty() => {
+                self.after_ended(group, &state.ended, result.err()).await
+            }
             Ok(outcome) => {
                 drop(run_permit);
                 fetch_permit.take_if(|_| !outcome.messages().contains(&MessageOutcome::Skipped));
@@ -231,40 +237,19 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         }
     }
 
-    /// The messages whose handler has ended its transaction. A redelivery would look like a duplicate, or repeat an
-    /// effect.
-    async fn ended_by_handler(
-        &self,
-        uncommitted: Vec<Uncommitted>,
-        failure: Option<&Failure>,
-    ) -> Vec<Message> {
-        // Another process may reach the database, so the messages do not wait here.
-        let is_outage = failure.is_some_and(|failure| failure.class == FailureClass::Outage);
-        let mut ended = Vec::new();
-        for tx in uncommitted {
-            let writer = InboxWriter {
-                consumer: &self.settings.name,
-                transaction: tx.transaction,
-            };
-            let ask = || self.store.is_committed(writer, tx.messages[0].key);
-            if tx.autocommit || !is_outage && self.until_database_works(ask).await == Some(true) {
-                ended.extend_from_slice(&tx.messages);
-            }
-        }
-        ended
-    }
-
+    /// Dead-letters the messages whose handler has ended its transaction. A retry could repeat an effect.
     async fn after_ended<'a, H: DeliveryHandle>(
         &self,
         group: Group<'a, H>,
         ended: &[Message],
         cause: Option<Failure>,
     ) -> Vec<Group<'a, H>> {
+        let class = FailureClass::Fatal(DeadReason::TransactionEnded);
         let failure = Failure {
-            class: FailureClass::Fatal(DeadReason::TransactionEnded),
-            text: match cause.filter(|cause| !cause.text.is_empty()) {
-                Some(cause) => format!("{TRANSACTION_ENDED}. Then: {}", cause.text),
-                None => TRANSACTION_ENDED.to_owned(),
+            class,
+            text: match cause.filter(|cause| cause.class != class && !cause.text.is_empty()) {
+                Some(cause) => format!("{TransactionEnded}. Then: {}", cause.text),
+                None => TransactionEnded.to_string(),
             },
         };
         let (ended, others): (Vec<_>, Vec<_>) = group

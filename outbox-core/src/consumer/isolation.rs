@@ -1,6 +1,6 @@
 //! Isolation: a message that may have crashed its process runs while no other handler of the runtime does.
 //!
-//! Only a crash during such a run counts against the message.
+//! Only a crash during such a run counts towards `max_crashes`.
 
 use std::{sync::Arc, time::Duration};
 

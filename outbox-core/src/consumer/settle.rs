@@ -15,7 +15,7 @@ use super::{
 use crate::{
     admin::DeadLetterId,
     broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle},
-    middleware::MessageOutcome,
+    middleware::{MessageOutcome, TransactionEnded},
     policy::Backoff,
     store::{AttemptEnd, AttemptLog, Charge, InboxStore, MessageKey, Recorded},
     telemetry::{self, Chain, one_line, short},
@@ -217,8 +217,8 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         &'a self,
         flight: &'a InFlight<H>,
         key: Option<MessageKey>,
-        reason: DeadReason,
-        error: String,
+        mut reason: DeadReason,
+        mut error: String,
         log: AttemptLog,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -227,17 +227,24 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             if let Some(key) = key.filter(|_| self.settings.with_inbox) {
                 let check = || async {
                     let known = self.store.look_up(consumer, &[key]).await?;
-                    // A handler that has ended its transaction leaves an inbox row, too.
+                    // After a handler has ended its transaction, a successful copy can have repeated an effect.
                     if known == [Recorded::Duplicate] && reason != DeadReason::TransactionEnded {
                         return Ok(None);
                     }
                     self.store
                         .add_tombstone(consumer, key, &delivered.origin)
                         .await
-                        .map(Some)
+                        .map(|first| Some((first, known)))
                 };
                 match self.until_database_works(check).await {
-                    Some(Some(first)) => origin = first,
+                    Some(Some((first, known))) => {
+                        origin = first;
+                        if known == [Recorded::Unfinished] && reason != DeadReason::TransactionEnded
+                        {
+                            reason = DeadReason::TransactionEnded;
+                            error = format!("{TransactionEnded}. Then: {error}");
+                        }
+                    }
                     Some(None) => return self.ack(flight).await,
                     None => return self.nak(flight, Duration::ZERO).await,
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::progress::Progress;
+use super::{TransactionEnded, progress::Progress};
 use crate::{
     broker::Origin,
     bus::{Prepare, Provenance, PublishOptions},
@@ -145,11 +145,14 @@ impl Delivery {
     }
 
     /// The messages that are new. `None` if there are none.
-    pub(super) fn only_new(&self, recorded: &[Recorded]) -> Option<Self> {
+    pub(super) fn only_new(&self, recorded: &[Recorded]) -> Result<Option<Self>, TransactionEnded> {
+        if recorded.contains(&Recorded::Unfinished) {
+            return Err(TransactionEnded);
+        }
         let new = self.messages.iter().zip(recorded);
         let new = new.filter(|(_, recorded)| **recorded == Recorded::New);
         let new: Arc<[_]> = new.map(|(message, _)| message.clone()).collect();
-        (!new.is_empty()).then(|| self.of(new))
+        Ok((!new.is_empty()).then(|| self.of(new)))
     }
 }
 
@@ -193,7 +196,7 @@ impl DeliveryOutcome {
     pub(super) fn of(recorded: &[Recorded]) -> Self {
         let outcome = |recorded: &Recorded| match recorded {
             Recorded::New => MessageOutcome::Handled,
-            Recorded::Duplicate | Recorded::ReusedId => MessageOutcome::Duplicate,
+            _ => MessageOutcome::Duplicate,
         };
         Self(recorded.iter().map(outcome).collect())
     }

@@ -113,6 +113,14 @@ pub(crate) struct NotReady(#[source] pub(crate) BoxError);
 #[error("a handler was too slow for a shared transaction, or waited for a lock")]
 pub(crate) struct Contended;
 
+/// An earlier call of the handler has ended its transaction. Another call could repeat an effect.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the handler ended its transaction, with COMMIT, ROLLBACK or a statement that commits implicitly. A part of its \
+     work can be in the database, and its events can be missing"
+)]
+pub(crate) struct TransactionEnded;
+
 /// The text of a panic.
 #[derive(Debug, Clone)]
 pub(crate) struct Panicked(String);

@@ -34,7 +34,7 @@ pub use self::{
 };
 pub(crate) use self::{
     delivery::InboxMode,
-    error::{Contended, NotReady, Panicked},
+    error::{Contended, NotReady, Panicked, TransactionEnded},
     inbox::{inboxes_of, without_inbox},
-    progress::{Phase, Progress, Uncommitted},
+    progress::{Phase, Progress, ROLLBACK_WAIT},
 };

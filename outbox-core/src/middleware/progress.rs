@@ -1,13 +1,22 @@
 //! State that the inbox shares with the executor. It outlives a call that a time-out or a layer cancels.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::{runtime::Handle, time::timeout};
+use tokio_util::task::TaskTracker;
 
 use crate::{
     handler::{Message, Timer},
     store::{ConnectionPermit, ConnectionShare},
 };
+
+/// How long a delivery waits for a rollback. The rollback itself waits for the statement of a cancelled handler.
+pub(crate) const ROLLBACK_WAIT: Duration = Duration::from_secs(5);
 
 /// The progress of one delivery.
 pub(crate) struct Progress {
@@ -15,6 +24,7 @@ pub(crate) struct Progress {
     /// `None` in unit tests, and without an inbox.
     share: Option<ConnectionShare>,
     state: Mutex<State>,
+    rollbacks: OnceLock<TaskTracker>,
 }
 
 #[derive(Default)]
@@ -24,8 +34,10 @@ pub(crate) struct State {
     pub(crate) fetch_permit: Option<Arc<dyn Send + Sync>>,
     /// A connection that was waited for before the layers were called.
     pub(crate) connection: Option<ConnectionPermit>,
-    /// More than one only behind a retry layer.
-    pub(crate) uncommitted: Vec<Uncommitted>,
+    /// The messages of the handler's latest call.
+    pub(crate) called: Arc<[Message]>,
+    /// The messages whose handler has ended its transaction. Its later statements have committed one by one.
+    pub(crate) ended: Vec<Message>,
     /// The message whose call failed in a shared transaction.
     pub(crate) failed: Option<Message>,
     /// The latest error of a statement that the inbox repeats.
@@ -43,22 +55,13 @@ pub(crate) enum Phase {
     Returned,
 }
 
-/// A transaction that a handler has received, and that the inbox has not committed. If its inbox rows exist, the handler
-/// has committed them.
-pub(crate) struct Uncommitted {
-    pub(crate) transaction: i64,
-    /// The messages of the latest call.
-    pub(crate) messages: Arc<[Message]>,
-    /// The transaction had ended, so the handler's later statements have committed one by one.
-    pub(crate) autocommit: bool,
-}
-
 impl Progress {
     pub(crate) fn new(timeout: Duration, share: Option<ConnectionShare>) -> Arc<Self> {
         Arc::new(Self {
             timer: Timer::new(timeout),
             share,
             state: Mutex::default(),
+            rollbacks: OnceLock::new(),
         })
     }
 
@@ -76,13 +79,21 @@ impl Progress {
         Some(self.share.as_ref()?.acquire().await)
     }
 
-    /// Removes a transaction from the uncommitted ones.
-    pub(super) fn untrack(&self, transaction: i64) -> Option<Uncommitted> {
-        let uncommitted = &mut self.state().uncommitted;
-        let index = uncommitted
-            .iter()
-            .position(|tx| tx.transaction == transaction)?;
-        Some(uncommitted.remove(index))
+    /// Runs a rollback in a task, which outlives a cancelled call.
+    pub(super) fn spawn_rollback(&self, rollback: impl Future<Output = ()> + Send + 'static) {
+        if let Ok(runtime) = Handle::try_current() {
+            let tasks = self.rollbacks.get_or_init(TaskTracker::new);
+            tasks.spawn_on(rollback, &runtime);
+            tasks.close();
+        }
+    }
+
+    /// Waits until the rollbacks have updated [`State::ended`]. The handler's time does not pass meanwhile.
+    pub(crate) async fn until_rolled_back(&self, limit: Duration) {
+        if let Some(tasks) = self.rollbacks.get() {
+            let _paused = self.timer.pause();
+            let _ = Box::pin(timeout(limit, tasks.wait())).await;
+        }
     }
 }
 

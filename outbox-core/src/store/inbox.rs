@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::{
     attempts::AttemptStore,
-    message_key::{InboxWriter, MessageKey, Recorded},
+    inbox_writer::InboxWriter,
+    message_key::{MessageKey, Recorded},
     ordering::OrderedStore,
     shared_transaction::SharedTransactionStore,
     tombstones::TombstoneStore,
@@ -30,6 +31,18 @@ pub struct Pruned {
     pub attempts: Option<(SystemTime, Uuid, String)>,
 }
 
+/// How the call of a handler has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
+pub enum CallFailure {
+    /// The handler returned a database error. Some databases end the transaction at such an error.
+    Database,
+    /// The handler's future was dropped. A statement can still be running.
+    Cancelled,
+    /// Any other error, or a panic.
+    Other,
+}
+
 /// Records handled messages in the transactions of their handlers.
 ///
 /// Methods without a transaction run on connections outside the handlers' pool, so that hung
@@ -48,13 +61,16 @@ pub trait InboxStore:
     fn record(
         &self,
         tx: &Self::Tx,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> impl Future<Output = Result<Vec<Recorded>, StoreError>> + Send;
 
     /// Begins a guarded transaction on the handlers' connections and [records](Self::record) in it that
     /// a consumer handles `messages`. Stores can do both in fewer round trips than one after
     /// the other takes.
+    ///
+    /// Only [`commit_recorded`](Self::commit_recorded) completes the transaction. A handler's own COMMIT must fail, or
+    /// leave the rows [`Unfinished`](Recorded::Unfinished).
     ///
     /// # Cancel safety
     ///
@@ -65,9 +81,35 @@ pub trait InboxStore:
     /// As [`begin`](super::Store::begin) and [`record`](Self::record).
     fn begin_recorded(
         &self,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> impl Future<Output = Result<(Self::Tx, Vec<Recorded>), StoreError>> + Send;
+
+    /// Commits a transaction that was begun with `writer`.
+    ///
+    /// # Errors
+    ///
+    /// As [`commit`](super::Store::commit).
+    fn commit_recorded(
+        &self,
+        tx: Self::Tx,
+        writer: &InboxWriter,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Rolls back after a handler's call has failed. Returns whether the handler had ended the transaction, so that its
+    /// later statements have committed one by one.
+    ///
+    /// # Errors
+    ///
+    /// As [`rollback`](super::Store::rollback).
+    fn abort(
+        &self,
+        tx: Self::Tx,
+        failure: CallFailure,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
+    /// Whether `error`, from a checkpoint or a commit, shows the same as `true` from [`abort`](Self::abort).
+    fn is_autocommit(&self, error: &StoreError) -> bool;
 
     /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and
     /// the caller uses [`begin_recorded`](Self::begin_recorded).
@@ -76,17 +118,6 @@ pub trait InboxStore:
         consumer: &str,
         messages: &[MessageKey],
     ) -> impl Future<Output = bool> + Send;
-
-    /// Whether the inbox row that `writer` has written for `message` is committed.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn is_committed(
-        &self,
-        writer: InboxWriter<'_>,
-        message: MessageKey,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
     /// The maximum number of connections for handlers.
     fn handler_connections(&self) -> usize;

@@ -100,15 +100,6 @@ pub enum Identity {
     OtherContent,
 }
 
-/// The consumer and the transaction that write inbox rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InboxWriter<'a> {
-    /// The consumer's name.
-    pub consumer: &'a str,
-    /// A random number per transaction. The rows keep it, which shows later whether this transaction was committed.
-    pub transaction: i64,
-}
-
 /// What the inbox knows of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "store adapters build it")]
@@ -119,4 +110,6 @@ pub enum Recorded {
     Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
+    /// A handler has committed the row, and not the inbox. A part of the handler's work can be missing.
+    Unfinished,
 }

@@ -20,6 +20,7 @@ mod budget;
 mod confirmed;
 mod held;
 mod inbox;
+mod inbox_writer;
 mod journal;
 mod lease;
 mod message_key;
@@ -42,10 +43,11 @@ pub use {
     attempts::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge},
     confirmed::ConfirmedStore,
     held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
-    inbox::{InboxStore, Pruned},
+    inbox::{CallFailure, InboxStore, Pruned},
+    inbox_writer::InboxWriter,
     journal::{ChangedLetter, JournalEntry, JournalStore},
     lease::{Lease, LeaseStore},
-    message_key::{Identity, InboxWriter, MessageKey, Recorded},
+    message_key::{Identity, MessageKey, Recorded},
     ordering::OrderedStore,
     publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},

@@ -194,7 +194,7 @@ impl<S: Store> UnitOfWork<S> {
     /// A commit that has begun runs to its end even if the future is dropped.
     pub async fn commit(self) -> Result<(), StoreError> {
         let store = self.tx.store.clone();
-        self.tx.commit().await?;
+        self.tx.end(|tx| store.commit(tx)).await?;
         if self.written.committed() {
             store.tell_others();
         }
@@ -255,15 +255,19 @@ impl<S: Store> TxGuard<S> {
     pub(crate) fn get(&self) -> &S::Tx {
         match &self.tx {
             Some(tx) => tx,
-            // Proof: only `commit`, `rollback` and `drop` take the transaction, and each consumes the guard.
+            // Proof: only `end`, `rollback` and `drop` take the transaction, and each consumes the guard.
             None => unreachable!("a transaction guard was used after it had been consumed"),
         }
     }
 
-    pub(crate) async fn commit(mut self) -> Result<(), StoreError> {
+    /// Passes the transaction to `end`, which commits it or rolls it back.
+    pub(crate) async fn end<T: Default, F>(mut self, end: impl FnOnce(S::Tx) -> F) -> F::Output
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
         match self.tx.take() {
-            Some(tx) => self.store.commit(tx).await,
-            None => Ok(()),
+            Some(tx) => end(tx).await,
+            None => Ok(T::default()),
         }
     }
 

@@ -4,7 +4,8 @@ use std::{future::Future, time::Duration};
 
 use super::{
     Store,
-    message_key::{InboxWriter, MessageKey, Recorded},
+    inbox_writer::InboxWriter,
+    message_key::{MessageKey, Recorded},
 };
 use crate::error::StoreError;
 
@@ -22,11 +23,12 @@ pub trait SharedTransactionStore: Store {
     /// As [`begin`](Store::begin) and [`record`](super::InboxStore::record).
     fn begin_shared(
         &self,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> impl Future<Output = Result<(Self::Tx, Vec<Recorded>), StoreError>> + Send;
 
-    /// Checks that a guarded transaction is still open and has no error. Then records `next`, if it is given.
+    /// Checks that a guarded transaction is still open and has no error. Then marks the rows of `writer` as finished,
+    /// and records `next`, if it is given.
     ///
     /// `lock_wait` limits how long the later statements of `tx` wait for a lock, if the database can do that.
     ///
@@ -36,26 +38,20 @@ pub trait SharedTransactionStore: Store {
     fn checkpoint(
         &self,
         tx: &Self::Tx,
-        next: Option<(InboxWriter<'_>, MessageKey)>,
+        writer: &InboxWriter,
+        next: Option<MessageKey>,
         lock_wait: Option<Duration>,
     ) -> impl Future<Output = Result<Option<Recorded>, StoreError>> + Send;
 
-    /// Makes a shared transaction ready for its commit. Deletes the inbox rows that `writer` has written for `skipped`.
+    /// Deletes the inbox rows that `writer` has written for `skipped`, whose handlers have not run.
     ///
     /// # Errors
     ///
     /// As [`checkpoint`](Self::checkpoint).
-    fn finish_shared(
+    fn unrecord(
         &self,
         tx: &Self::Tx,
-        writer: InboxWriter<'_>,
+        writer: &InboxWriter,
         skipped: &[MessageKey],
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements can have committed
-    /// one by one, because the transaction had ended.
-    ///
-    /// `statement_failed` says that the handler has returned a database error. Some databases end a transaction at such
-    /// an error.
-    fn is_autocommit(&self, error: &StoreError, statement_failed: bool) -> bool;
 }

@@ -5,6 +5,7 @@
 //! each database, since their speed rests on them.
 
 mod interface;
+pub(crate) mod literal;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod parameters;

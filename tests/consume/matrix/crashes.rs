@@ -3,24 +3,27 @@
 use std::{env, sync::Arc, time::Duration};
 
 use outbox::{Bus, Consumer, handlers};
-use outbox_tests::{Child, connect, eventually};
+use outbox_tests::{Child, Database, connect, eventually};
 
 use crate::{
     consume::{
-        cell::{Cell, matrix},
-        service::{Mail, Probe, Step, send, third_has},
+        cell::{Cell, Mode, matrix},
+        service::{Mail, Probe, Step, send, sql, third_has},
         world::World,
     },
     guarantees::shop::{DEADLINE, connect_to},
 };
 
-matrix!(only_the_message_that_crashes_is_blamed);
+matrix!(
+    only_the_message_that_crashes_is_blamed,
+    a_commit_and_a_crash_lose_nothing,
+);
 
 const DATABASE: &str = "CRASHING_DATABASE_URL";
 const NATS: &str = "CRASHING_NATS_URL";
 
 /// Runs the current test in another process. The test must begin with [`serve_if_spawned`].
-pub(in crate::consume) fn spawn(world: &World) -> Child {
+fn spawn(world: &World) -> Child {
     let nats = world
         .nats
         .as_ref()
@@ -37,11 +40,14 @@ pub(in crate::consume) fn spawn(world: &World) -> Child {
     )
 }
 
+/// The test clock cannot end JetStream's ack wait.
+fn impatient(consumer: Consumer) -> Consumer {
+    consumer.ack_wait(Duration::from_secs(1))
+}
+
 /// In a process from [`spawn`], runs the cell's consumer and a second one, and never returns.
-pub(in crate::consume) async fn serve_if_spawned(cell: Cell) {
+async fn serve_if_spawned(cell: Cell) {
     let Ok(url) = env::var(DATABASE) else { return };
-    // The test clock cannot end JetStream's ack wait.
-    let impatient = |consumer: Consumer| consumer.ack_wait(Duration::from_secs(1));
     let runtime = Bus::new(connect(&url, 2).await.unwrap())
         .runtime()
         .without_relay();
@@ -82,4 +88,30 @@ async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
     }
     assert_eq!(world.count("mails").await, 1);
     world.assert_result([1, 2, 4, 5], &["crashed"]).await;
+}
+
+/// The process dies after a handler's own COMMIT, before the handler has published its event.
+async fn a_commit_and_a_crash_lose_nothing(cell: Cell) {
+    serve_if_spawned(cell).await;
+    let world = World::open(cell).await;
+    let mut jobs = third_has(6, &sql("COMMIT"));
+    jobs[2].steps.push(Step::Abort);
+    world.publish(&jobs).await;
+    assert!(!spawn(&world).exit(DEADLINE).await.success());
+    world.probe.repair();
+    // The other process has written its claims with the real clock.
+    world.advance(Duration::from_mins(10)).await;
+    let running = world.start_consumer(impatient(cell.mode.consumer())).await;
+    if cell.database == Database::Postgres {
+        // The COMMIT was refused.
+        return world.finish(running, 1..=6, &[]).await;
+    }
+    world
+        .until("the end", async || world.is_settled().await)
+        .await;
+    running.stop().await.unwrap();
+    world.assert_ended_transactions(&jobs).await;
+    if cell.mode != Mode::Batch {
+        assert_eq!(world.count("outbox_held").await, 5, "events");
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use outbox_tests::Database;
 
 use crate::consume::{
-    cell::{Cell, Mode, matrix},
+    cell::{Cell, matrix},
     service::{Step, jobs, sql, third_has},
     world::World,
 };
@@ -15,6 +15,7 @@ matrix!(
     copies_have_one_effect,
     a_late_replay_has_no_second_effect,
     an_ended_transaction_is_a_dead_letter,
+    a_rollback_and_a_time_out_repeat_nothing,
     a_burst_of_versions_is_applied_in_order,
 );
 
@@ -102,29 +103,28 @@ async fn an_ended_transaction_is_a_dead_letter(cell: Cell) {
     world.publish(&self::jobs(11, |_| vec![])[10..]).await;
     world.settle(&running).await;
     running.stop().await.unwrap();
-    let (effects, letters) = (world.effects().await, world.dead_letters().await);
+    world.assert_ended_transactions(&jobs).await;
+}
+
+/// The statement after the ROLLBACK commits alone, except on MySQL. A retry must not repeat it.
+async fn a_rollback_and_a_time_out_repeat_nothing(cell: Cell) {
+    let world = World::open(cell).await;
+    let write = "INSERT INTO mails (number) VALUES (1)";
+    world
+        .publish(&jobs(1, |_| vec![sql("ROLLBACK"), sql(write), Step::Hang]))
+        .await;
+    let consumer = cell
+        .mode
+        .consumer()
+        .options(|options| options.timeout(Duration::from_secs(2)).max_attempts(2));
+    let running = world.start_consumer(consumer).await;
+    let letter = world.until_dead().await;
+    running.stop().await.unwrap();
+    let writes = world.count("mails").await;
     assert!(
-        letters
-            .iter()
-            .all(|letter| letter.reason == "transaction-ended"),
-        "{letters:?}"
+        writes == 0 || writes == 1 && letter.reason == "transaction-ended",
+        "{writes} writes, {letter:?}"
     );
-    for job in jobs {
-        let effects = effects
-            .iter()
-            .filter(|number| **number == job.number)
-            .count();
-        let letters = letters
-            .iter()
-            .filter(|letter| letter.key == job.key)
-            .count();
-        match (job.steps.is_empty(), effects, letters) {
-            (true, 1, 0) | (false, 0 | 1, 1) => {}
-            // One call had all messages of the batch.
-            (true, 0 | 1, 1) if cell.mode == Mode::Batch => {}
-            _ => panic!("{job:?} has {effects} effects and {letters} dead letters"),
-        }
-    }
 }
 
 async fn a_burst_of_versions_is_applied_in_order(cell: Cell) {

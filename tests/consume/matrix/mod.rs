@@ -2,7 +2,7 @@
 //!
 //! The consumers have their default settings, unless a test is about an option. `tests/run all matrix::` runs all cells.
 
-pub(super) mod crashes;
+mod crashes;
 mod effects;
 mod failures;
 mod options;

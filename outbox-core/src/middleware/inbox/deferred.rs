@@ -32,7 +32,7 @@ pub(super) async fn handle<S: InboxStore>(
         delivery = with_second_key(&delivery)?;
         recorded = look_up(&session, &delivery).await?;
     }
-    let Some(new) = delivery.only_new(&recorded) else {
+    let Some(new) = delivery.only_new(&recorded)? else {
         return Ok(DeliveryOutcome::of(&recorded));
     };
     let slot = TransactionSlot::lazy(Box::new({
@@ -67,7 +67,6 @@ async fn begin_for_handler<S: InboxStore>(
         let reason = "another process has handled the message meanwhile";
         return Err(StoreError::new(StoreErrorKind::Busy, RECORD, reason));
     }
-    session.track(&delivery);
     Ok(Box::new(tx))
 }
 
@@ -93,7 +92,9 @@ async fn record<S: InboxStore>(
     if session.store().try_record(&delivery.consumer, &keys).await {
         return Ok(());
     }
-    begin(session, delivery).await?.0.commit().await
+    let (tx, _) = begin(session, delivery).await?;
+    tx.end(|tx| session.store().commit_recorded(tx, session.writer()))
+        .await
 }
 
 /// Repeats a write, without a time-out. The handler has had its effect outside the database, and an error would make it

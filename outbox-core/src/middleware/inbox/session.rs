@@ -1,8 +1,7 @@
 //! The steps of one inbox transaction: begin, call the handler, commit.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use tokio::time::timeout;
 use tower::Service;
 
 use crate::{
@@ -10,14 +9,12 @@ use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{Message, Publisher, TransactionSlot},
     middleware::{
-        Delivery, DeliveryError, Phase, Progress, TransactionService, TransactionalDelivery,
-        Uncommitted,
+        Delivery, DeliveryError, Phase, Progress, ROLLBACK_WAIT, TransactionEnded,
+        TransactionService, TransactionalDelivery,
     },
-    store::{InboxStore, InboxWriter, Recorded, TxGuard},
+    store::{CallFailure, InboxStore, InboxWriter, Recorded, TxGuard},
 };
 
-/// How long the check after a handler's failure waits for the database.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
 const STILL_BORROWED: &str = "the transaction is still in use after the handler has returned: do not move a `Context` \
     to another task after `begin`, and give that task a clone";
@@ -27,8 +24,7 @@ const STILL_BORROWED: &str = "the transaction is still in use after the handler 
 pub(super) struct Session<S: InboxStore> {
     bus: Arc<Bus<S>>,
     publisher: Publisher,
-    consumer: Arc<str>,
-    transaction: i64,
+    writer: Arc<InboxWriter>,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -37,9 +33,7 @@ impl<S: InboxStore> Session<S> {
         Self {
             bus: Arc::clone(bus),
             publisher: Publisher::new(Arc::clone(bus)),
-            consumer: Arc::clone(&delivery.consumer),
-            // Not `fastrand`: two processes can give it the same seed.
-            transaction: uuid::Uuid::new_v4().as_u64_pair().1.cast_signed(),
+            writer: Arc::new(InboxWriter::new(Arc::clone(&delivery.consumer))),
             progress: Arc::clone(&delivery.progress),
         }
     }
@@ -48,11 +42,8 @@ impl<S: InboxStore> Session<S> {
         self.bus.store()
     }
 
-    pub(super) fn writer(&self) -> InboxWriter<'_> {
-        InboxWriter {
-            consumer: &self.consumer,
-            transaction: self.transaction,
-        }
+    pub(super) fn writer(&self) -> &InboxWriter {
+        &self.writer
     }
 
     /// Runs `begin` on a connection of the consumer's share.
@@ -65,16 +56,6 @@ impl<S: InboxStore> Session<S> {
         Ok((TxGuard::of(self.store(), tx, permit), recorded))
     }
 
-    /// Notes that the handler of `delivery` gets the transaction.
-    pub(super) fn track(&self, delivery: &Delivery) {
-        self.progress.untrack(self.transaction);
-        self.progress.state().uncommitted.push(Uncommitted {
-            transaction: self.transaction,
-            messages: Arc::clone(&delivery.messages),
-            autocommit: false,
-        });
-    }
-
     /// Calls `inner`, which is ready, in `tx`. Rolls back if the call fails.
     pub(super) async fn call_in(
         &self,
@@ -82,7 +63,6 @@ impl<S: InboxStore> Session<S> {
         delivery: Delivery,
         tx: TxGuard<S>,
     ) -> Result<TxGuard<S>, BoxError> {
-        self.track(&delivery);
         let tx = self
             .call(inner, delivery, TransactionSlot::open(tx))
             .await?;
@@ -96,54 +76,45 @@ impl<S: InboxStore> Session<S> {
         delivery: Delivery,
         slot: Arc<TransactionSlot>,
     ) -> Result<Option<TxGuard<S>>, BoxError> {
-        let request =
-            TransactionalDelivery::new(delivery, self.publisher.clone(), Arc::clone(&slot));
+        // A retry layer can call again.
+        self.progress.until_rolled_back(ROLLBACK_WAIT).await;
+        if !self.progress.state().ended.is_empty() {
+            return Err(TransactionEnded.into());
+        }
+        self.progress.state().called = Arc::clone(&delivery.messages);
+        let mut guard = AbortGuard {
+            session: self,
+            slot: Some(Arc::clone(&slot)),
+            failure: CallFailure::Cancelled,
+        };
+        let request = TransactionalDelivery::new(delivery, self.publisher.clone(), slot);
         let result = inner.call(request).await.and_then(|handled| {
-            let is_ours = Arc::ptr_eq(&handled.0.transaction, &slot);
-            Ok(is_ours.then_some(()).ok_or(OTHER_RESPONSE)?)
+            let is_ours = |slot: &mut _| Arc::ptr_eq(&handled.0.transaction, slot);
+            Ok(guard.slot.take_if(is_ours).ok_or(OTHER_RESPONSE)?)
         });
-        match (
-            result,
-            Arc::into_inner(slot).map(TransactionSlot::into_guard),
-        ) {
-            (Ok(()), tx) => Ok(tx.ok_or(STILL_BORROWED)?),
-            (Err(error), Some(Some(tx))) => {
-                Box::pin(self.abort(tx, &error)).await;
-                Err(error)
-            }
-            (Err(error), _) => Err(error),
+        let error = match result {
+            Ok(slot) => return Ok(Arc::into_inner(slot).ok_or(STILL_BORROWED)?.into_guard()),
+            Err(error) => error,
+        };
+        // Otherwise a layer has cancelled the handler.
+        if self.progress.state().phase == Phase::Returned {
+            guard.failure = match self.store().classify(error.as_ref()) {
+                None | Some(StoreErrorKind::TransactionLost) => CallFailure::Other,
+                Some(_) => CallFailure::Database,
+            };
+            drop(guard);
+            self.progress.until_rolled_back(ROLLBACK_WAIT).await;
         }
-    }
-
-    /// Rolls back after `error`, and finds out whether the transaction was still open.
-    async fn abort(&self, tx: TxGuard<S>, error: &BoxError) {
-        // After a layer's time-out, a statement can still be running. The dropped guard rolls back in the background.
-        if self.progress.state().phase != Phase::Returned {
-            return;
-        }
-        let _paused = self.progress.timer.pause();
-        let kind = self.store().classify(error.as_ref());
-        let statement_failed = kind.is_some_and(|kind| kind != StoreErrorKind::TransactionLost);
-        match timeout(CHECK_TIMEOUT, self.store().checkpoint(tx.get(), None, None)).await {
-            Err(_) => return,
-            Ok(Ok(_)) => drop(self.progress.untrack(self.transaction)),
-            Ok(Err(lost)) => self.note_autocommit(&lost, statement_failed),
-        }
-        roll_back(tx).await;
+        Err(error)
     }
 
     /// Converts the error of a checkpoint or a commit that follows a successful call.
     pub(super) fn failed(&self, error: StoreError) -> DeliveryError {
-        self.note_autocommit(&error, false);
-        error.into()
-    }
-
-    fn note_autocommit(&self, error: &StoreError, statement_failed: bool) {
-        if self.store().is_autocommit(error, statement_failed) {
-            for tx in &mut self.progress.state().uncommitted {
-                tx.autocommit |= tx.transaction == self.transaction;
-            }
+        if self.store().is_autocommit(&error) {
+            let state = &mut *self.progress.state();
+            state.ended.extend_from_slice(&state.called);
         }
+        error.into()
     }
 
     /// Lets the consumer fetch the next message.
@@ -153,18 +124,37 @@ impl<S: InboxStore> Session<S> {
 
     pub(super) async fn commit(&self, tx: TxGuard<S>) -> Result<(), DeliveryError> {
         let _paused = self.progress.timer.pause();
-        // Before the commit, which continues if this future is dropped.
-        let tracked = self.progress.untrack(self.transaction);
-        if let Err(error) = tx.commit().await {
-            if error.kind() != StoreErrorKind::CommitUnknown {
-                self.progress.state().uncommitted.extend(tracked);
-            }
-            return Err(self.failed(error));
-        }
+        let committed = tx.end(|tx| self.store().commit_recorded(tx, &self.writer));
+        committed.await.map_err(|error| self.failed(error))?;
         if self.publisher.was_used() {
             self.bus.notify_relay();
         }
         Ok(())
+    }
+}
+
+/// Rolls back when a call fails or is cancelled, and notes whether the handler had ended its transaction.
+struct AbortGuard<'a, S: InboxStore> {
+    session: &'a Session<S>,
+    slot: Option<Arc<TransactionSlot>>,
+    failure: CallFailure,
+}
+
+impl<S: InboxStore> Drop for AbortGuard<'_, S> {
+    fn drop(&mut self) {
+        let slot = self.slot.take().and_then(Arc::into_inner);
+        let Some(tx) = slot.and_then(TransactionSlot::into_guard::<S>) else {
+            return;
+        };
+        let (session, failure) = (self.session.clone(), self.failure);
+        let messages = Arc::clone(&session.progress.state().called);
+        self.session.progress.spawn_rollback(async move {
+            match tx.end(|tx| session.store().abort(tx, failure)).await {
+                Ok(true) => session.progress.state().ended.extend_from_slice(&messages),
+                Ok(false) => {}
+                Err(error) => log_failed_rollback(&error),
+            }
+        });
     }
 }
 
@@ -182,6 +172,10 @@ pub(super) fn with_second_key(delivery: &Delivery) -> Result<Delivery, DeliveryE
 
 pub(super) async fn roll_back<S: InboxStore>(tx: TxGuard<S>) {
     if let Err(error) = tx.rollback().await {
-        tracing::debug!(%error, "a handler's transaction could not be rolled back; the database rolls it back when the connection closes");
+        log_failed_rollback(&error);
     }
+}
+
+fn log_failed_rollback(error: &StoreError) {
+    tracing::debug!(%error, "a handler's transaction could not be rolled back; the database rolls it back when the connection closes");
 }

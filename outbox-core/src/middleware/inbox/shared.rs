@@ -20,7 +20,8 @@ use crate::{
     error::BoxError,
     handler::Message,
     middleware::{
-        Contended, Delivery, DeliveryError, DeliveryOutcome, MessageOutcome, TransactionService,
+        Contended, Delivery, DeliveryError, DeliveryOutcome, MessageOutcome, TransactionEnded,
+        TransactionService,
     },
     store::{InboxStore, Recorded, TxGuard},
     telemetry,
@@ -55,9 +56,11 @@ pub(super) async fn handle<S: InboxStore>(
             }
         }
         if done > 0 {
-            let unrecorded = (done == recorded.len()).then_some((writer, message.key));
+            let unrecorded = (done == recorded.len()).then_some(message.key);
             let lock_wait = (done == 1).then_some(LONGEST_LOCK_WAIT);
-            let checked = store.checkpoint(tx.get(), unrecorded, lock_wait).await;
+            let checked = store
+                .checkpoint(tx.get(), writer, unrecorded, lock_wait)
+                .await;
             recorded.extend(checked.map_err(|error| session.failed(error))?);
         }
         match recorded.get(done) {
@@ -69,6 +72,7 @@ pub(super) async fn handle<S: InboxStore>(
                 last_call = Some(began.elapsed());
             }
             Some(Recorded::Duplicate) => {}
+            Some(Recorded::Unfinished) => return Err(TransactionEnded.into()),
             _ => return Err(DeliveryError::reused_id(&message.envelope).into()),
         }
         done += 1;
@@ -81,8 +85,10 @@ pub(super) async fn handle<S: InboxStore>(
     let skipped = keys.iter().zip(&recorded).skip(done);
     let skipped = skipped.filter(|(_, recorded)| **recorded == Recorded::New);
     let skipped: Vec<_> = skipped.map(|(key, _)| *key).collect();
-    let finished = store.finish_shared(tx.get(), writer, &skipped).await;
-    finished.map_err(|error| session.failed(error))?;
+    if !skipped.is_empty() {
+        let deleted = store.unrecord(tx.get(), writer, &skipped).await;
+        deleted.map_err(|error| session.failed(error))?;
+    }
     session.commit(tx).await?;
     let mut outcome = DeliveryOutcome::of(&recorded[..done]);
     outcome.0.resize(keys.len(), MessageOutcome::Skipped);
@@ -103,9 +109,9 @@ async fn call<S: InboxStore>(
     let result = if let Some(limit) = limit {
         // Biased: a busy process can see the deadlock's error and the limit at the same time.
         tokio::select! {
-                    biased;
-                    () = limit => Err(Contended.into()),
-                    result = calling => result,
+            biased;
+            () = limit => Err(Contended.into()),
+            result = calling => result,
         }
     } else {
         calling.await

@@ -22,7 +22,7 @@ pub(super) async fn handle<S: InboxStore>(
         let again = store.record(tx.get(), writer, &delivery.keys()).await;
         recorded = again.map_err(DeliveryError::from)?;
     }
-    match delivery.only_new(&recorded) {
+    match delivery.only_new(&recorded)? {
         Some(new) => {
             let tx = session.call_in(&mut inner, new, tx).await?;
             session.fetch_next();

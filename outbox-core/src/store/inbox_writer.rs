@@ -1,0 +1,38 @@
+//! What a store remembers during one inbox transaction.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+/// The consumer of an inbox transaction, and the rows that the transaction has still to mark as finished.
+#[derive(Debug)]
+pub struct InboxWriter {
+    consumer: Arc<str>,
+    unfinished: Mutex<Vec<Uuid>>,
+}
+
+impl InboxWriter {
+    /// A writer for the consumer with this name.
+    pub fn new(consumer: impl Into<Arc<str>>) -> Self {
+        Self {
+            consumer: consumer.into(),
+            unfinished: Mutex::default(),
+        }
+    }
+
+    /// The consumer's name.
+    pub fn consumer(&self) -> &str {
+        &self.consumer
+    }
+
+    /// Notes that the row with this message id was inserted as [unfinished](super::Recorded::Unfinished).
+    pub fn add_unfinished(&self, id: Uuid) {
+        self.unfinished.lock().push(id);
+    }
+
+    /// Removes and returns the message ids of the unfinished rows.
+    pub fn take_unfinished(&self) -> Vec<Uuid> {
+        std::mem::take(&mut self.unfinished.lock())
+    }
+}
