@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox_core::error::StoreError;
-use sea_orm::{ConnectionTrait, DbBackend, Statement, Value};
+use sea_orm::{ConnectionTrait, DbBackend, ExecResult, Statement, Value};
 use uuid::Uuid;
 
 use crate::{
     batches::Batches,
     clock::duration_micros,
-    dialect::{Column, Items, binds, padded},
+    dialect::{Column, Items, binds, literal, padded},
     rows,
     store::{CoalescingQueue, SeaOrm},
 };
 
 /// Rows per statement.
 const ROWS: usize = 256;
+/// An INSERT of up to so many rows is never split. This covers the default concurrency.
+const UNSPLIT: usize = 16;
 /// No handler waits for `Clear`, so it can wait for more rows.
 const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 
@@ -94,36 +96,58 @@ async fn run(
     let mut done = 0;
     while !rows.is_empty() {
         let size = match step {
-            Step::Start(_) | Step::Record => store.dialect().chunk(rows.len()),
-            Step::IsNew | Step::Clear => rows.len(),
+            Step::Start(_) | Step::Record if rows.len() > UNSPLIT => {
+                store.dialect().chunk(rows.len())
+            }
+            _ => rows.len(),
         };
         let statement = statement(store, step, consumer, &rows[..size]);
         rows = &rows[size..];
-        let overflow = store.inner.connections.overflow();
         done += if step == Step::IsNew {
-            let found = match overflow {
-                Some(pool) => {
-                    store
-                        .bounded(operation, pool.query_all_raw(statement))
-                        .await?
-                }
-                None => store.query(operation, statement).await?,
-            };
-            let new = found.first().and_then(|row| rows::int(row, 0));
-            new.map_or(0, i64::cast_unsigned)
+            count(store, operation, statement).await?
         } else {
-            let result = match overflow {
-                Some(pool) => {
-                    store
-                        .bounded(operation, pool.execute_raw(statement))
-                        .await?
-                }
-                None => store.execute(operation, statement).await?,
-            };
-            result.rows_affected()
+            write(store, operation, statement).await?.rows_affected()
         };
     }
     Ok(done)
+}
+
+async fn count(
+    store: &SeaOrm,
+    operation: &'static str,
+    statement: Statement,
+) -> Result<u64, StoreError> {
+    let found = match store.inner.connections.overflow() {
+        // Without autocommit, a query would leave a transaction open.
+        Some(pool) if statement.db_backend != DbBackend::MySql => {
+            store
+                .bounded(operation, pool.query_all_raw(statement))
+                .await?
+        }
+        _ => store.query(operation, statement).await?,
+    };
+    let count = found.first().and_then(|row| rows::int(row, 0));
+    Ok(count.map_or(0, i64::cast_unsigned))
+}
+
+async fn write(
+    store: &SeaOrm,
+    operation: &'static str,
+    statement: Statement,
+) -> Result<ExecResult, StoreError> {
+    if let Some(pool) = store.inner.connections.overflow() {
+        if statement.db_backend != DbBackend::MySql {
+            return store.bounded(operation, pool.execute_raw(statement)).await;
+        }
+        if let Some(sql) = literal::inline(&statement) {
+            // The guard of the next handler turns autocommit off again.
+            let sql = format!("SET autocommit = 1; {sql}");
+            return store
+                .bounded(operation, pool.execute_unprepared(&sql))
+                .await;
+        }
+    }
+    store.execute(operation, statement).await
 }
 
 fn statement(store: &SeaOrm, step: Step, consumer: &str, rows: &[(Uuid, Uuid)]) -> Statement {

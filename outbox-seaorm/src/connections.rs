@@ -119,14 +119,14 @@ impl Connections {
 
     /// The handlers' pool, if the system's pool is exhausted and handlers use less than half of theirs.
     ///
-    /// Only on PostgreSQL: on MySQL, the handlers' connections have autocommit off.
+    /// On MySQL, its connections can have autocommit off. SQLite gains nothing from more connections.
     pub(crate) fn overflow(&self) -> Option<DatabaseConnection> {
         let in_use = |pool: &DatabaseConnection| {
             let PoolSize { open, idle, .. } = size(pool);
             (open as usize).saturating_sub(idle)
         };
         let is_needed = !self.limits.shared
-            && self.user.get_database_backend() == sea_orm::DbBackend::Postgres
+            && !is_sqlite(&self.user)
             && in_use(&self.system()) >= self.limits.system as usize;
         is_needed
             .then(|| self.consumers())

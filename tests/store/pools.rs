@@ -357,3 +357,44 @@ fn private_memory(connections: u32) -> sea_orm::DatabaseConnection {
     let pool = options.connect_lazy_with(sea_orm::sqlx::sqlite::SqliteConnectOptions::new());
     sea_orm::SqlxSqliteConnector::from_sqlx_sqlite_pool(pool)
 }
+
+/// The system's only connection waits for a lock. The handlers' connection has had a transaction, which turns autocommit
+/// off on MySQL.
+async fn a_row_that_overflows_to_the_handlers_pool_is_committed(kind: outbox_tests::Database) {
+    use outbox_core::store::InboxStore;
+    use sea_orm::TransactionTrait;
+
+    let db = kind.fresh().await;
+    let store = SeaOrm::builder(db.connection.clone()).max_connections(6);
+    let store = migrated(store.build().expect("a store")).await;
+    let [locked, first, second] = [(); 3].map(|()| Uuid::now_v7());
+    record_all(&store, "a", &[key(&first)]).await;
+    store.start("a", locked, false).await.expect("start");
+    let lock = db.connection.begin().await.expect("begin");
+    run(&lock, "UPDATE inbox_attempt SET attempts = 1").await;
+    let waiting = match kind.speaks_mysql() {
+        true => {
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'UPDATE%'"
+        }
+        false => {
+            "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+        }
+    };
+    let recording = async {
+        outbox_tests::eventually("the wait", MINUTE, async || {
+            number(&db.connection, waiting).await > 0
+        })
+        .await;
+        assert!(store.try_record("a", &[key(&second)]).await);
+        assert_eq!(
+            number(&db.connection, "SELECT COUNT(*) FROM inbox").await,
+            2
+        );
+        lock.rollback().await.expect("roll back");
+    };
+    let (started, ()) = tokio::join!(store.start("a", locked, false), recording);
+    started.expect("start");
+    assert!(store.is_recorded("a", second).await.expect("look up"));
+}
+
+outbox_tests::test_on!(a_row_that_overflows_to_the_handlers_pool_is_committed: postgres, mariadb, mysql);

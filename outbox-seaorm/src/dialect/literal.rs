@@ -1,6 +1,6 @@
 //! SQL literals. Only statements without parameters can be sent together.
 
-use sea_orm::DbBackend;
+use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
 pub(crate) fn id(backend: DbBackend, id: Uuid) -> String {
@@ -22,4 +22,22 @@ pub(crate) fn text(backend: DbBackend, text: &str) -> String {
         }
         _ => format!("'{}'", text.replace('\'', "''")),
     }
+}
+
+/// The text of `statement` with a literal for each `?`. `None` if a value is not an id, a text or a number.
+///
+/// SeaORM's `to_string` escapes texts with backslashes, which is wrong under MySQL's `NO_BACKSLASH_ESCAPES`.
+pub(crate) fn inline(statement: &Statement) -> Option<String> {
+    let mut parts = statement.sql.split('?');
+    let mut sql = parts.next()?.to_owned();
+    for value in statement.values.as_ref()?.iter() {
+        sql += &match value {
+            Value::Uuid(Some(value)) => id(statement.db_backend, *value),
+            Value::String(Some(value)) => text(statement.db_backend, value),
+            Value::BigInt(Some(value)) => value.to_string(),
+            _ => return None,
+        };
+        sql += parts.next()?;
+    }
+    parts.next().is_none().then_some(sql)
 }
