@@ -7,6 +7,7 @@ use outbox_core::broker::{
     ConsumerSpec, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle, History,
     SubscribingBroker, Subscription,
 };
+use outbox_seaorm::{DatabaseBroker, DatabaseDelivery};
 use outbox_tests::{TestDatabase, on_every_database};
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +19,11 @@ struct StepTaken {
     key: String,
 }
 
-/// The first message of a key dies. An operator replays it, and then a process terminates its delivery.
-async fn replay_before_termination(db: &TestDatabase, is_blocked_already: bool) {
+/// Runs `before` for the first of two messages of a key, and terminates its delivery. Returns the next deliveries.
+async fn next_after_termination(
+    db: &TestDatabase,
+    before: impl AsyncFnOnce(&DatabaseBroker, DeadLetter, &DatabaseDelivery),
+) -> Vec<u64> {
     let bus = Bus::new(store(db).await);
     let broker = bus.broker();
     let spec = ConsumerSpec {
@@ -55,25 +59,38 @@ async fn replay_before_termination(db: &TestDatabase, is_blocked_already: bool) 
         first_failed_at: None,
         dead_at: SystemTime::now(),
     };
-    let number = broker.dead_letter(&letter).await.unwrap();
-    if is_blocked_already {
-        first.handle.terminate("rejected").await.unwrap();
-    }
-    assert!(broker.replay(number).await.unwrap());
+    before(&broker, letter, &first.handle).await;
     first.handle.terminate("rejected").await.unwrap();
-
     let next = subscription.pull_within(2, MINUTE).await.unwrap();
-    let next: Vec<_> = next.iter().map(|next| next.origin.sequence).collect();
-    assert_eq!(next, [first.origin.sequence]);
+    next.iter().map(|next| next.origin.sequence).collect()
 }
 
 on_every_database! {
     async fn an_early_replay_keeps_the_order_of_its_key(db: TestDatabase) {
-        replay_before_termination(&db, false).await;
+        let next = next_after_termination(&db, async |broker, letter, _| {
+            let number = broker.dead_letter(&letter).await.unwrap();
+            assert!(broker.replay(number).await.unwrap());
+        });
+        assert_eq!(next.await, [1]);
     }
 
     /// Two processes had the message, because one was frozen beyond the ack wait.
     async fn a_late_termination_does_not_delete_a_replayed_message(db: TestDatabase) {
-        replay_before_termination(&db, true).await;
+        let next = next_after_termination(&db, async |broker, letter, delivery| {
+            let number = broker.dead_letter(&letter).await.unwrap();
+            delivery.terminate("rejected").await.unwrap();
+            assert!(broker.replay(number).await.unwrap());
+        });
+        assert_eq!(next.await, [1]);
+    }
+
+    /// The original has died before, and an operator has released its key. The copy has another id in the broker.
+    async fn a_copy_of_a_dead_message_does_not_return(db: TestDatabase) {
+        let next = next_after_termination(&db, async |broker, mut letter, _| {
+            letter.origin.sequence = 100;
+            letter.message.id = Default::default();
+            broker.dead_letter(&letter).await.unwrap();
+        });
+        assert_eq!(next.await, [2]);
     }
 }

@@ -139,17 +139,20 @@ impl Queue {
             tx.commit().await?;
             return Ok(true);
         }
+        // The dead letter and the tombstone of a copy have the origin of the message that died first.
         let sql = format!(
-            "SELECT 1 FROM {} AS m JOIN {} AS d ON d.consumer = m.consumer AND d.message_id = m.message_id \
-             WHERE m.consumer = ? AND m.seq = ? AND d.payload = m.payload \
-             AND (d.origin_seq <> m.origin_seq OR d.stored_at <> m.stored_at)",
-            tables.queue_message, tables.queue_dead
+            "SELECT 1 FROM {} AS m JOIN {} AS d ON d.consumer = m.consumer AND d.payload = m.payload \
+             WHERE m.consumer = ? AND m.seq = ? AND (d.origin_seq <> m.origin_seq OR d.stored_at <> m.stored_at) \
+             AND NOT EXISTS (SELECT 1 FROM {} AS t \
+               WHERE t.consumer = m.consumer AND t.origin_seq = m.origin_seq AND t.stored_at = m.stored_at) LIMIT 1",
+            tables.queue_message, tables.queue_dead, tables.tombstone
         );
         let originals = tx
             .query(self.store.sql(&sql, vec![name, seq.into()]))
             .await?;
         if originals.is_empty() {
-            // The dead letter was replayed meanwhile. Deleting the message would lose it, or let later ones overtake it.
+            // The dead letter was replayed or discarded meanwhile. After a replay, deleting the message would lose it, or
+            // let later ones overtake it.
             deliver_again(self, &tx, seq).await?;
         }
         tx.commit().await?;
