@@ -7,10 +7,12 @@ use futures_util::StreamExt;
 use outbox::{
     Broker, Bus, Consumer, DeadKeyPolicy, HandlerError, Runtime, State, handler, handlers,
 };
-use outbox_tests::{TestDatabase, eventually, on_every_database};
+use outbox_tests::{Database, Proxy, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
 
-use super::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, relay};
+use super::shop::{
+    Act, DEADLINE, OrderPlaced, Running, Script, Shop, await_count, connect_to, relay,
+};
 
 /// Writes each order with the one before it of the same customer, as this transaction sees it.
 #[handler(consumer = "following", backoff = outbox::Backoff::fixed(Duration::from_millis(50)))]
@@ -283,4 +285,61 @@ on_every_database! {
         running.stop().await;
         shop.await_empty("queue_claim").await;
     }
+}
+
+/// The process that moves the messages keeps its database, so it could renew its lease.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_loses_nats_does_not_stop_an_ordered_consumer() {
+    let shop = open(Database::Postgres.fresh().await).await;
+    let (script, url) = (Script::always_ship(), shop.nats.nats().url());
+    let proxy = Proxy::start(url).await;
+    let relay = shop.relay();
+    let runtime = shop.bus.runtime().without_relay().state(script.clone());
+    let runtime = runtime.broker(connect_to(&proxy.through(url)).await);
+    let cut_off = Running::start(runtime.consumer(following()));
+    shop.order_for(1, Some("a")).await;
+    await_steps(&shop, "a", &[1]).await;
+    let other = shop.consumer(&script, following());
+    proxy.cut().await;
+    for number in 2..=5 {
+        shop.order_for(number, Some("a")).await;
+    }
+    await_steps(&shop, "a", &[1, 2, 3, 4, 5]).await;
+    other.stop().await;
+    proxy.restore().await;
+    shop.order_for(6, Some("a")).await;
+    await_steps(&shop, "a", &[1, 2, 3, 4, 5, 6]).await;
+    cut_off.stop().await;
+    relay.stop().await;
+}
+
+/// The last process without `.ordered()` has left large batches unacknowledged.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ordered_consumer_collects_many_unacknowledged_messages() {
+    const ORDERS: i64 = 400;
+    let shop = open(Database::Postgres.fresh().await).await;
+    let script = Script::always_ship();
+    let relay = shop.relay();
+    let running = shop.consumer(&script, following());
+    shop.order_for(1, Some("first")).await;
+    await_steps(&shop, "first", &[1]).await;
+    shop.await_settled("following").await;
+    running.stop().await;
+    for number in 2..=ORDERS {
+        shop.order_for(number, Some(&(number % 50).to_string()))
+            .await;
+    }
+    shop.await_messages(ORDERS).await;
+    relay.stop().await;
+    let jetstream = shop.nats.nats().jetstream().await;
+    let durable = jetstream
+        .get_consumer_from_stream::<Config, _, _>("following", "SHOP")
+        .await
+        .unwrap();
+    let held = durable.fetch().max_messages(350).messages().await.unwrap();
+    assert_eq!(held.count().await, 350);
+    let running = shop.consumer(&script, following());
+    await_count("all effects", ORDERS, async || shop.count("steps").await).await;
+    await_steps(&shop, "7", &Vec::from_iter((7..=ORDERS).step_by(50))).await;
+    running.stop().await;
 }

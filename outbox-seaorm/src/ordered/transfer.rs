@@ -63,6 +63,7 @@ impl<S: Subscription> Transfer<S> {
             ack_wait: spec.ack_wait,
             source,
             held: Vec::new(),
+            answered: Instant::now(),
             pending: Arc::clone(&pending),
         };
         Self {
@@ -122,6 +123,8 @@ struct Mover<S: Subscription> {
     source: S,
     /// Messages that were received and are not moved.
     held: Vec<Delivered<S::Handle>>,
+    /// When the broker last answered.
+    answered: Instant,
     pending: Arc<Mutex<Pending>>,
 }
 
@@ -130,6 +133,10 @@ impl<S: Subscription> Mover<S> {
         let mut error = None;
         while error.is_none() && !stop.is_cancelled() {
             error = self.lead(&stop).await.err();
+            if error.is_none() && self.is_cut_off() {
+                // The other processes get the first chance.
+                stop.run_until_cancelled(sleep(STANDBY * 3)).await;
+            }
         }
         (self, error)
     }
@@ -162,6 +169,7 @@ impl<S: Subscription> Mover<S> {
         stop: &CancellationToken,
     ) -> Result<(), BrokerError> {
         let renewal = LEASE.min(self.ack_wait) / 3;
+        self.answered = Instant::now();
         let (mut renewed, mut moved) = (Instant::now(), Instant::now());
         loop {
             let has_all = tokio::select! {
@@ -182,6 +190,18 @@ impl<S: Subscription> Mover<S> {
                 Ok(()) => renewed = Instant::now(),
                 Err(error) if error.kind() == StoreErrorKind::Fenced => return Ok(()),
                 Err(error) => return Err(self.failed(error)),
+            }
+            // A pull waits for a lost connection without an error.
+            if self.answered.elapsed() > LEASE / 3 {
+                stop.run_until_cancelled(timeout(LEASE / 3, self.ask_broker()))
+                    .await;
+            }
+            if self.is_cut_off() {
+                tracing::warn!(
+                    consumer = self.consumer,
+                    "the broker does not answer; another process can take over the ordered consumer"
+                );
+                return Ok(());
             }
             if self.held.is_empty() {
                 moved = Instant::now();
@@ -207,16 +227,34 @@ impl<S: Subscription> Mover<S> {
             self.hold(more);
         }
         // A broker that is away does not stop the handling of what is in the queue.
-        if let Ok(pending) = self.source.pending().await {
-            self.tell(pending);
-            if pending.unsettled <= self.held.len() as u64 {
-                return Ok(true);
-            }
+        if let Some(pending) = self.ask_broker().await
+            && pending.unsettled <= self.held.len() as u64
+        {
+            return Ok(true);
         }
         sleep(MISSING).await;
-        let missing = self.source.pull_waiting(1).await?;
-        self.hold(missing);
-        Ok(false)
+        // Redeliveries come first. New messages would only fill the memory while others are missing.
+        let mut demand = 1;
+        loop {
+            let (before, more) = (self.held.len(), self.source.pull_waiting(demand).await?);
+            let has_new = more.iter().any(|delivered| delivered.deliveries == 1);
+            self.hold(more);
+            if has_new || self.held.len() == before {
+                return Ok(false);
+            }
+            demand = MESSAGES.min(demand * 2);
+        }
+    }
+
+    async fn ask_broker(&mut self) -> Option<Pending> {
+        let pending = self.source.pending().await.ok()?;
+        self.answered = Instant::now();
+        self.tell(pending);
+        Some(pending)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.answered.elapsed() > LEASE
     }
 
     fn tell(&self, pending: Pending) {
