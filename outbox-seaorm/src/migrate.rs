@@ -28,19 +28,26 @@ impl SeaOrm {
     /// tables are up to date, it changes nothing, and needs no right to create tables. On SQLite it switches the file
     /// to WAL mode.
     ///
+    /// A statement that waits for a table's lock also blocks the table's writers. So each wait is limited to 1.2 s on
+    /// PostgreSQL and 1 s on MySQL. The migration then pauses, and tries again.
+    ///
     /// # Errors
     ///
-    /// The database refused a statement, or was busy for a minute.
+    /// A table of the application has one of outbox's names, the database refused a statement, or a table was locked
+    /// for a minute.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         self.check_connection(MIGRATE)?;
         let began = Instant::now();
         loop {
             match self.migrate_now().await {
-                // SQLite does not wait for others when it changes the mode of a file.
                 Err(error)
                     if error.kind() == StoreErrorKind::Busy && began.elapsed() < PATIENCE =>
                 {
-                    let pause = Duration::from_millis(fastrand::u64(5..=50));
+                    let pause = Duration::from_millis(match self.dialect().backend() {
+                        // SQLite does not wait for others when it changes the mode of a file.
+                        DbBackend::Sqlite => fastrand::u64(5..=50),
+                        _ => fastrand::u64(3000..=5000),
+                    });
                     tokio::time::sleep(pause).await;
                 }
                 done => return done,
@@ -51,8 +58,7 @@ impl SeaOrm {
     async fn migrate_now(&self) -> Result<(), StoreError> {
         let (dialect, tables) = (self.dialect(), self.tables());
         let system = self.inner.connections.system();
-        let pending = pending(self).await;
-        if pending.map_err(|error| failed(MIGRATE, &error))?.is_empty() {
+        if pending(self, MIGRATE).await?.is_empty() {
             return Ok(());
         }
         if let Some(prepare) = dialect.prepare() {
@@ -129,7 +135,8 @@ impl SeaOrmBuilder {
     ///
     /// # Errors
     ///
-    /// The database refused a statement, or its feature of this crate is not enabled.
+    /// A table of the application has one of outbox's names, the database refused a statement, or its
+    /// feature of this crate is not enabled.
     pub async fn migrate_with(&self, connection: &impl ConnectionTrait) -> Result<(), DbErr> {
         let backend = connection.get_database_backend();
         let refuse = |message: String| DbErr::Exec(RuntimeErr::Internal(message));
@@ -137,17 +144,34 @@ impl SeaOrmBuilder {
             .ok_or_else(|| refuse(format!("the feature of {backend:?} is not enabled")))?;
         let tables =
             Tables::new(self.names(), backend).map_err(|error| refuse(error.to_string()))?;
+        let pending = schema::pending(connection, dialect, &tables).await?;
+        if let Some(conflict) =
+            schema::name_conflict(connection, dialect, &tables, &pending).await?
+        {
+            return Err(refuse(conflict));
+        }
         schema::apply(connection, dialect, &tables).await
     }
 }
 
-/// What is missing. The first question to the database, so its connections may be dead.
-async fn pending(store: &SeaOrm) -> Result<Vec<Component<'_>>, DbErr> {
+/// What is missing. Refuses a table of the application that has one of our names.
+async fn pending<'a>(
+    store: &'a SeaOrm,
+    operation: &'static str,
+) -> Result<Vec<Component<'a>>, StoreError> {
     let (dialect, tables) = (store.dialect(), store.tables());
-    retried(&store.inner.connections, |db| async move {
-        schema::pending(&db, dialect, tables).await
-    })
-    .await
+    // The first question to the database, so its connections may be dead.
+    let found = retried(&store.inner.connections, |db| async move {
+        let pending = schema::pending(&db, dialect, tables).await?;
+        Ok((
+            schema::name_conflict(&db, dialect, tables, &pending).await?,
+            pending,
+        ))
+    });
+    match found.await.map_err(|error| failed(operation, &error))? {
+        (Some(conflict), _) => Err(refused(StoreErrorKind::Configuration, operation, conflict)),
+        (None, pending) => Ok(pending),
+    }
 }
 
 /// Checks version and server.
@@ -155,9 +179,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     store.check_connection(CHECK)?;
     let (dialect, tables) = (store.dialect(), store.tables());
     let system = store.inner.connections.system();
-    let pending = pending(store)
-        .await
-        .map_err(|error| failed(CHECK, &error))?;
+    let pending = pending(store, CHECK).await?;
     if let Some(component) = pending.first() {
         let what = component.outbox.map_or_else(
             || "the tables are".to_owned(),

@@ -529,29 +529,37 @@ impl<'a> Component<'a> {
             .collect()
     }
 
-    fn statements(&self, dialect: &dyn Dialect, tables: &Tables) -> Vec<String> {
+    /// The tables that this version creates.
+    fn definitions(&self, dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
         let types = dialect.types();
-        let create = |definition: Definition<'_>| definition.statements(dialect, tables);
-        let dual = if dialect.backend() == DbBackend::MySql {
-            "FROM DUAL "
-        } else {
-            ""
-        };
-        let mut statements = match (self.outbox, self.version) {
-            (Some(table), 1) => create(outbox(types, table)),
-            (None, 1) => {
-                let schema = create_schema(dialect, tables);
-                let shared = shared(types, tables).into_iter().flat_map(create);
-                schema.into_iter().chain(shared).collect()
-            }
+        match (self.outbox, self.version) {
+            (Some(table), 1) => vec![outbox(types, table)],
+            (None, 1) => shared(types, tables).into(),
+            (None, CONFIRMED) => vec![confirmed(types, tables)],
+            (None, QUEUES) => queues(dialect, tables).into(),
+            (None, ORDERED) => vec![versions(types, tables)],
+            (None, JOURNAL) => vec![journal(types, tables)],
+            (None, REPLAYS) => replays(types, tables).into(),
+            (None, TOMBSTONES) => vec![tombstones(types, tables)],
+            _ => Vec::new(),
+        }
+    }
+
+    fn statements(&self, dialect: &dyn Dialect, tables: &'a Tables) -> Vec<String> {
+        let is_mysql = dialect.backend() == DbBackend::MySql;
+        let dual = if is_mysql { "FROM DUAL " } else { "" };
+        let is_first = self.outbox.is_none() && self.version == 1;
+        let mut statements = Vec::from_iter(create_schema(dialect, tables).filter(|_| is_first));
+        for definition in self.definitions(dialect, tables) {
+            statements.extend(definition.statements(dialect, tables));
+        }
+        statements.extend(match (self.outbox, self.version) {
             (None, DEAD_NUMBERS) => vec![format!(
                 "UPDATE {} SET seq = NULL WHERE reason = 'dead' AND NOT EXISTS \
                  (SELECT 1 FROM {} WHERE component = 'shared' AND version = {DEAD_NUMBERS})",
                 tables.held, tables.migration
             )],
-            (None, CONFIRMED) => create(confirmed(types, tables)),
             (None, QUEUES) => {
-                let queues = queues(dialect, tables).into_iter().flat_map(create);
                 // The rows that count all messages, and the dead letters.
                 let counters = ["", "/letters"].map(|name| {
                     format!(
@@ -561,33 +569,16 @@ impl<'a> Component<'a> {
                         stored = dialect.stored()
                     )
                 });
-                queues.chain(counters).collect()
+                counters.into()
             }
-            (None, JOURNAL) => create(journal(types, tables)),
-            (None, REPLAYS) => replays(types, tables)
-                .into_iter()
-                .flat_map(create)
-                .collect(),
-            (None, TOMBSTONES) => {
-                let mut statements = create(tombstones(types, tables));
-                if dialect.backend() == DbBackend::MySql {
-                    let reason = types.reason;
-                    let widen =
-                        |table| format!("ALTER TABLE {table} MODIFY reason {reason} NOT NULL");
-                    statements.extend([&tables.queue_dead, &tables.held].map(widen));
-                }
-                statements
+            (None, TOMBSTONES) if is_mysql => {
+                let reason = dialect.types().reason;
+                let widen = |table| format!("ALTER TABLE {table} MODIFY reason {reason} NOT NULL");
+                [&tables.queue_dead, &tables.held].map(widen).into()
             }
-            (None, ORDERED) => {
-                let mut statements = create(versions(types, tables));
-                if dialect.backend() != DbBackend::MySql {
-                    let index = create_index(dialect, &tables.queue_claim, CHAIN_INDEX);
-                    statements.push(index);
-                }
-                statements
-            }
+            (None, ORDERED) if !is_mysql => vec![create_index(dialect, &tables.queue_claim, CHAIN_INDEX)],
             _ => Vec::new(),
-        };
+        });
         let (migration, now) = (&tables.migration, dialect.now(&Clock::Database));
         let Self { name, version, .. } = self;
         // A script cannot add columns only where they are missing. So on tables of an older build it fails here, and
@@ -625,10 +616,7 @@ impl<'a> Component<'a> {
         tables: &Tables,
     ) -> Result<(), DbErr> {
         for (table, _, column, kind) in self.new_columns(dialect, tables) {
-            let there = connection
-                .query_one_raw(dialect.has_column(tables, table, column))
-                .await?;
-            if there.and_then(|row| rows::int(&row, 0)).unwrap_or_default() == 0 {
+            if !is_true(connection, dialect.has_column(tables, table, column)).await? {
                 let mut sql = format!("ALTER TABLE {table} ADD COLUMN {column} {kind}");
                 if column == CHAIN && dialect.backend() == DbBackend::MySql {
                     sql.push_str(&format!(", ADD {}", key_of(table, CHAIN_INDEX)));
@@ -651,6 +639,60 @@ fn create_schema(dialect: &dyn Dialect, tables: &Tables) -> Option<String> {
     })
 }
 
+async fn is_true(connection: &impl ConnectionTrait, count: Statement) -> Result<bool, DbErr> {
+    let row = connection.query_one_raw(count).await?;
+    Ok(row.and_then(|row| rows::int(&row, 0)) > Some(0))
+}
+
+async fn has_versions(
+    connection: &impl ConnectionTrait,
+    dialect: &dyn Dialect,
+    tables: &Tables,
+) -> Result<bool, DbErr> {
+    is_true(
+        connection,
+        dialect.has_column(tables, &tables.migration, "component"),
+    )
+    .await
+}
+
+/// An error message if a table that a migration would create exists, and is not outbox's.
+///
+/// An interrupted migration leaves such tables, too. They have all our columns, and the table of versions was created
+/// before them.
+pub(crate) async fn name_conflict(
+    connection: &impl ConnectionTrait,
+    dialect: &dyn Dialect,
+    tables: &Tables,
+    pending: &[Component<'_>],
+) -> Result<Option<String>, DbErr> {
+    for component in pending {
+        for Definition { table, columns, .. } in component.definitions(dialect, tables) {
+            if !is_true(connection, dialect.exists(tables, table)).await? {
+                continue;
+            }
+            let mut is_ours = has_versions(connection, dialect, tables).await?;
+            for line in columns.lines() {
+                let column = line
+                    .split_whitespace()
+                    .next()
+                    .unwrap_or_default()
+                    .trim_matches('`');
+                is_ours = is_ours
+                    && is_true(connection, dialect.has_column(tables, table, column)).await?;
+            }
+            if !is_ours {
+                return Ok(Some(format!(
+                    "the table `{}` exists, and outbox has not created it. Nothing was changed. Give outbox's tables \
+                     other names with `SeaOrm::builder(db).prefix(..)` or `.schema(..)`",
+                    table.name
+                )));
+            }
+        }
+    }
+    Ok(None)
+}
+
 /// The components that are missing or too old.
 pub(crate) async fn pending<'a>(
     connection: &impl ConnectionTrait,
@@ -659,14 +701,7 @@ pub(crate) async fn pending<'a>(
 ) -> Result<Vec<Component<'a>>, DbErr> {
     let mut pending = Component::all(tables);
     let migration = &tables.migration;
-    let exists = connection
-        .query_one_raw(dialect.exists(tables, migration))
-        .await?;
-    if exists
-        .and_then(|row| rows::int(&row, 0))
-        .unwrap_or_default()
-        == 0
-    {
+    if !has_versions(connection, dialect, tables).await? {
         return Ok(pending);
     }
     let sql = format!("SELECT component, version FROM {migration}");

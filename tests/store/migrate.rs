@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, StoreErrorKind, migration_sql};
+use outbox::{SeaOrm, SeaOrmBuilder, StoreErrorKind, migration_sql};
 use outbox_core::store::{AdminStore, HeldReason, Pool, RelayStore, Store};
 use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_every_database};
 use sea_orm::{ConnectionTrait, DbErr, Statement, TransactionTrait};
@@ -60,6 +60,38 @@ async fn use_all(store: &SeaOrm) {
     store.commit(tx).await.expect("commit");
     store.start("a", Uuid::now_v7(), true).await.expect("open");
     store.prune_some(MINUTE, 10).await.expect("prune");
+}
+
+/// Asserts that the check and both ways to migrate name `table`, and change nothing.
+async fn assert_refused(db: &TestDatabase, table: &str, builder: impl Fn() -> SeaOrmBuilder) {
+    let before = schema(db).await;
+    let store = builder().build().expect("a store");
+    let errors = [
+        format!("{:?}", store.migrate().await),
+        format!("{:?}", store.check_schema().await),
+        format!("{:?}", builder().migrate_with(&db.connection).await),
+    ];
+    for error in errors {
+        assert!(
+            error.contains(&format!("`{table}`")) && error.contains("prefix"),
+            "{table}: {error}"
+        );
+    }
+    assert_eq!(schema(db).await, before);
+}
+
+/// A new table in the first schema of the search path would hide the application's table.
+#[tokio::test]
+async fn a_table_further_down_the_search_path_is_not_hidden() {
+    let db = Database::Postgres.fresh().await;
+    run(
+        &db.connection,
+        "CREATE SCHEMA app; CREATE TABLE app.outbox (id BIGINT)",
+    )
+    .await;
+    let url = format!("{}?options=-csearch_path%3Dpublic,app", db.url);
+    let db = TestDatabase::on(db.kind, url).await;
+    assert_refused(&db, "outbox", || SeaOrm::builder(db.connection.clone())).await;
 }
 
 on_every_database! {
@@ -134,6 +166,26 @@ on_every_database! {
         assert!(early.is_err(), "{early:?}");
         writing.commit().await.expect("commit");
         migrating.await.expect("migrate");
+    }
+
+    async fn a_table_of_the_application_is_never_adopted(db: TestDatabase) {
+        let own = [
+            ("TABLE", "outbox", "(id BIGINT PRIMARY KEY, body TEXT)"),
+            ("TABLE", "inbox", "(message_id BIGINT, consumer TEXT, processed_at BIGINT)"),
+            ("TABLE", "inbox_version", "(consumer TEXT, entity TEXT, version BIGINT)"),
+            ("TABLE", "outbox_migration", "(name TEXT)"),
+            ("VIEW", "queue_dead", "AS SELECT 1 AS number"),
+        ];
+        for (kind, name, definition) in own {
+            run(&db.connection, &format!("CREATE {kind} {name} {definition}")).await;
+            assert_refused(&db, name, || SeaOrm::builder(db.connection.clone())).await;
+            run(&db.connection, &format!("DROP {kind} {name}")).await;
+        }
+        run(&db.connection, "CREATE TABLE outbox (id BIGINT)").await;
+        let prefixed = || SeaOrm::builder(db.connection.clone()).prefix("bus_");
+        use_all(&migrated(prefixed().build().expect("a store")).await).await;
+        run(&db.connection, "CREATE TABLE bus_outbox_mail (seq BIGINT)").await;
+        assert_refused(&db, "bus_outbox_mail", || prefixed().target("mail")).await;
     }
 
     async fn half_a_schema_is_completed(db: TestDatabase) {

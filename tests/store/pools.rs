@@ -372,19 +372,8 @@ async fn a_row_that_overflows_to_the_handlers_pool_is_committed(kind: outbox_tes
     store.start("a", locked, false).await.expect("start");
     let lock = db.connection.begin().await.expect("begin");
     run(&lock, "UPDATE inbox_attempt SET attempts = 1").await;
-    let waiting = match kind.speaks_mysql() {
-        true => {
-            "SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'UPDATE%'"
-        }
-        false => {
-            "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
-        }
-    };
     let recording = async {
-        outbox_tests::eventually("the wait", MINUTE, async || {
-            number(&db.connection, waiting).await > 0
-        })
-        .await;
+        until_waiting(&db, "UPDATE").await;
         assert!(store.try_record("a", &[key(&second)]).await);
         assert_eq!(
             number(&db.connection, "SELECT COUNT(*) FROM inbox").await,

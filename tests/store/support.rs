@@ -244,3 +244,17 @@ pub async fn run(db: &impl ConnectionTrait, sql: &str) {
         .await
         .unwrap_or_else(|error| panic!("{sql}: {error}"));
 }
+
+/// Waits until a statement that begins with `words` waits for a lock. MySQL shows such a wait only for an ALTER.
+pub async fn until_waiting(db: &TestDatabase, words: &str) {
+    let statements = if db.kind.speaks_mysql() {
+        "information_schema.processlist WHERE db = DATABASE() AND (info NOT LIKE 'ALTER%' OR state LIKE 'Waiting%') AND info"
+    } else {
+        "pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query"
+    };
+    let sql = format!("SELECT COUNT(*) FROM {statements} LIKE '{words}%'");
+    outbox_tests::eventually(words, MINUTE, async || {
+        number(&db.connection, &sql).await > 0
+    })
+    .await;
+}

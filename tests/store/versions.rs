@@ -4,7 +4,8 @@ use outbox::SeaOrm;
 use outbox_core::store::{
     ConfirmedStore, HeldReason, HoldMove, LeaseStore, Pool, RelayStore, Store,
 };
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
+use sea_orm::TransactionTrait;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -104,3 +105,27 @@ on_every_database! {
         assert_eq!(store.next_due(TARGET).await.expect("next"), Some(Duration::ZERO));
     }
 }
+
+/// A backup has read the outbox. Writers queue behind an ALTER TABLE that waits for the backup's end.
+async fn a_migration_that_waits_for_a_lock_lets_writers_pass(kind: Database) {
+    let db = kind.fresh().await;
+    run_script(&db, version_1(kind)).await;
+    let backup = db.connection.begin().await.expect("begin");
+    run(&backup, "SELECT COUNT(*) FROM outbox").await;
+    let store = SeaOrm::new(db.connection.clone());
+    let writing = async {
+        until_waiting(&db, "ALTER TABLE").await;
+        let tx = store.begin(Pool::User).await.expect("begin");
+        store
+            .insert(&tx, TARGET, &[record(None)])
+            .await
+            .expect("insert");
+        store.commit(tx).await.expect("commit");
+        backup.commit().await.expect("commit");
+    };
+    let (migrated, ()) = tokio::join!(store.migrate(), writing);
+    migrated.expect("migrate");
+    assert_eq!(read_ids(&store).await.len(), 1);
+}
+
+test_on!(a_migration_that_waits_for_a_lock_lets_writers_pass: postgres, mariadb, mysql);

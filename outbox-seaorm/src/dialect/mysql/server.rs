@@ -7,6 +7,11 @@ use crate::tables::{Table, Tables};
 
 /// How long to wait for another process's migration.
 const LOCK_SECONDS: i64 = 60;
+/// One second is MySQL's shortest limit.
+const LIMIT_WAIT: &str =
+    "SET @outbox_lock_wait = @@SESSION.lock_wait_timeout, SESSION lock_wait_timeout = 1";
+const RESET_WAIT: &str =
+    "SET SESSION lock_wait_timeout = CAST(@outbox_lock_wait AS UNSIGNED), @outbox_lock_wait = NULL";
 
 pub(super) fn exists(tables: &Tables, table: &Table) -> Statement {
     let sql = "SELECT COUNT(*) FROM information_schema.tables \
@@ -38,7 +43,7 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
     ];
     let row = connection.query_one_raw(statement(sql, values)).await?;
     match row.map(|row| row.try_get_by_index::<i64>(0)).transpose()? {
-        Some(1) => Ok(()),
+        Some(1) => connection.execute_unprepared(LIMIT_WAIT).await.map(drop),
         _ => Err(DbErr::Exec(RuntimeErr::Internal(
             "another migration held its lock for a minute".to_owned(),
         ))),
@@ -46,6 +51,7 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
 }
 
 pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
+    connection.execute_unprepared(RESET_WAIT).await?;
     let sql = "SELECT RELEASE_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64))";
     let values = vec![
         tables.schema.clone().into(),

@@ -25,6 +25,10 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
     let name = format!("outbox migration {}", tables.migration);
     connection
         .query_one_raw(statement(sql, vec![name.into()]))
+        .await?;
+    // Above the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that is in the way.
+    connection
+        .execute_unprepared("SET LOCAL lock_timeout = 1200")
         .await
         .map(drop)
 }

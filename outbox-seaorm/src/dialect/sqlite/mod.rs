@@ -146,8 +146,7 @@ impl Dialect for Sqlite {
     }
 
     fn exists(&self, _tables: &Tables, table: &Table) -> Statement {
-        let sql =
-            "SELECT COUNT(*) FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE";
+        let sql = "SELECT COUNT(*) FROM sqlite_schema WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE";
         statement(sql, vec![table.name.as_str().into()])
     }
 
