@@ -69,6 +69,7 @@ pub struct SeaOrmBuilder {
     names: Names,
     clock: Clock,
     limits: Limits,
+    message_retention: Duration,
     #[cfg(feature = "replication")]
     replication: Option<Result<Source, &'static str>>,
 }
@@ -80,6 +81,7 @@ impl SeaOrmBuilder {
             names: Names::default(),
             clock: Clock::Database,
             limits: Limits::default(),
+            message_retention: Duration::from_hours(24),
             #[cfg(feature = "replication")]
             replication: None,
         }
@@ -107,6 +109,15 @@ impl SeaOrmBuilder {
     /// The clock of the store. Default: the database's clock. Tests can use another one.
     pub fn clock(mut self, clock: Clock) -> Self {
         self.clock = clock;
+        self
+    }
+
+    /// How long the broker in the database keeps a message for consumers that are added later. Default 24 hours.
+    ///
+    /// Each runtime deletes older messages once per minute, so the shortest setting of all processes applies. A message
+    /// that a consumer has not handled yet stays in that consumer's queue.
+    pub fn message_retention(mut self, retention: Duration) -> Self {
+        self.message_retention = retention;
         self
     }
 
@@ -223,6 +234,7 @@ impl SeaOrmBuilder {
                 is_mariadb: OnceLock::new(),
                 tables,
                 clock: self.clock,
+                message_retention: self.message_retention,
                 connections: Connections::new(self.db, self.limits),
                 sentinel: Sentinel::default(),
                 held: AtomicU64::new(0),

@@ -24,7 +24,7 @@ use crate::{
     dialect::{Column, Items, binds, literal},
     error::{DatabaseError, cause, failed, is_duplicate},
     guard, handler_commit,
-    rollback::{State, rollback},
+    rollback::State,
     rows,
     tables::{Table, Tables},
 };
@@ -70,7 +70,7 @@ impl InboxStore for SeaOrm {
         tx: DatabaseTransaction,
         failure: CallFailure,
     ) -> Result<bool, StoreError> {
-        Ok(match (rollback(self, tx).await?, failure) {
+        Ok(match (self.roll_back(tx).await?, failure) {
             (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
             // The other databases end a transaction at some errors.
             (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
@@ -486,7 +486,7 @@ async fn old_rows(
     let dialect = store.dialect();
     let epoch = ManualClock::new(SystemTime::UNIX_EPOCH);
     let from = dialect.later(&dialect.now(&Clock::Manual(epoch)), "?");
-    let until = dialect.later(&store.now(), "?");
+    let until = dialect.later(&store.statement_time(), "?");
     let Tables {
         inbox, tombstone, ..
     } = store.tables();

@@ -38,6 +38,7 @@ mod migrate;
 mod ordered;
 mod outage_probe;
 mod outbox;
+mod packet;
 mod publishing;
 mod queue;
 #[cfg(feature = "replication")]

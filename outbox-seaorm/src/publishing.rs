@@ -12,9 +12,8 @@ use crate::{
     error::{self, failed, is_outdated, refused},
     guard,
     hints::News,
-    migrate, outbox,
+    migrate, outbox, queue,
     queue::DatabaseBroker,
-    rollback::rollback,
     store::{SeaOrm, overdue},
     transaction::Transaction,
 };
@@ -34,6 +33,10 @@ impl Store for SeaOrm {
 
     async fn hear_others(&self, wake: impl Fn() + Send + Sync) -> Infallible {
         self.hear(wake).await
+    }
+
+    async fn prune_messages(&self) -> Result<(), StoreError> {
+        queue::delete_old(self).await
     }
 
     async fn insert(
@@ -73,7 +76,7 @@ impl Store for SeaOrm {
     }
 
     async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        rollback(self, tx).await.map(drop)
+        self.roll_back(tx).await.map(drop)
     }
 
     async fn ping(&self) -> Result<u64, StoreError> {

@@ -1,24 +1,13 @@
-//! Rolls back a [guarded](crate::guard) transaction, and leaves its connection outside any transaction.
+//! Rolls back a guarded transaction, and leaves its connection outside any transaction.
 //!
 //! SeaORM's `rollback()` is not enough. While a nested transaction is alive, it only goes back to a savepoint, and keeps
 //! the locks. After the `begin` of a nested transaction was cancelled, it sends nothing.
 
-use std::time::Duration;
-
-use outbox_core::{
-    error::{StoreError, StoreErrorKind},
-    failpoint::Failpoint,
-};
+use outbox_core::error::StoreErrorKind;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, TransactionTrait};
 
-use crate::{
-    SeaOrm,
-    error::{failed, kind, was_answered},
-    guard::uncancelled,
-    store::overdue,
-};
+use crate::error::{kind, was_answered};
 
-const ROLLBACK: &str = "roll a transaction back";
 /// The errors of a cancelled statement and of a dropped savepoint arrive as the results of the next statements.
 const LATE_ERRORS: usize = 2;
 
@@ -30,17 +19,6 @@ pub(crate) enum State {
     Interrupted,
     /// A statement had ended it.
     Ended,
-}
-
-pub(crate) async fn rollback(store: &SeaOrm, tx: DatabaseTransaction) -> Result<State, StoreError> {
-    let ending = store
-        .inner
-        .connections
-        .bounded(Duration::ZERO, uncancelled(end(tx)));
-    let ended = ending.await.ok_or_else(|| overdue(ROLLBACK))?;
-    let state = ended.map_err(|error| failed(ROLLBACK, &error))?;
-    Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
-    Ok(state)
 }
 
 pub(crate) async fn end(tx: DatabaseTransaction) -> Result<State, DbErr> {

@@ -37,6 +37,7 @@ use crate::{
     outage_probe::Sentinel,
     queue::Subscriptions,
     retry::retried,
+    rollback,
     tables::{Table, Tables},
 };
 
@@ -67,6 +68,7 @@ pub(crate) struct Inner {
     pub(crate) is_mariadb: OnceLock<bool>,
     pub(crate) tables: Tables,
     pub(crate) clock: Clock,
+    pub(crate) message_retention: Duration,
     pub(crate) connections: Connections,
     pub(crate) sentinel: Sentinel,
     /// Rows that this process has moved to the held table.
@@ -104,6 +106,11 @@ impl SeaOrm {
 
     pub(crate) fn now(&self) -> String {
         self.inner.dialect.now(&self.inner.clock)
+    }
+
+    /// The present, for a condition on an indexed column.
+    pub(crate) fn statement_time(&self) -> String {
+        self.inner.dialect.statement_time(&self.inner.clock)
     }
 
     /// The expression for the moment that lies as far ahead as a parameter says, in microseconds.
@@ -275,6 +282,19 @@ impl SeaOrm {
     /// What guards a transaction on the handlers' connections.
     pub(crate) fn handling_guard(&self) -> &'static str {
         self.dialect().guard(!self.inner.connections.shared())
+    }
+
+    /// Rolls a guarded transaction back, even if the caller is cancelled.
+    pub(crate) async fn roll_back(
+        &self,
+        tx: DatabaseTransaction,
+    ) -> Result<rollback::State, StoreError> {
+        const ROLLBACK: &str = "roll a transaction back";
+        let state = self
+            .bounded(ROLLBACK, guard::uncancelled(rollback::end(tx)))
+            .await?;
+        Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
+        Ok(state)
     }
 
     /// After a time-out the COMMIT continues in the database, and its outcome is unknown.

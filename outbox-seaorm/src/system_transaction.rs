@@ -6,7 +6,12 @@ use outbox_core::{error::StoreError, failpoint::Failpoint};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, QueryResult, Statement};
 use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
-use crate::{SeaOrm, dialect::together, guard, store::step};
+use crate::{
+    SeaOrm,
+    dialect::{Query, Task, together},
+    guard,
+    store::step,
+};
 
 /// A process that sends nothing for so long loses its transaction.
 const IDLE: Duration = Duration::from_secs(5);
@@ -106,6 +111,12 @@ impl<'a> SystemTransaction<'a> {
             .store
             .bounded(self.operation, guard::uncancelled(self.session.rollback()))
             .await;
+    }
+}
+
+impl Query for SystemTransaction<'_> {
+    fn row(&self, statement: Statement) -> Task<'_, Option<QueryResult>> {
+        Box::pin(async { self.session.tx()?.query_one_raw(statement).await })
     }
 }
 

@@ -230,7 +230,7 @@ async fn batches_fit_into_the_servers_packets(kind: Database) {
     let store = store(&db).await;
     let mut records: Vec<_> = (0..12).map(|_| payload(vec![7; 450_000])).collect();
     // As large as fits, between others.
-    records.insert(3, payload(vec![7; (1 << 20) - 300]));
+    records.insert(3, payload(vec![7; (1 << 20) - (16 << 10) - 300]));
     let rows = publish(&store, &records).await;
     let ids: Vec<_> = records.iter().map(|record| record.id).collect();
     assert_eq!(rows.iter().map(|row| row.id).collect::<Vec<_>>(), ids);

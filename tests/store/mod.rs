@@ -2,6 +2,7 @@
 
 mod blocked_keys;
 mod classify;
+mod costs;
 mod guard;
 mod hold;
 mod inbox;
@@ -9,6 +10,7 @@ mod insert;
 mod kept;
 mod lease;
 mod migrate;
+mod packets;
 mod pools;
 mod queues;
 mod read;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use outbox::SeaOrm;
+use outbox::{Bus, SeaOrm};
 use outbox_core::{
     broker::{
         ConsumerSpec, DeliveryHandle, History, Publisher, PublishingBroker, StartAt,
@@ -11,7 +11,9 @@ use outbox_core::{
     },
     store::Store,
 };
-use outbox_tests::{Database, Postgres, PostgresConfig, TestDatabase, connect, on_every_database};
+use outbox_tests::{
+    Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, on_every_database,
+};
 use sea_orm::ConnectionTrait;
 use tokio::time::timeout;
 
@@ -76,6 +78,26 @@ on_every_database! {
         let complete = "SELECT COUNT(*) FROM queue_consumer AS c WHERE name LIKE 'c%' AND c.stored = 300 \
                         AND (SELECT COUNT(DISTINCT origin_seq) FROM queue_message AS m WHERE m.consumer = c.name AND m.seq <= 300) = 300";
         assert_eq!(number(&db.connection, complete).await, consumers);
+    }
+
+    async fn old_messages_are_deleted_while_nothing_is_published(db: TestDatabase) {
+        let store = store(&db).await;
+        store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
+        let publisher = store.broker().publisher().await.expect("a publisher");
+        join_all((0..3).map(|_| publisher.publish(message()))).await;
+        for (seq, hours) in [(1, 25), (2, 2)] {
+            let age = Duration::from_hours(hours).as_nanos();
+            run(&db.connection, &format!("UPDATE queue_message SET stored_at = stored_at - {age} WHERE seq = {seq}")).await;
+        }
+        let short = SeaOrm::builder(db.connection.clone()).message_retention(Duration::from_hours(1));
+        for (store, left) in [(store, 2), (short.build().expect("a store"), 1)] {
+            let running = Bus::new(store).runtime().start().await.expect("start");
+            let kept = "SELECT COUNT(*) FROM queue_message WHERE consumer = ''";
+            eventually("the deletion", MINUTE, async || number(&db.connection, kept).await == left).await;
+            running.stop().await.expect("stop");
+        }
+        let waiting = "SELECT COUNT(*) FROM queue_message WHERE consumer = 'c'";
+        assert_eq!(number(&db.connection, waiting).await, 3);
     }
 
     /// Another process has settled a message in the moment in which this one claimed it.

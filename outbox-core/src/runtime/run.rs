@@ -152,6 +152,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             store.clone(),
             self.health.clone(),
         ));
+        background.spawn(upkeep::prune_messages(store.clone()));
         background.spawn(upkeep::prune(
             store.clone(),
             broker,

@@ -54,6 +54,16 @@ pub(super) async fn check_connection_limit<S: InboxStore>(store: S, health: Heal
     }
 }
 
+/// Deletes the old messages of the broker in the database.
+pub(super) async fn prune_messages<S: InboxStore>(store: S) {
+    loop {
+        if let Err(error) = store.prune_messages().await {
+            tracing::warn!(error = %Chain(&error), "old messages could not be deleted; trying again in a minute");
+        }
+        sleep(PRUNE_EVERY).await;
+    }
+}
+
 /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
 /// that the broker may still deliver stay.
 pub(super) async fn prune<S: InboxStore, B: Broker>(

@@ -53,7 +53,8 @@ pub trait InboxStore:
     /// Records that a consumer handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
     /// `messages` twice, the second is [`Duplicate`](Recorded::Duplicate).
     ///
-    /// A concurrent transaction that has recorded the same id and not ended is waited for.
+    /// A concurrent transaction that has recorded the same id and not ended is waited for. The rows can stay
+    /// [`Unfinished`](Recorded::Unfinished) until [`commit_recorded`](Self::commit_recorded) gets the same `writer`.
     ///
     /// # Errors
     ///
@@ -108,7 +109,7 @@ pub trait InboxStore:
         failure: CallFailure,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
-    /// Whether `error`, from a checkpoint or a commit, shows the same as `true` from [`abort`](Self::abort).
+    /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
     /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and

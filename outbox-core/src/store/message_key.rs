@@ -110,6 +110,6 @@ pub enum Recorded {
     Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
-    /// A handler has committed the row, and not the inbox. A part of the handler's work can be missing.
+    /// The handler's own COMMIT has saved the row. A part of the handler's work can be missing.
     Unfinished,
 }

@@ -29,6 +29,16 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The broker that a runtime uses unless it is given another one.
     fn broker(&self) -> Self::Broker;
 
+    /// Deletes the messages that this [broker](Self::broker) has kept beyond their retention. Each runtime calls it once
+    /// per minute, even if it uses another broker. By default it does nothing.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses a statement.
+    fn prune_messages(&self) -> impl Future<Output = Result<(), StoreError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Writes `records` to the outbox of `target` inside `tx`, in order and in as few statements
     /// as the database allows. Records with a delay go to the held table.
     ///

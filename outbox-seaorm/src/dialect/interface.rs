@@ -34,6 +34,11 @@ pub(crate) trait Dialect: Sync {
     /// The present.
     fn now(&self, clock: &Clock) -> String;
 
+    /// The start of the statement. Unlike [`now`](Self::now), it can limit an index scan on every database.
+    fn statement_time(&self, clock: &Clock) -> String {
+        self.now(clock)
+    }
+
     /// `time` and `micros` microseconds more.
     fn later(&self, time: &str, micros: &str) -> String;
 
@@ -130,10 +135,10 @@ pub(crate) trait Dialect: Sync {
     /// Tells whether `table` has `column`: one row with a number above zero.
     fn has_column(&self, tables: &Tables, table: &Table, column: &str) -> Statement;
 
-    /// Takes the lock that keeps migrations apart, on the transaction's connection.
+    /// Takes the lock that keeps migrations apart, on the transaction's connection. Then limits the wait for other locks.
     fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()>;
 
-    /// Gives the lock back, if that does not happen with the end of the transaction.
+    /// Undoes [`lock`](Self::lock), if that does not happen with the end of the transaction.
     fn unlock<'a>(
         &'a self,
         _connection: &'a DatabaseTransaction,

@@ -18,7 +18,7 @@ mod types;
 
 use sea_orm::DbBackend;
 
-pub(crate) use interface::{Dialect, MESSAGE};
+pub(crate) use interface::{Dialect, MESSAGE, Query, Task};
 pub(crate) use parameters::{Column, Items, binds, padded};
 pub(crate) use statement::{portable, together};
 pub(crate) use types::Types;

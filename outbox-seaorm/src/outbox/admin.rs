@@ -117,7 +117,7 @@ pub(super) async fn last_handled(
 
 pub(super) async fn handled_by_minute(store: &SeaOrm) -> Result<Vec<Handled>, StoreError> {
     const MINUTE: i64 = 60_000_000;
-    let (dialect, now) = (store.dialect(), store.now());
+    let (dialect, now) = (store.dialect(), store.statement_time());
     // MySQL's division gives a decimal number, so whole minutes are found by the remainder.
     let sql = format!(
         "SELECT consumer, age - age % {MINUTE}, COUNT(*) FROM (\

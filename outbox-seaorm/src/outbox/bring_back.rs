@@ -71,7 +71,7 @@ pub(super) async fn due(
         format!(
             "SELECT * FROM (SELECT {columns} FROM {held} WHERE target = ? AND reason = '{reason}' AND due_at <= {} \
              {others} ORDER BY due_at LIMIT ?) AS {reason}",
-            store.now()
+            store.statement_time()
         )
     });
     let sql = parts.join(" UNION ALL ");

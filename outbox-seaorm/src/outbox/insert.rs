@@ -12,15 +12,14 @@ use crate::{
     clock::duration_micros,
     dialect::{Column, Items},
     error::{Code, code, failed, refused},
+    packet::PacketLimit,
     transaction::ENDED,
 };
 
 const INSERT: &str = "write to the outbox";
 
-/// One statement carries at most this many bytes, or one row.
-const MAX_BYTES: usize = 4 << 20;
-/// Up to this many bytes are written without asking for the server's limit.
-const SMALL: usize = 256 << 10;
+/// An event grows on its way: a queue adds headers, and a dead letter adds two errors.
+const HEADROOM: usize = 16 << 10;
 
 pub(crate) async fn insert(
     store: &SeaOrm,
@@ -170,20 +169,16 @@ async fn most_bytes(
     tx: &DatabaseTransaction,
     rows: &[&OutboxRecord],
 ) -> Result<usize, StoreError> {
-    if rows.iter().map(|row| size(row)).sum::<usize>() <= SMALL {
-        return Ok(MAX_BYTES);
-    }
-    let packet = store.dialect().packet(tx).await;
-    let Some(packet) = packet.map_err(|error| failed(INSERT, &error))? else {
-        return Ok(MAX_BYTES);
-    };
-    match rows.iter().find(|row| size(row) > packet) {
-        None => Ok(packet.min(MAX_BYTES)),
+    let limit = PacketLimit::read(store, tx, rows.iter().map(|row| size(row)).sum());
+    let limit = limit.await.map_err(|error| failed(INSERT, &error))?;
+    let packet = limit.0.unwrap_or(usize::MAX);
+    match rows.iter().find(|row| size(row) + HEADROOM > packet) {
+        None => Ok(limit.per_statement()),
         Some(row) => {
             let message = format!(
-                "event `{}` has {} bytes, and `max_allowed_packet` of the database server is {packet}",
+                "event `{}` needs {} bytes, and `max_allowed_packet` of the database server is {packet}: raise it",
                 row.event_type,
-                size(row)
+                size(row) + HEADROOM
             );
             Err(refused(StoreErrorKind::Configuration, INSERT, message))
         }

@@ -17,7 +17,7 @@ use crate::{
     tables::Tables,
 };
 
-/// The queue with all messages of the last day.
+/// The queue with all messages within the retention.
 pub(super) const ALL: &str = "";
 const REGISTER: &str = "register a consumer";
 /// How many messages are looked through at a time for a new consumer.

@@ -21,24 +21,15 @@ use super::{
 use crate::{
     SeaOrm,
     batches::Batches,
-    clock::Clock,
     dialect::{Column, Items},
     hints::News,
-    rows,
+    packet::PacketLimit,
     system_transaction::SystemTransaction,
 };
 
 const STORE: &str = "store messages in the queues";
-const PRUNE: &str = "delete old messages";
 /// Messages of one transaction.
 const MESSAGES: usize = 500;
-/// Bytes of one statement, unless a single message is larger.
-const BYTES: usize = 4 << 20;
-/// How long messages are kept for consumers that are added later.
-const KEEP: Duration = Duration::from_hours(24);
-/// How often old messages are deleted, and how many at a time.
-const PRUNE_EVERY: Duration = Duration::from_secs(10);
-const PRUNE_ROWS: u32 = 1000;
 
 /// The publishing side of a [`DatabaseBroker`](super::DatabaseBroker).
 #[derive(Debug)]
@@ -50,7 +41,6 @@ pub struct DatabasePublisher {
 
 impl DatabasePublisher {
     pub(super) fn new(store: SeaOrm) -> Self {
-        let mut pruned = Instant::now();
         #[cfg(feature = "testing")]
         let tested = store.clone();
         let messages = Batches::new(
@@ -58,29 +48,15 @@ impl DatabasePublisher {
             Duration::ZERO,
             move |messages: Vec<WireMessage>| {
                 let store = store.clone();
-                // A test can move its clock by days, and still wants to see what was published.
-                let moves = matches!(store.inner.clock, Clock::Manual(_));
-                let prune = pruned.elapsed() > PRUNE_EVERY && !moves;
-                if prune {
-                    pruned = Instant::now();
-                }
                 async move {
                     let count = messages.len();
-                    let receipts = match enqueue(&store, &messages).await {
+                    match enqueue(&store, &messages).await {
                         Ok(first) => (first..)
                             .take(count)
                             .map(|sequence| Ok(receipt(sequence)))
                             .collect(),
                         Err(error) => vec![Err(failure(&error)); count],
-                    };
-                    if prune {
-                        tokio::spawn(async move {
-                            if let Err(error) = delete_old(&store).await {
-                                tracing::debug!(%error, "old messages stay for now");
-                            }
-                        });
                     }
-                    receipts
                 }
             },
         );
@@ -294,13 +270,24 @@ async fn insert(
     tx: &SystemTransaction<'_>,
     mut copies: &[Copy<'_>],
 ) -> Result<Vec<Statement>, StoreError> {
+    let size = |copy: &Copy<'_>| {
+        let message = copy.message;
+        message.payload.len()
+            + message.headers.size()
+            + message.subject.len()
+            + copy.queue.len()
+            + copy.stream.len()
+            + 200
+    };
+    let limit = PacketLimit::read(store, tx, copies.iter().map(size).sum());
+    let limit = store.bounded(STORE, limit).await?.per_statement();
     let mut last: Vec<Statement> = Vec::new();
     while !copies.is_empty() {
         tx.execute_all(last).await?;
         let mut bytes = 0;
         let fit = copies.iter().take_while(|copy| {
-            bytes += copy.message.payload.len() + copy.message.headers.size() + 200;
-            bytes <= BYTES
+            bytes += size(copy);
+            bytes <= limit
         });
         let count = store.dialect().chunk(fit.count().max(1));
         let (chunk, rest) = copies.split_at(count);
@@ -322,27 +309,4 @@ async fn insert(
         copies = rest;
     }
     Ok(last)
-}
-
-/// Deletes messages that were kept for long enough.
-async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
-    let messages = &store.tables().queue_message;
-    let now = store.dialect().micros(&store.now());
-    let sql = format!(
-        "SELECT seq, {now} * 1000 - stored_at FROM {messages} WHERE consumer = '{ALL}' ORDER BY seq LIMIT {PRUNE_ROWS}"
-    );
-    loop {
-        let page = store.query(PRUNE, store.sql(&sql, vec![])).await?;
-        let keep = i64::try_from(KEEP.as_nanos()).unwrap_or(i64::MAX);
-        let old = page
-            .iter()
-            .take_while(|row| rows::int(row, 1).is_some_and(|age| age > keep));
-        let Some(last) = old.last().and_then(|row| rows::int(row, 0)) else {
-            return Ok(());
-        };
-        let sql = format!("DELETE FROM {messages} WHERE consumer = '{ALL}' AND seq <= ?");
-        store
-            .execute(PRUNE, store.sql(&sql, vec![last.into()]))
-            .await?;
-    }
 }

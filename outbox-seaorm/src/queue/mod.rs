@@ -3,7 +3,7 @@
 //! | table | a row is |
 //! |---|---|
 //! | `queue_consumer` | a consumer: its subjects, the number of its last message, and that of the last one delivered |
-//! | `queue_message` | a message in the queue of one consumer. Each queue counts from 1 without gaps. The queue with the empty name has all messages of the last day, for consumers that are added later |
+//! | `queue_message` | a message in the queue of one consumer. Each queue counts from 1 without gaps. The queue with the empty name has all messages within the retention, for consumers that are added later |
 //! | `queue_claim` | a message that is delivered and not settled: how often, and when it is delivered again |
 //! | `queue_dead` | a dead letter |
 //!
@@ -22,6 +22,7 @@ mod fetch;
 mod message;
 mod ordering;
 mod ready;
+mod retention;
 mod search;
 mod settle;
 mod subscription;
@@ -38,6 +39,7 @@ pub(crate) use self::{claims::DEAD, search::all};
 use self::{consumer_queue::Queue, consumers::replays, error::broker_error};
 pub(crate) use self::{
     consumers::locked, enqueue::add, message::nanos, ordering::hash, ready::Subscriptions,
+    retention::delete_old,
 };
 pub use self::{
     enqueue::DatabasePublisher, settle::DatabaseDelivery, subscription::DatabaseSubscription,

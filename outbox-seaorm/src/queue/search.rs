@@ -62,7 +62,7 @@ pub(super) async fn find(store: &SeaOrm, wanted: &Wanted) -> Result<Vec<FoundMes
     Ok(found)
 }
 
-/// All messages of the last day, in their order.
+/// All messages within the retention, in their order.
 #[cfg(feature = "testing")]
 pub(crate) async fn all(
     store: &SeaOrm,

@@ -69,6 +69,13 @@ impl Dialect for Postgres {
         }
     }
 
+    fn statement_time(&self, clock: &Clock) -> String {
+        match clock {
+            Clock::Database => "statement_timestamp()".to_owned(),
+            Clock::Manual(_) => self.now(clock),
+        }
+    }
+
     fn later(&self, time: &str, micros: &str) -> String {
         format!("({time} + {micros} * INTERVAL '1 microsecond')")
     }

@@ -1,0 +1,67 @@
+//! Recurring statements do not read rows that they do not need.
+
+use outbox::SeaOrm;
+use outbox_core::store::{AdminStore, RelayStore};
+use outbox_tests::Database;
+
+use super::support::*;
+
+/// Runs `work` on PostgreSQL after `fill`. Asserts that it reads less than a tenth of the 20,000 rows.
+async fn assert_cheap(fill: &str, work: impl AsyncFn(&SeaOrm)) {
+    let db = Database::Postgres.fresh().await;
+    let only = db.connect(1).await;
+    let store = SeaOrm::builder(only.clone()).share_connections();
+    let store = migrated(store.build().expect("a store")).await;
+    let fill = format!("{fill} FROM generate_series(1, 20000); ANALYZE");
+    run(&db.connection, &fill).await;
+    // The counters are those of the open transaction.
+    run(&only, "BEGIN").await;
+    // PostgreSQL can change to a generic plan after five runs.
+    for _ in 0..8 {
+        work(&store).await;
+    }
+    let sql = "SELECT SUM(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class \
+               WHERE relnamespace = 'public'::regnamespace";
+    let read = number(&only, sql).await;
+    assert!(read < 2000, "{read} rows");
+}
+
+fn inbox_rows(age: &str) -> String {
+    format!(
+        "INSERT INTO inbox (message_id, consumer, processed_at) SELECT gen_random_uuid(), 'a', now() - INTERVAL '{age}'"
+    )
+}
+
+#[tokio::test]
+async fn events_that_are_not_due_are_not_read() {
+    let fill = "INSERT INTO outbox_held (target, reason, due_at, attempts, held_at, changed_at, message_id, event_type, \
+                event_version, subject, headers, payload, occurred_at) \
+                SELECT 'default', 'scheduled', now() + INTERVAL '1 day', 0, now(), now(), gen_random_uuid(), 'a', \
+                1, 'a', '{}', '', now()";
+    assert_cheap(fill, async |store| {
+        assert!(
+            store
+                .held_due(TARGET, &[], 100)
+                .await
+                .expect("due")
+                .is_empty()
+        );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn pruning_does_not_read_young_inbox_rows() {
+    assert_cheap(&inbox_rows("0"), async |store| {
+        assert_eq!(store.prune_some(60 * MINUTE, 1000).await.expect("prune"), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_throughput_does_not_read_old_inbox_rows() {
+    assert_cheap(&inbox_rows("1 day"), async |store| {
+        assert!(store.handled_by_minute().await.expect("count").is_empty());
+    })
+    .await;
+}
