@@ -4,7 +4,7 @@ use std::{
     any::Any,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -18,14 +18,20 @@ use sqlx::postgres::PgConnectOptions;
 #[cfg(feature = "sqlite")]
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, pool::PoolOptions};
-use tokio::{sync::MutexGuard, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::MutexGuard,
+    time::{Instant, sleep},
+};
+use tokio_util::task::AbortOnDropHandle;
 
 /// How long a statement waits for SQLite's only writer to end.
 #[cfg(feature = "sqlite")]
 const SQLITE_BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Our connections are closed after they were not needed for so long. sqlx looks once per such period.
+/// Our connections are closed after they were not needed for so long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const HANDLERS: &str = "handlers";
 
 /// How many connections of its own a store may open, and how long it waits.
 #[derive(Debug, Clone, Copy)]
@@ -61,14 +67,58 @@ pub(crate) struct Connections {
     handlers_turn: Mutex<Option<Instant>>,
     abandoned: Mutex<Option<Instant>>,
     outdated: AtomicBool,
-    /// Since when the handlers' pool is observed, and the fewest idle connections that it had since.
-    spare: Mutex<(Instant, usize)>,
 }
 
 /// A pool and the options of the user's pool that it was derived from.
 struct Derived {
     pool: DatabaseConnection,
     from: Arc<dyn Any + Send + Sync>,
+    /// The end of the user's `max_lifetime`. The pool is replaced then.
+    expires: Option<Instant>,
+    /// How many connections were not needed since the reaper's last run.
+    spare: Arc<AtomicUsize>,
+    _reaper: Option<AbortOnDropHandle<()>>,
+}
+
+impl Derived {
+    /// Applies the idle time-out and the lifetime without sqlx's reaper. In sqlx 0.9.0, the count of idle connections can
+    /// underflow for a moment in a busy pool. A reaper that reads it then loops forever, and blocks a thread of tokio.
+    fn new(
+        pool: DatabaseConnection,
+        user: &DatabaseConnection,
+        from: Arc<dyn Any + Send + Sync>,
+    ) -> Self {
+        let PoolState {
+            idle_timeout,
+            max_lifetime,
+            ..
+        } = state(user);
+        let period = idle_timeout.map_or(IDLE_TIMEOUT, |idle| idle.min(IDLE_TIMEOUT));
+        let spare = Arc::new(AtomicUsize::new(0));
+        let reaper = {
+            let (pool, spare) = (pool.clone(), Arc::clone(&spare));
+            async move {
+                loop {
+                    sleep(period).await;
+                    close_idle(&pool, spare.swap(usize::MAX, Ordering::Relaxed));
+                }
+            }
+        };
+        // A SQLite database in memory lives as long as its last connection.
+        let runtime = Handle::try_current().ok().filter(|_| !is_sqlite(user));
+        let lifetime = max_lifetime.filter(|_| !is_sqlite(user));
+        Self {
+            pool,
+            from,
+            expires: lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime)),
+            spare,
+            _reaper: runtime.map(|runtime| AbortOnDropHandle::new(runtime.spawn(reaper))),
+        }
+    }
+
+    fn is_expired(&self) -> bool {
+        self.expires.is_some_and(|at| at <= Instant::now())
+    }
 }
 
 impl Connections {
@@ -84,7 +134,6 @@ impl Connections {
             handlers_turn: Mutex::default(),
             abandoned: Mutex::default(),
             outdated: AtomicBool::new(false),
-            spare: Mutex::new((Instant::now(), 0)),
         }
     }
 
@@ -100,21 +149,7 @@ impl Connections {
 
     /// The handlers' connections.
     pub(crate) fn consumers(&self) -> DatabaseConnection {
-        let pool = self.derived(&self.consumers, self.limits.consumers, "handlers");
-        if !self.limits.shared {
-            self.close_spare(&pool);
-        }
-        pool
-    }
-
-    /// sqlx uses idle connections in turn. So one message per second would keep all of them from their idle time-out.
-    fn close_spare(&self, pool: &DatabaseConnection) {
-        let mut spare = self.spare.lock();
-        spare.1 = spare.1.min(size(pool).idle);
-        if spare.0.elapsed() > IDLE_TIMEOUT {
-            close_idle(pool, spare.1.saturating_sub(1));
-            *spare = (Instant::now(), usize::MAX);
-        }
+        self.derived(&self.consumers, self.limits.consumers, HANDLERS)
     }
 
     /// The handlers' pool, if the system's pool is exhausted and handlers use less than half of theirs.
@@ -122,7 +157,7 @@ impl Connections {
     /// On MySQL, its connections can have autocommit off. SQLite gains nothing from more connections.
     pub(crate) fn overflow(&self) -> Option<DatabaseConnection> {
         let in_use = |pool: &DatabaseConnection| {
-            let PoolSize { open, idle, .. } = size(pool);
+            let PoolState { open, idle, .. } = state(pool);
             (open as usize).saturating_sub(idle)
         };
         let is_needed = !self.limits.shared
@@ -136,7 +171,7 @@ impl Connections {
     /// How many connections handlers can have at the same time.
     pub(crate) fn handler_budget(&self) -> u32 {
         if self.limits.shared {
-            (size(&self.user).max / 2).max(1)
+            (state(&self.user).max / 2).max(1)
         } else {
             self.limits.consumers
         }
@@ -145,14 +180,14 @@ impl Connections {
     /// How many connections this process has, and how many it can need. Both include the user's pool.
     pub(crate) fn usage(&self) -> (u32, u32) {
         const MONITOR: u32 = 1;
-        let user = size(&self.user);
+        let user = state(&self.user);
         if self.limits.shared {
             return (user.open, user.max);
         }
         let open = |slot: &Mutex<Option<Derived>>| {
             slot.lock()
                 .as_ref()
-                .map_or(0, |derived| size(&derived.pool).open)
+                .map_or(0, |derived| state(&derived.pool).open)
         };
         (
             user.open + open(&self.consumers) + open(&self.system) + MONITOR,
@@ -267,30 +302,42 @@ impl Connections {
         let mut slot = slot.lock();
         // The user's pool may have got new options meanwhile, such as a rotated password.
         let from = connect_options(&self.user);
-        if let Some(derived) = slot
-            .as_ref()
-            .filter(|derived| Arc::ptr_eq(&derived.from, &from))
+        if let Some(old) =
+            slot.take_if(|derived| !Arc::ptr_eq(&derived.from, &from) || derived.is_expired())
         {
-            return derived.pool.clone();
+            close_idle(&old.pool, usize::MAX);
         }
-        let pool = derive(&self.user, size, role, self.limits.acquire_timeout);
-        slot.insert(Derived { pool, from }).pool.clone()
+        let derived = slot.get_or_insert_with(|| {
+            let pool = derive(&self.user, size, role, self.limits.acquire_timeout);
+            Derived::new(pool, &self.user, from)
+        });
+        // The system's few connections stay open while any of them is used.
+        let spare = match role {
+            HANDLERS => state(&derived.pool).idle.saturating_sub(1),
+            _ => 0,
+        };
+        derived.spare.fetch_min(spare, Ordering::Relaxed);
+        derived.pool.clone()
     }
 }
 
 #[derive(Default)]
-struct PoolSize {
+struct PoolState {
     open: u32,
     idle: usize,
     max: u32,
+    idle_timeout: Option<Duration>,
+    max_lifetime: Option<Duration>,
 }
 
-fn size(pool: &DatabaseConnection) -> PoolSize {
-    fn of<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) -> PoolSize {
-        PoolSize {
+fn state(pool: &DatabaseConnection) -> PoolState {
+    fn of<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) -> PoolState {
+        PoolState {
             open: pool.size(),
             idle: pool.num_idle(),
             max: pool.options().get_max_connections(),
+            idle_timeout: pool.options().get_idle_timeout(),
+            max_lifetime: pool.options().get_max_lifetime(),
         }
     }
     match &pool.inner {
@@ -304,7 +351,7 @@ fn size(pool: &DatabaseConnection) -> PoolSize {
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => {
             of(pool.get_sqlite_connection_pool())
         }
-        _ => PoolSize::default(),
+        _ => PoolState::default(),
     }
 }
 
@@ -364,11 +411,9 @@ fn options<DB: sqlx::Database>(
         .clone()
         .max_connections(size)
         .min_connections(0)
-        .idle_timeout(
-            user.options()
-                .get_idle_timeout()
-                .map_or(IDLE_TIMEOUT, |idle| idle.min(IDLE_TIMEOUT)),
-        )
+        // See `Derived::new`.
+        .idle_timeout(None)
+        .max_lifetime(None)
         .test_before_acquire(false);
     match timeout {
         Some(timeout) => options.acquire_timeout(timeout),
@@ -405,10 +450,7 @@ fn derive(
             let connect =
                 SqliteConnectOptions::clone(&user.connect_options()).disable_statement_logging();
             let connect = connect.busy_timeout(SQLITE_BUSY_TIMEOUT);
-            // A database in memory lives as long as its last connection.
-            let options = options(user, size, timeout)
-                .idle_timeout(None)
-                .max_lifetime(None);
+            let options = options(user, size, timeout);
             sea_orm::SqlxSqliteConnector::from_sqlx_sqlite_pool(options.connect_lazy_with(connect))
         }
         _ => user.clone(),

@@ -63,7 +63,7 @@ async fn is_counted(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
 
 /// Begins an empty transaction in place of the one that was ended, so that SeaORM's count of
 /// transactions still fits, with the savepoints that nested ones may still ask for. Read-only, as
-/// a nested one that lives on must not write and commit by itself; SQLite has no such transactions.
+/// a nested one that lives on must not commit its writes; SQLite has no such transactions.
 fn placeholder(backend: DbBackend) -> String {
     let begin = match backend {
         DbBackend::Postgres => "BEGIN READ ONLY",

@@ -387,3 +387,39 @@ async fn a_row_that_overflows_to_the_handlers_pool_is_committed(kind: outbox_tes
 }
 
 outbox_tests::test_on!(a_row_that_overflows_to_the_handlers_pool_is_committed: postgres, mariadb, mysql);
+
+/// sqlx's task for idle connections can loop forever on a busy pool. Its thread then keeps the tokio runtime from ending.
+#[tokio::test(flavor = "multi_thread")]
+async fn closing_idle_connections_never_blocks_a_thread() {
+    let db = outbox_tests::Database::Postgres.fresh().await;
+    store(&db).await;
+    let mut options = sea_orm::ConnectOptions::new(&db.url);
+    options
+        .idle_timeout(Duration::from_millis(5))
+        .connect_lazy(true);
+    let work = async {
+        let store = SeaOrm::new(sea_orm::Database::connect(options).await.expect("connect"));
+        let mut readers = tokio::task::JoinSet::new();
+        for store in vec![store; 8] {
+            readers.spawn(async move {
+                for _ in 0..500 {
+                    read_ids(&store).await;
+                }
+            });
+        }
+        readers.join_all().await;
+    };
+    let (done, is_done) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        runtime
+            .worker_threads(8)
+            .enable_all()
+            .build()
+            .expect("a runtime")
+            .block_on(work);
+        let _ = done.send(());
+    });
+    let ended = tokio::time::timeout(3 * MINUTE, is_done).await;
+    assert_eq!(ended, Ok(Ok(())), "the runtime does not end");
+}
