@@ -121,7 +121,7 @@ impl SeaOrm {
 impl SeaOrmBuilder {
     /// Creates or updates the tables on `connection`, for use in your own migrations. It takes no lock. When a newer
     /// release of outbox changes the tables, add another migration that calls this method again. The connection of the
-    /// builder is not used.
+    /// builder is not used. Unlike [`SeaOrm::migrate`], it does not limit the wait for the lock of a table.
     ///
     /// ```
     /// use outbox_seaorm::SeaOrm;

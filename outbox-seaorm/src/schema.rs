@@ -497,7 +497,7 @@ const ORDERED: i32 = 7;
 const JOURNAL: i32 = 8;
 /// The version of the shared tables that adds replays of many dead letters, and what is known of an active relay.
 const REPLAYS: i32 = 9;
-/// The version of the shared tables that adds tombstones, and the transaction of an inbox row.
+/// The version of the shared tables that adds tombstones, and unfinished inbox rows.
 const TOMBSTONES: i32 = 10;
 
 impl<'a> Component<'a> {
