@@ -82,7 +82,7 @@ impl Incident {
         let db = Database::connect(&url).await?;
         db.execute_unprepared("CREATE TABLE shipments (order_id INTEGER NOT NULL)")
             .await?;
-        let bus = Bus::new(db.clone());
+        let bus = Bus::new("shop", db.clone());
         bus.migrate().await?;
         let (alert, fix, orders) = match number {
             1 => ("DeadLettersWait", "deploy a corrected handler", 3000),
@@ -115,14 +115,14 @@ impl Incident {
                 db.execute_unprepared(sql).await?;
             }
             3 => {
-                let sql = "UPDATE outbox SET occurred_at = occurred_at - 120000000";
+                let sql = "UPDATE outbox_event SET occurred_at = occurred_at - 120000000";
                 db.execute_unprepared(sql).await?;
                 let mut options = ConnectOptions::new(&url);
                 options.map_sqlx_sqlite_opts(|options| options.pragma("max_page_count", "1"));
                 own = Database::connect(options).await?;
             }
             _ => {
-                let sql = "UPDATE outbox SET headers = 'edited by hand' WHERE seq = 1";
+                let sql = "UPDATE outbox_event SET headers = 'edited by hand' WHERE seq = 1";
                 db.execute_unprepared(sql).await?;
             }
         }
@@ -168,7 +168,7 @@ impl Incident {
 }
 
 async fn start(db: DatabaseConnection, deploy: &Deploy) -> Result<Running, BoxError> {
-    let runtime = Bus::new(db).runtime().state(deploy.clone());
+    let runtime = Bus::new("shop", db).runtime().state(deploy.clone());
     let relay = RelayOptions::default().on_dead_event(DeadKeyPolicy::Block);
     Ok(runtime
         .relay(relay)

@@ -115,7 +115,7 @@ impl Incident {
         let db = Database::connect(&database_url).await?;
         db.execute_unprepared("CREATE TABLE shipments (order_id INTEGER NOT NULL)")
             .await?;
-        let bus = Bus::new(db.clone());
+        let bus = Bus::new("shop", db.clone());
         bus.migrate().await?;
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let mut nats = Nats {

@@ -101,7 +101,7 @@ async fn main() -> Result<(), BoxError> {
     let db = Database::connect("sqlite::memory:").await?;
     let tables = db.get_schema_builder();
     tables.register(audit::Entity).apply(&db).await?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     bus.migrate().await?;
 
     // Only `ship` has the time-out. Without `InboxLayer`, the stack does not compile.

@@ -19,11 +19,11 @@ pub struct OrderPlaced {
     pub order_id: u64,
 }
 
-/// Publishes the oldest rows of the table `my_outbox`, and deletes them in the same transaction. Returns how many they were.
+/// Publishes the oldest rows of the table `outbox`, and deletes them in the same transaction. Returns how many they were.
 pub async fn move_rows(db: &DatabaseConnection, bus: &Bus) -> Result<usize, BoxError> {
     let backend = db.get_database_backend();
     let tx = bus.begin().await?;
-    let sql = "SELECT position, event_id, payload FROM my_outbox WHERE published_at IS NULL ORDER BY position LIMIT 100";
+    let sql = "SELECT position, event_id, payload FROM outbox WHERE published_at IS NULL ORDER BY position LIMIT 100";
     let rows = tx
         .query_all_raw(Statement::from_string(backend, sql))
         .await?;
@@ -33,7 +33,7 @@ pub async fn move_rows(db: &DatabaseConnection, bus: &Bus) -> Result<usize, BoxE
         let payload: String = row.try_get("", "payload")?;
         // Another process may have moved the row.
         let delete = Query::delete()
-            .from_table("my_outbox")
+            .from_table("outbox")
             .and_where(Expr::col("position").eq(position))
             .to_owned();
         if tx.execute(&delete).await?.rows_affected() == 1 {
@@ -51,14 +51,14 @@ pub async fn move_rows(db: &DatabaseConnection, bus: &Bus) -> Result<usize, BoxE
 async fn main() -> Result<(), BoxError> {
     let db = Database::connect("sqlite::memory:").await?;
     db.execute_unprepared(
-        "CREATE TABLE my_outbox (position INTEGER PRIMARY KEY, event_id TEXT, payload TEXT, published_at TEXT)",
+        "CREATE TABLE outbox (position INTEGER PRIMARY KEY, event_id TEXT, payload TEXT, published_at TEXT)",
     )
     .await?;
     db.execute_unprepared(
-        "INSERT INTO my_outbox VALUES (1, '01a2539e-1b9b-719f-b4ee-1e406ea84ca8', '{\"order_id\":7}', NULL)",
+        "INSERT INTO outbox VALUES (1, '01a2539e-1b9b-719f-b4ee-1e406ea84ca8', '{\"order_id\":7}', NULL)",
     )
     .await?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     bus.migrate().await?;
     while move_rows(&db, &bus).await? > 0 {}
     println!("{} event waits in the outbox", bus.backlog().await?.waiting);

@@ -111,7 +111,7 @@ async fn ship_order(
 async fn main() -> Result<(), BoxError> {
     // Step 1 runs this program again, with the database as its argument.
     if let Some(url) = env::args().nth(1) {
-        let bus = Bus::new(Database::connect(url).await?);
+        let bus = Bus::new("shop", Database::connect(url).await?);
         let tx = bus.begin().await?;
         place_order(&bus, &tx, "Lisbon").await?;
         tx.commit().await?;
@@ -127,7 +127,7 @@ async fn main() -> Result<(), BoxError> {
     let tables = db.get_schema_builder();
     let tables = tables.register(order::Entity).register(shipment::Entity);
     tables.apply(&db).await?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     bus.migrate().await?;
 
     println!("1. A process commits an order to Lisbon and crashes. Nobody publishes its event.");

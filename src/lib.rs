@@ -7,9 +7,12 @@
 #[allow(unused_extern_crates, reason = "used by what the macros expand to")]
 extern crate self as outbox;
 
-/// Publishes events through the outbox, and starts relay and consumers. Created with [`Bus::new`] from a SeaORM
-/// connection.
+/// Publishes events through the outbox, and starts relay and consumers. Created with [`Bus::new`] from the service's
+/// name and a SeaORM connection.
 pub type Bus = outbox_core::Bus<SeaOrm>;
+
+/// Builds a [`Bus`] with other settings. Created with [`Bus::builder`].
+pub type BusBuilder = outbox_core::BusBuilder<SeaOrm>;
 
 /// Runs the relay and the consumers of one process. Created with [`Bus::runtime`].
 pub type Runtime<B = DatabaseBroker> = outbox_core::Runtime<SeaOrm, B>;
@@ -56,8 +59,9 @@ pub use outbox_core::{
 
 // Running.
 pub use outbox_core::{
-    Broker, ConsumerState, ConsumerStatus, DeadKeyPolicy, DispatchError, Dispatched, Health,
-    HealthReport, RelayOptions, RelayState, RelayStatus, Running, RuntimeError, Stopped,
+    Broker, BrokerConflict, ConsumerState, ConsumerStatus, DeadKeyPolicy, DispatchError,
+    Dispatched, Health, HealthReport, RelayOptions, RelayState, RelayStatus, Running, RuntimeError,
+    Stopped,
     broker::{BrokerError, BrokerErrorKind},
 };
 #[cfg(feature = "nats")]
@@ -69,10 +73,11 @@ pub use outbox_core::{
     AdminError, DeadLetterCause, DeadLetterDetail, DeadLetterFilter, DeadLetterId,
     DeadLetterSummary, DeadLetters, InvalidDeadLetterId, KeyedMessage, Overview, Part, Problem,
     ReplayOptions, ReplayOutcome, Trace, TraceStep,
-    broker::{ConsumerProgress, ServerInfo},
+    broker::{BrokerInfo, ConsumerProgress, ServerInfo},
     store::{
-        ActiveRelay, Backlog, ConsumerTrace, Handled, HeldReason, HeldRow, JournalEntry,
-        MessageTrace, Replay, ReplayState, ReplayedLetter,
+        ActiveRelay, Backlog, ConsumerDescription, ConsumerTrace, Handled, HandlerDescription,
+        HeldReason, HeldRow, JournalEntry, MessageTrace, Process, ProcessDescription, Replay,
+        ReplayState, ReplayedLetter, TargetDescription,
     },
 };
 

@@ -8,5 +8,5 @@ mod faults;
 mod guarantees;
 #[path = "harness/tests.rs"]
 mod harness;
-
+mod services;
 mod store;

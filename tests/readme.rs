@@ -88,7 +88,7 @@ on_every_database! {
                 continue;
             }
             eventually("all shipments, and no message left", DEADLINE, async || {
-                let left = "SELECT seq FROM outbox UNION ALL SELECT seq FROM queue_claim";
+                let left = "SELECT seq FROM outbox_event UNION ALL SELECT seq FROM outbox_queue_claim";
                 shipped().await.len() > KILLS && ids(&db, left).await.is_empty()
             })
             .await;

@@ -66,7 +66,7 @@ impl Shop {
         db.execute_unprepared("CREATE TABLE shipments (number INTEGER)")
             .await
             .unwrap();
-        let bus = Bus::new(db.clone());
+        let bus = Bus::new("shop", db.clone());
         bus.migrate().await.unwrap();
         Self {
             db,
@@ -82,8 +82,8 @@ impl Shop {
 
     /// Waits until no message is left, and returns the shipped orders.
     async fn shipped(&self) -> Vec<i64> {
-        let left = "SELECT 1 FROM outbox UNION ALL SELECT 1 FROM queue_claim \
-                    UNION ALL SELECT 1 FROM queue_consumer WHERE name LIKE 'shipping%' AND delivered < stored";
+        let left = "SELECT 1 FROM outbox_event UNION ALL SELECT 1 FROM outbox_queue_claim \
+                    UNION ALL SELECT 1 FROM outbox_queue WHERE delivered_seq < last_seq";
         eventually::eventually("no message is left", DEADLINE, async || {
             self.numbers(left).await.is_empty()
         })

@@ -26,6 +26,7 @@ mod envelope;
 mod event;
 mod handler;
 mod headers;
+mod name;
 mod pauses;
 mod policy;
 mod relay;
@@ -55,7 +56,9 @@ pub use middleware::{
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
-pub use runtime::{Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, Stopped};
+pub use runtime::{
+    BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, Stopped,
+};
 pub use store::{OpenTx, Store};
 
 /// What the macros expand to. No part of the public interface.

@@ -2,32 +2,38 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, ConsumerProgress, ConsumerSpec, DeadLetter, DeadLetterBroker,
-    FoundMessage, History, PublishingBroker, ServerInfo, SubscribingBroker, Wanted,
+use outbox_core::{
+    broker::{
+        BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
+        DeadLetterBroker, FoundMessage, History, Owner, PublishingBroker, ServerInfo,
+        SubscribingBroker, Wanted,
+    },
+    subject,
 };
 use serde_json::Value;
 use time::OffsetDateTime;
 
 use crate::{
-    api::Api,
-    connection::{ConnectSettings, Link},
-    dead_letter::DeadLetters,
+    api::{Api, Settings},
+    connection::{Client, ConnectSettings},
+    dead_letter::{DeadLetterOptions, DeadLetters, REPLAY_SUFFIX},
+    inspect::{
+        permissions, progress::progress, search::find, streams::event_streams, warnings::losses,
+    },
     provision::Provision,
     publisher::JetStreamPublisher,
-    rights,
-    subscription::JetStreamSubscription,
-    topology::{
-        StreamSpec, Topology,
-        consumer::Durable,
-        hazards::losses,
-        locate::stream_of,
+    recovery::{
         moved::{self, Former},
-        position::{Positions, oldest_unsettled, progress, unread},
-        search::find,
+        position::{Positions, oldest_unsettled},
         transform::stored_filter,
     },
+    scope::Scope,
+    subscription::JetStreamSubscription,
+    topology::{StreamSpec, Topology, consumer::Durable, locate::stream_of, ownership},
 };
+
+/// The longest name of a durable that NATS accepts, less room for the suffixes of replays and stand-ins.
+const MAX_DURABLE: usize = 240;
 
 /// NATS JetStream as the broker of an outbox.
 ///
@@ -36,28 +42,42 @@ use crate::{
 #[derive(Clone)]
 pub struct JetStream {
     inner: Arc<Inner>,
+    scope: Scope,
+    letters: Arc<DeadLetters>,
 }
 
+/// The parts that all owners share.
 pub(crate) struct Inner {
     pub(crate) settings: Arc<ConnectSettings>,
     pub(crate) ack_timeout: Duration,
     pub(crate) api: Api,
     pub(crate) provision: Arc<Provision>,
-    pub(crate) letters: DeadLetters,
+    pub(crate) domain: Option<String>,
+    pub(crate) dead_letters: DeadLetterOptions,
     pub(crate) positions: Positions,
 }
 
 impl JetStream {
-    pub(crate) fn new(inner: Inner) -> Self {
+    pub(crate) fn new(inner: impl Into<Arc<Inner>>, scope: Scope) -> Self {
+        let inner = inner.into();
+        let topology = inner.provision.topology;
+        let letters = Arc::new(DeadLetters::new(
+            inner.api.clone(),
+            &scope,
+            &inner.dead_letters,
+            topology,
+        ));
         Self {
-            inner: Arc::new(inner),
+            inner,
+            scope,
+            letters,
         }
     }
 
     /// Whether the shared connection is up.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.inner.api.link.current().is_some()
+        self.inner.api.client.current().is_some()
     }
 
     /// The error of the last attempt to connect, if the shared connection is down.
@@ -65,7 +85,7 @@ impl JetStream {
     pub fn connection_error(&self) -> Option<BrokerError> {
         self.inner
             .api
-            .link
+            .client
             .why_down()
             .as_deref()
             .map(BrokerError::from)
@@ -102,8 +122,23 @@ impl JetStream {
         since: Option<OffsetDateTime>,
     ) -> Result<JetStreamSubscription, BrokerError> {
         let settings = self.inner.provision.inspect(&stream).await?;
-        let stored = spec.subjects.iter().map(|subject| {
-            stored_filter(&settings, subject).map_err(|why| {
+        let durable = Durable {
+            since,
+            ..self.durable(spec, stream, &settings)?
+        };
+        self.read(durable, spec.history, None).await
+    }
+
+    /// The consumer's durable in a stream with these settings.
+    fn durable(
+        &self,
+        spec: &ConsumerSpec,
+        stream: String,
+        settings: &Settings,
+    ) -> Result<Durable, BrokerError> {
+        let subjects = self.subjects(spec);
+        let stored = subjects.iter().map(|subject| {
+            stored_filter(settings, subject).map_err(|why| {
                 let message = format!(
                     "consumer `{}` cannot read stream `{stream}`: {why}",
                     spec.name
@@ -111,18 +146,46 @@ impl JetStream {
                 BrokerError::new(BrokerErrorKind::Configuration, message)
             })
         });
-        let durable = Durable {
+        Ok(Durable {
             follows: !self.inner.provision.copies(&stream),
             filters: stored.collect::<Result<_, _>>()?,
             stream,
-            name: spec.name.clone(),
-            subjects: spec.subjects.clone(),
+            name: self.scope.durable(&spec.name),
+            consumer: spec.name.clone(),
+            scope: self.scope.clone(),
+            subjects,
             ack_wait: spec.ack_wait,
             start: spec.start,
             replays: false,
-            since,
-        };
-        self.read(durable, spec.history, None).await
+            since: None,
+        })
+    }
+
+    /// The consumer's subjects on the server.
+    fn subjects(&self, spec: &ConsumerSpec) -> Vec<String> {
+        let subjects = spec.subjects.iter();
+        subjects
+            .map(|subject| self.scope.namespace.subject(subject))
+            .collect()
+    }
+
+    fn check_consumer(&self, name: &str) -> Result<(), BrokerError> {
+        check_name(name)?;
+        let durable = self.scope.durable(name);
+        if durable.len() > MAX_DURABLE {
+            let message = format!(
+                "the name of durable `{durable}` is longer than {MAX_DURABLE} bytes; shorten the name of the consumer, \
+                 the service or the namespace"
+            );
+            return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
+        }
+        Ok(())
+    }
+
+    /// The dead letters, after their owner has been checked.
+    async fn own_letters(&self) -> Result<&DeadLetters, BrokerError> {
+        self.letters.check_owner().await?;
+        Ok(&self.letters)
     }
 
     /// The stream that carried the consumer's subjects before, if they have moved.
@@ -135,7 +198,7 @@ impl JetStream {
         if provision.copies(stream) {
             return Ok(None);
         }
-        moved::former(api, &spec.name, &spec.subjects, stream).await
+        moved::former(api, &self.scope, &spec.name, &self.subjects(spec), stream).await
     }
 
     /// The stream that a consumer reads.
@@ -143,7 +206,7 @@ impl JetStream {
         stream_of(
             &self.inner.api,
             &self.inner.provision.streams,
-            &spec.subjects,
+            &self.subjects(spec),
         )
         .await
     }
@@ -160,28 +223,93 @@ impl PublishingBroker for JetStream {
             provision,
             ..
         } = &*self.inner;
-        let link = Link::open(settings.clone());
-        match link.first_outcome().await {
+        let client = Client::open(settings.clone());
+        match client.first_outcome().await {
             Ok(_) => {}
             Err(error) if error.kind == BrokerErrorKind::Configuration => {
                 return Err(BrokerError::from(&*error));
             }
-            // The broker is away; the link goes on trying.
+            // The broker is away; the client goes on trying.
             Err(_) => {}
         }
         Ok(JetStreamPublisher::new(
-            api.over(link),
+            api.over(client),
             provision.clone(),
+            self.scope.namespace.clone(),
             *ack_timeout,
         ))
+    }
+
+    fn describe(&self) -> BrokerInfo {
+        let addresses = self.inner.settings.servers.comparable().into_iter();
+        let addresses = addresses.map(|address| match &self.inner.domain {
+            Some(domain) => format!("{address}/{domain}"),
+            None => address,
+        });
+        let mut info = BrokerInfo::new("NATS JetStream");
+        info.addresses = addresses.collect();
+        info.namespace = self.scope.namespace.get().map(str::to_owned);
+        info
     }
 }
 
 impl SubscribingBroker for JetStream {
     type Subscription = JetStreamSubscription;
 
+    fn owned_by(&self, owner: &Owner) -> Self {
+        let scope = Scope {
+            owner: Some(Arc::new(owner.clone())),
+            ..self.scope.clone()
+        };
+        Self::new(self.inner.clone(), scope)
+    }
+
+    async fn take_over(&self) -> Result<Vec<String>, BrokerError> {
+        ownership::take_over(&self.inner.api, &self.scope, &self.letters).await
+    }
+
+    async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
+        let Inner {
+            api,
+            provision,
+            positions,
+            ..
+        } = &*self.inner;
+        if provision.topology == Topology::Verify || spec.subjects.is_empty() {
+            return Ok(false);
+        }
+        let name = self.scope.durable(&spec.name);
+        // The stream that is read now, which is the old one while subjects move.
+        let stream = match positions.streams_of(&name).pop() {
+            Some(stream) => stream,
+            None => self.stream_of(spec).await?,
+        };
+        let settings = match positions.of(&stream, &name).stream_settings() {
+            Some(settings) => settings,
+            None => Arc::new(provision.inspect(&stream).await?),
+        };
+        let durable = self.durable(spec, stream, &settings)?;
+        let mut needed = durable
+            .filters
+            .iter()
+            .map(|filter| self.scope.namespace.plain(filter));
+        if needed.any(|filter| subject::matches(&filter, subject)) {
+            return Ok(false);
+        }
+        durable.remove_extra_filters(api).await?;
+        Ok(true)
+    }
+
+    async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
+        self.check_consumer(name)?;
+        let Inner { api, positions, .. } = &*self.inner;
+        ownership::remove_consumer(api, &self.scope, &self.letters, positions, name).await
+    }
+
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Self::Subscription, BrokerError> {
-        check_name(&spec.name)?;
+        self.check_consumer(&spec.name)?;
+        // Another installation must not create a durable for a consumer that is new to the service.
+        self.letters.check_if_permitted().await?;
         let provision = &self.inner.provision;
         provision.ensure_once().await?;
         let stream = match self.stream_of(spec).await {
@@ -201,7 +329,7 @@ impl SubscribingBroker for JetStream {
             settled,
             until,
         } = former;
-        let name = &spec.name;
+        let name = &self.scope.durable(&spec.name);
         if left {
             tracing::warn!(
                 "the subjects of consumer `{name}` have moved from stream `{old}` to stream `{stream}`; it handles the \
@@ -239,7 +367,7 @@ impl SubscribingBroker for JetStream {
                 let age = info.config.get("max_age").and_then(Value::as_u64);
                 Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
             }
-            // Without the right to look, what the application says of the stream counts.
+            // Without the permission to look, what the application says of the stream counts.
             Err(error) if error.is_denied() => {
                 let streams = &self.inner.provision.streams;
                 Ok(streams
@@ -254,17 +382,10 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
-        let Inner {
-            api,
-            positions,
-            letters,
-            ..
-        } = &*self.inner;
+        let Inner { api, positions, .. } = &*self.inner;
         let mut oldest = None;
-        for name in [
-            spec.name.clone(),
-            letters.replays(&spec.name, spec.ack_wait).name,
-        ] {
+        let durable = self.scope.durable(&spec.name);
+        for name in [durable.clone(), durable + REPLAY_SUFFIX] {
             let streams = positions.streams_of(&name);
             if streams.is_empty() {
                 let message = format!("consumer `{name}` has not subscribed yet");
@@ -278,45 +399,27 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
-        let Inner {
-            api,
-            positions,
-            letters,
-            ..
-        } = &*self.inner;
-        let mut consumers = progress(api, positions, &letters.stream).await?;
-        // Without the right to see them, replayed dead letters are not counted.
-        let replays = api.consumers(&letters.stream).await.unwrap_or_default();
-        for consumer in &mut consumers {
-            let durable = letters.replays(&consumer.name, Duration::ZERO).name;
-            if let Some((_, replays)) = replays.iter().find(|(name, _)| *name == durable) {
-                consumer.waiting += replays.num_pending;
-                consumer.unsettled += replays.num_ack_pending;
-            }
-        }
-        Ok(consumers)
+        let Inner { api, positions, .. } = &*self.inner;
+        progress(api, &self.scope, positions, &self.letters).await
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<FoundMessage>, BrokerError> {
-        find(&self.inner.api, &self.inner.letters.stream, wanted).await
+        find(&self.inner.api, &self.scope, &self.letters.stream, wanted).await
     }
 
     async fn server(&self) -> Result<ServerInfo, BrokerError> {
-        let Inner { api, letters, .. } = &*self.inner;
-        let version = api.link.current().map_or_else(String::new, |life| {
-            format!("NATS {}", life.client.server_info().version)
+        let api = &self.inner.api;
+        let version = api.client.current().map_or_else(String::new, |connection| {
+            format!("NATS {}", connection.nats.server_info().version)
         });
-        let mut hazards = Vec::new();
-        let streams = api.streams().await;
-        let streams =
-            streams.map_err(|error| error.while_doing(format_args!("list the streams")))?;
-        for stream in streams.iter().filter(|stream| **stream != letters.stream) {
-            let info = api.stream(stream).await.map_err(|error| {
-                error.while_doing(format_args!("read the settings of stream `{stream}`"))
-            })?;
-            hazards.extend(losses(stream, &info.config));
-        }
-        Ok(ServerInfo { version, hazards })
+        let streams = event_streams(api, &self.scope, &self.letters.stream).await?;
+        let warnings = streams
+            .iter()
+            .flat_map(|(stream, info)| losses(stream, &info.config));
+        Ok(ServerInfo {
+            version,
+            hazards: warnings.collect(),
+        })
     }
 
     async fn missing_rights(
@@ -324,28 +427,21 @@ impl SubscribingBroker for JetStream {
         publishes: &[String],
         reads: &[(String, String)],
     ) -> Result<Vec<String>, BrokerError> {
-        let Inner { api, letters, .. } = &*self.inner;
-        rights::missing(api, letters, publishes, reads).await
-    }
-
-    async fn unread(&self) -> Result<Vec<String>, BrokerError> {
-        let Inner {
-            api,
-            positions,
-            provision,
-            ..
-        } = &*self.inner;
-        if provision.topology == Topology::Verify {
-            // The documented rights for `Verify` do not include listing consumers.
-            return Ok(Vec::new());
-        }
-        unread(api, positions).await
+        permissions::missing(
+            &self.inner.api,
+            &self.scope,
+            &self.letters,
+            publishes,
+            reads,
+        )
+        .await
     }
 }
 
 impl DeadLetterBroker for JetStream {
     async fn dead_letter(&self, letter: &DeadLetter) -> Result<u64, BrokerError> {
-        self.inner.letters.store(letter).await
+        self.letters.check_if_permitted().await?;
+        self.letters.store(letter).await
     }
 
     async fn dead_letters(
@@ -357,38 +453,38 @@ impl DeadLetterBroker for JetStream {
         if let Some(consumer) = consumer {
             check_name(consumer)?;
         }
-        self.inner.letters.list(consumer, after, limit).await
+        self.own_letters().await?.list(consumer, after, limit).await
     }
 
     async fn dead_letter_by_number(&self, number: u64) -> Result<Option<DeadLetter>, BrokerError> {
-        self.inner.letters.get(number).await
+        self.own_letters().await?.get(number).await
     }
 
     async fn dead_letter_count(&self) -> Result<u64, BrokerError> {
-        self.inner.letters.count().await
+        self.letters.count().await
     }
 
     async fn latest_dead_letters(
         &self,
         limit: usize,
     ) -> Result<Vec<(u64, DeadLetter)>, BrokerError> {
-        self.inner.letters.latest(limit).await
+        self.own_letters().await?.latest(limit).await
     }
 
     async fn replay(&self, number: u64) -> Result<bool, BrokerError> {
-        self.inner.letters.replay(number).await
+        self.own_letters().await?.replay(number).await
     }
 
     async fn discard(&self, number: u64) -> Result<bool, BrokerError> {
-        self.inner.letters.discard(number).await
+        self.own_letters().await?.discard(number).await
     }
 
     async fn subscribe_replays(
         &self,
         spec: &ConsumerSpec,
     ) -> Result<Self::Subscription, BrokerError> {
-        check_name(&spec.name)?;
-        let letters = &self.inner.letters;
+        self.check_consumer(&spec.name)?;
+        let letters = &*self.letters;
         letters.ensure().await?;
         let durable = letters.replays(&spec.name, spec.ack_wait);
         self.read(durable, spec.history, Some(letters.clone()))
@@ -414,6 +510,7 @@ impl fmt::Debug for JetStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JetStream")
             .field("servers", &self.inner.settings.servers.shown())
+            .field("namespace", &self.scope.namespace.get())
             .field("connected", &self.is_connected())
             .finish_non_exhaustive()
     }

@@ -7,13 +7,16 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use crate::{
     api::Api,
     broker::{Inner, JetStream},
-    connection::{ConnectSettings, Link},
+    connection::{Client, ConnectSettings},
     credentials::Credentials,
-    dead_letter::DeadLetters,
+    dead_letter::DeadLetterOptions,
+    namespace::Namespace,
     provision::Provision,
+    recovery::position::Positions,
+    scope::Scope,
     servers::Servers,
     text::chain,
-    topology::{StreamSpec, Topology, position::Positions},
+    topology::{StreamSpec, Topology},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,12 +68,10 @@ pub struct JetStreamBuilder {
     request_timeout: Duration,
     ack_timeout: Duration,
     domain: Option<String>,
+    namespace: Option<String>,
     streams: Vec<StreamSpec>,
     topology: Topology,
-    dead_letter_stream: String,
-    dead_letter_prefix: String,
-    dead_letter_replicas: Option<u8>,
-    dead_letter_max_bytes: Option<u64>,
+    dead_letters: DeadLetterOptions,
 }
 
 impl Default for JetStreamBuilder {
@@ -87,12 +88,15 @@ impl Default for JetStreamBuilder {
             request_timeout: REQUEST_TIMEOUT,
             ack_timeout: ACK_TIMEOUT,
             domain: None,
+            namespace: None,
             streams: Vec::new(),
             topology: Topology::Ensure,
-            dead_letter_stream: "OUTBOX_DLQ".to_owned(),
-            dead_letter_prefix: "outbox.dlq".to_owned(),
-            dead_letter_replicas: None,
-            dead_letter_max_bytes: None,
+            dead_letters: DeadLetterOptions {
+                stream: "OUTBOX_DLQ".to_owned(),
+                prefix: "outbox.dlq".to_owned(),
+                replicas: None,
+                max_bytes: None,
+            },
         }
     }
 }
@@ -172,7 +176,7 @@ impl JetStreamBuilder {
         self
     }
 
-    /// The prefix of reply subjects, instead of `_INBOX`. With its own prefix, a service does not need the right to
+    /// The prefix of reply subjects, instead of `_INBOX`. With its own prefix, a service does not need the permission to
     /// read the replies of other services.
     pub fn inbox_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.inbox_prefix = Some(prefix.into());
@@ -215,6 +219,19 @@ impl JetStreamBuilder {
         self
     }
 
+    /// Separates this system from others on the same NATS account, such as tenants, or staging and production.
+    ///
+    /// With the namespace `staging`, the server has the subject `staging.shop.placed` for `shop.placed`, the stream
+    /// `staging_SHOP` for `SHOP`, and the durable `staging_shop_mails` for the consumer `mails` of the service `shop`. The
+    /// code uses the names without the namespace, also in a [`StreamSpec`]. Services that exchange events need the same
+    /// namespace.
+    ///
+    /// A namespace has 1 to 64 ASCII letters, digits, `-` and `_`, and begins with a letter or a digit. Default: none.
+    pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
+        self.namespace = Some(namespace.into());
+        self
+    }
+
     /// Adds a stream that the application needs. If it is missing, it is created. Call this method once per stream.
     ///
     /// You do not have to add streams that somebody else creates.
@@ -231,22 +248,24 @@ impl JetStreamBuilder {
     }
 
     /// The name of the dead-letter stream, and the prefix of its subjects. Default `OUTBOX_DLQ` and `outbox.dlq`.
+    ///
+    /// The service's name is appended to both: the service `shop` has the stream `OUTBOX_DLQ_shop` for `outbox.dlq.shop.>`.
     pub fn dead_letters(mut self, stream: impl Into<String>, prefix: impl Into<String>) -> Self {
-        self.dead_letter_stream = stream.into();
-        self.dead_letter_prefix = prefix.into();
+        self.dead_letters.stream = stream.into();
+        self.dead_letters.prefix = prefix.into();
         self
     }
 
     /// The number of replicas of the dead-letter stream. Use the same number as for your other streams.
     pub const fn dead_letter_replicas(mut self, replicas: u8) -> Self {
-        self.dead_letter_replicas = Some(replicas);
+        self.dead_letters.replicas = Some(replicas);
         self
     }
 
     /// The maximum size of the dead-letter stream, in bytes. Default: no limit. Some NATS accounts require a limit.
     /// While the stream is full, messages that cannot be handled stay in their own stream.
     pub const fn dead_letter_max_bytes(mut self, bytes: u64) -> Self {
-        self.dead_letter_max_bytes = Some(bytes);
+        self.dead_letters.max_bytes = Some(bytes);
         self
     }
 
@@ -260,9 +279,13 @@ impl JetStreamBuilder {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the server refuses the credentials, is older than 2.10.25 or has no JetStream, or if a stream
-    /// cannot be created.
+    /// [`BrokerError`] if the server refuses the credentials, is older than 2.10.25 or has no JetStream, if a stream
+    /// cannot be created, or if the namespace is not allowed.
     pub async fn connect(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
+        let scope = Scope {
+            namespace: Namespace::new(self.namespace.as_deref())?,
+            owner: None,
+        };
         let settings = Arc::new(ConnectSettings {
             servers: Servers::parse(&[url.into()])?,
             credentials: self.credentials,
@@ -274,18 +297,15 @@ impl JetStreamBuilder {
             connect_timeout: self.connect_timeout,
             ping_interval: self.ping_interval,
         });
-        let link = Link::open(settings.clone());
-        let connected = link.first_outcome().await;
-        let api = Api::new(link, self.domain.as_deref(), self.request_timeout);
-        let provision = Arc::new(Provision::new(api.clone(), self.streams, self.topology));
-        let letters = DeadLetters::new(
+        let client = Client::open(settings.clone());
+        let connected = client.first_outcome().await;
+        let api = Api::new(client, self.domain.as_deref(), self.request_timeout);
+        let streams = self.streams.into_iter().map(|stream| stream.within(&scope));
+        let provision = Arc::new(Provision::new(
             api.clone(),
-            &self.dead_letter_stream,
-            &self.dead_letter_prefix,
-            self.dead_letter_replicas,
-            self.dead_letter_max_bytes,
+            streams.collect(),
             self.topology,
-        );
+        ));
         let ready = match connected {
             Ok(_) => match check_jetstream(&api).await {
                 Ok(()) => provision.ensure_once().await,
@@ -299,14 +319,18 @@ impl JetStreamBuilder {
             }
             ready => ready?,
         }
-        Ok(JetStream::new(Inner {
-            settings,
-            ack_timeout: self.ack_timeout,
-            api,
-            provision,
-            letters,
-            positions: Positions::default(),
-        }))
+        Ok(JetStream::new(
+            Inner {
+                settings,
+                ack_timeout: self.ack_timeout,
+                api,
+                provision,
+                domain: self.domain,
+                dead_letters: self.dead_letters,
+                positions: Positions::default(),
+            },
+            scope,
+        ))
     }
 }
 
@@ -323,6 +347,7 @@ impl fmt::Debug for JetStreamBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JetStreamBuilder")
             .field("credentials", &self.credentials)
+            .field("namespace", &self.namespace)
             .field("streams", &self.streams)
             .field("topology", &self.topology)
             .finish_non_exhaustive()

@@ -12,10 +12,12 @@ mod dead_letter;
 #[allow(missing_docs, reason = "for `tests/fuzz` only")]
 pub mod fuzzing;
 
+mod inspect;
+mod namespace;
 mod provision;
 mod publisher;
-mod rights;
-
+mod recovery;
+mod scope;
 mod servers;
 mod subscription;
 mod text;

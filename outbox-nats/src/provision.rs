@@ -13,8 +13,9 @@ use outbox_core::broker::BrokerError;
 
 use crate::{
     api::{Api, Settings},
+    inspect::warnings::warn_of_losses,
     text::chain,
-    topology::{Topology, hazards::warn_of_losses, stream::StreamSpec},
+    topology::{Topology, stream::StreamSpec},
 };
 
 /// At most so often is a missing stream created again.
@@ -97,7 +98,7 @@ impl Provision {
     }
 
     /// Warns, once per stream, of settings with which it can lose events that were not handled. Returns its settings;
-    /// none without the right to read them.
+    /// none without the permission to read them.
     pub(crate) async fn inspect(&self, stream: &str) -> Result<Settings, BrokerError> {
         let settings = match self.api.stream(stream).await {
             Ok(info) => info.config,

@@ -1,6 +1,6 @@
 //! Server URLs: parsed once, their credentials taken out so that no log can show them.
 
-use std::io;
+use std::{collections::BTreeSet, io};
 
 use async_nats::ServerAddr;
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
@@ -67,6 +67,17 @@ impl Servers {
             .map(shown)
             .collect::<Vec<_>>()
             .join(", ")
+    }
+
+    /// Sorted hosts and ports, to compare with those of other processes. The loopback addresses have one spelling.
+    pub(crate) fn comparable(&self) -> Vec<String> {
+        let addresses = self.addresses.iter().map(|address| {
+            match address.host().to_ascii_lowercase().as_str() {
+                "localhost" | "127.0.0.1" | "::1" => format!("localhost:{}", address.port()),
+                _ => shown(address).to_ascii_lowercase(),
+            }
+        });
+        BTreeSet::from_iter(addresses).into_iter().collect()
     }
 }
 

@@ -3,10 +3,68 @@
 use std::{borrow::Cow, str::FromStr};
 
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
-use outbox_core::Headers;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use outbox_core::{Headers, broker::WireMessage};
+
+use crate::{
+    api::{Stored, readable},
+    namespace::{self, Namespace},
+};
 
 /// The header of a message whose own headers cannot be read: they are its value, in base64.
 pub(crate) const RAW_HEADERS: &str = "outbox-raw-headers";
+
+/// At most so much of an unreadable header block is kept.
+const MAX_RAW: usize = 16 * 1024;
+/// The header of a message that the server stored in place of the last message of a subject (the stream's
+/// `subject_delete_marker_ttl`).
+pub(crate) const MARKER: &str = "Nats-Marker-Reason";
+
+/// A message of a stream as the application gets it: without the namespace.
+pub(crate) fn received(
+    subject: &str,
+    mut headers: Headers,
+    payload: Bytes,
+    namespace: &Namespace,
+) -> WireMessage {
+    if namespace.get().is_some() {
+        let others = headers
+            .into_iter()
+            .filter(|(name, _)| name != namespace::HEADER);
+        headers = others
+            .map(|(name, value)| (name.into_owned(), value.into_owned()))
+            .collect();
+    }
+    WireMessage {
+        id: headers
+            .get("Nats-Msg-Id")
+            .and_then(|id| id.rsplit('/').next()?.parse().ok()),
+        subject: namespace.plain(subject),
+        headers,
+        payload,
+    }
+}
+
+/// Whether the delivery of this message would end the connection.
+pub(crate) fn is_unreadable(stored: &Stored) -> bool {
+    // The answer is JSON, in which bytes of a subject that are no UTF-8 look like this.
+    stored.subject.contains(char::REPLACEMENT_CHARACTER) || readable(&stored.raw_headers).is_none()
+}
+
+/// As [`received`], for a message that was read from its stream. An unreadable message has only [`RAW_HEADERS`].
+pub(crate) fn from_stored(stored: Stored, namespace: &Namespace) -> WireMessage {
+    let headers = if is_unreadable(&stored) {
+        let raw = stored
+            .raw_headers
+            .get(..MAX_RAW)
+            .unwrap_or(&stored.raw_headers);
+        Headers::from_iter([(RAW_HEADERS.to_owned(), STANDARD.encode(raw))])
+    } else {
+        stored.headers()
+    };
+    received(&stored.subject, headers, stored.payload, namespace)
+}
 
 /// Converts headers for sending.
 ///

@@ -1,9 +1,58 @@
 CREATE TABLE IF NOT EXISTS `outbox_migration` (
-    component VARCHAR(64) NOT NULL,
+    table_name VARCHAR(64) NOT NULL,
     version INT NOT NULL,
     applied_at DATETIME(6) NOT NULL,
-    PRIMARY KEY (component, version)
+    PRIMARY KEY (table_name, version)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.table_name, t.version, t.applied_at FROM `outbox_migration` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_migration', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_migration' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_installation` (
+    singleton INT NOT NULL PRIMARY KEY,
+    id BINARY(16) NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.singleton, t.id FROM `outbox_installation` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_installation` (singleton, id) SELECT 1, UNHEX(REPLACE(UUID(), '-', '')) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_installation` WHERE singleton = 1);
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_installation', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_installation' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_process` (
+    id BINARY(16) NOT NULL PRIMARY KEY,
+    service VARCHAR(64) NOT NULL,
+    description MEDIUMTEXT NOT NULL,
+    started_at DATETIME(6) NOT NULL,
+    heartbeat_at DATETIME(6) NOT NULL,
+    stopped_at DATETIME(6),
+    last_error TEXT
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.id, t.service, t.description, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_process', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_process' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_event` (
+    seq BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    message_id BINARY(16) NOT NULL,
+    event_type VARCHAR(255) NOT NULL,
+    event_version INT NOT NULL,
+    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    ordering_key VARBINARY(255),
+    headers MEDIUMTEXT NOT NULL,
+    payload LONGBLOB NOT NULL,
+    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
+    occurred_at DATETIME(6) NOT NULL,
+    service VARCHAR(64),
+    attempts INT,
+    first_error TEXT
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service, t.attempts, t.first_error FROM `outbox_event` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_event', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_event' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_held` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
@@ -25,79 +74,14 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     payload LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
     occurred_at DATETIME(6) NOT NULL,
+    service VARCHAR(64),
     KEY `outbox_held_due` (target, reason, due_at),
     KEY `outbox_held_key` (target, ordering_key, seq)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-CREATE TABLE IF NOT EXISTS `outbox_lease` (
-    target VARCHAR(64) NOT NULL PRIMARY KEY,
-    owner BINARY(16),
-    epoch BIGINT NOT NULL,
-    leased_until DATETIME(6) NOT NULL,
-    lease_ms BIGINT NOT NULL,
-    holder VARCHAR(255),
-    taken_at DATETIME(6),
-    per_minute BIGINT
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+SELECT t.id, t.target, t.seq, t.reason, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
 
-CREATE TABLE IF NOT EXISTS `inbox` (
-    message_id BINARY(16) NOT NULL,
-    consumer VARCHAR(255) NOT NULL,
-    processed_at DATETIME(6) NOT NULL,
-    fingerprint BINARY(16),
-    unfinished INT,
-    PRIMARY KEY (message_id, consumer),
-    KEY `inbox_processed` (processed_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
-
-CREATE TABLE IF NOT EXISTS `inbox_attempt` (
-    message_id BINARY(16) NOT NULL,
-    consumer VARCHAR(255) NOT NULL,
-    attempts INT NOT NULL,
-    open_starts INT NOT NULL,
-    lone_starts INT NOT NULL,
-    uncounted INT NOT NULL,
-    first_error TEXT,
-    last_error TEXT,
-    first_failed_at DATETIME(6),
-    last_failed_at DATETIME(6),
-    changed_at DATETIME(6) NOT NULL,
-    last_start BINARY(16),
-    exclusive_until DATETIME(6),
-    last_end BINARY(16),
-    waits INT,
-    waiting_since DATETIME(6),
-    transaction_ended INT,
-    PRIMARY KEY (message_id, consumer),
-    KEY `inbox_attempt_changed` (changed_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS `outbox` (
-    seq BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
-    message_id BINARY(16) NOT NULL,
-    event_type VARCHAR(255) NOT NULL,
-    event_version INT NOT NULL,
-    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    ordering_key VARBINARY(255),
-    headers MEDIUMTEXT NOT NULL,
-    payload LONGBLOB NOT NULL,
-    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
-    occurred_at DATETIME(6) NOT NULL,
-    attempts INT,
-    first_error TEXT
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'outbox outbox', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'outbox outbox' AND version = 1);
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'outbox outbox', 2, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'outbox outbox' AND version = 2) AND NOT EXISTS (SELECT t.attempts FROM `outbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.first_error FROM `outbox` AS t WHERE 1 = 0);
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 3) AND NOT EXISTS (SELECT t.fingerprint FROM `inbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.last_start FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.exclusive_until FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.last_end FROM `inbox_attempt` AS t WHERE 1 = 0);
-
-UPDATE `outbox_held` SET seq = NULL WHERE reason = 'dead' AND NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 4);
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 4, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 4);
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_held', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_held' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_confirmed` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
@@ -115,93 +99,227 @@ CREATE TABLE IF NOT EXISTS `outbox_confirmed` (
     payload LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
     occurred_at DATETIME(6) NOT NULL,
+    service VARCHAR(64),
     KEY `outbox_confirmed_stream` (target, stream, stream_seq)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 5, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 5);
+SELECT t.id, t.target, t.stream, t.stream_seq, t.confirmed_at, t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_confirmed` AS t WHERE 1 = 0;
 
-CREATE TABLE IF NOT EXISTS `queue_consumer` (
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_confirmed', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_confirmed' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_lease` (
     name VARCHAR(255) NOT NULL PRIMARY KEY,
-    subjects TEXT NOT NULL,
-    `stored` BIGINT NOT NULL,
-    delivered BIGINT NOT NULL
+    owner BINARY(16),
+    leased_until DATETIME(6) NOT NULL,
+    lease_ms BIGINT NOT NULL,
+    holder VARCHAR(255),
+    taken_at DATETIME(6),
+    per_minute BIGINT NOT NULL DEFAULT 0,
+    times_caught_up BIGINT NOT NULL DEFAULT 0
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-CREATE TABLE IF NOT EXISTS `queue_message` (
+SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.times_caught_up FROM `outbox_lease` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_lease', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_lease' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_inbox` (
+    message_id BINARY(16) NOT NULL,
     consumer VARCHAR(255) NOT NULL,
-    seq BIGINT NOT NULL,
-    message_id BINARY(16),
-    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    headers MEDIUMTEXT NOT NULL,
-    payload LONGBLOB NOT NULL,
-    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
-    origin_seq BIGINT NOT NULL,
-    stored_at BIGINT NOT NULL,
-    replays INT NOT NULL,
-    origin_stream VARCHAR(255),
-    PRIMARY KEY (consumer, seq)
+    processed_at DATETIME(6) NOT NULL,
+    fingerprint BINARY(16) NOT NULL,
+    unfinished INT NOT NULL DEFAULT 0,
+    discarded INT NOT NULL DEFAULT 0,
+    PRIMARY KEY (message_id, consumer),
+    KEY `outbox_inbox_processed` (processed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-CREATE TABLE IF NOT EXISTS `queue_claim` (
+SELECT t.message_id, t.consumer, t.processed_at, t.fingerprint, t.unfinished, t.discarded FROM `outbox_inbox` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_inbox', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_inbox' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_attempt` (
+    message_id BINARY(16) NOT NULL,
     consumer VARCHAR(255) NOT NULL,
-    seq BIGINT NOT NULL,
-    deliveries BIGINT NOT NULL,
-    due_at BIGINT NOT NULL,
-    chain BIGINT,
-    PRIMARY KEY (consumer, seq),
-    KEY `queue_claim_due` (consumer, due_at),
-    KEY `queue_claim_chain` (chain, seq)
+    attempts INT NOT NULL,
+    open_starts INT NOT NULL,
+    isolated_starts INT NOT NULL,
+    uncounted INT NOT NULL,
+    waits INT,
+    transaction_ended INT,
+    first_error TEXT,
+    last_error TEXT,
+    last_start BINARY(16),
+    last_end BINARY(16),
+    exclusive_until DATETIME(6),
+    waiting_since DATETIME(6),
+    first_failed_at DATETIME(6),
+    last_failed_at DATETIME(6),
+    changed_at DATETIME(6) NOT NULL,
+    PRIMARY KEY (message_id, consumer),
+    KEY `outbox_attempt_changed` (changed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-CREATE TABLE IF NOT EXISTS `queue_dead` (
-    number BIGINT NOT NULL PRIMARY KEY,
-    consumer VARCHAR(255) NOT NULL,
-    message_id BINARY(16),
-    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    headers MEDIUMTEXT NOT NULL,
-    payload LONGBLOB NOT NULL,
-    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
-    origin_seq BIGINT NOT NULL,
-    stored_at BIGINT NOT NULL,
-    replays INT NOT NULL,
-    reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    error TEXT NOT NULL,
-    first_error TEXT NOT NULL,
-    attempts BIGINT NOT NULL,
-    deliveries BIGINT NOT NULL,
-    first_failed_at BIGINT NOT NULL,
-    dead_at BIGINT NOT NULL,
-    origin_stream VARCHAR(255),
-    blocks BIGINT,
-    KEY `queue_dead_origin` (consumer, origin_seq)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at FROM `outbox_attempt` AS t WHERE 1 = 0;
 
-INSERT INTO `queue_consumer` (name, subjects, `stored`, delivered) SELECT '', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '');
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_attempt', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_attempt' AND version = 1);
 
-INSERT INTO `queue_consumer` (name, subjects, `stored`, delivered) SELECT '/letters', '', 0, 0 FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `queue_consumer` WHERE name = '/letters');
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 6, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 6);
-
-CREATE TABLE IF NOT EXISTS `inbox_version` (
+CREATE TABLE IF NOT EXISTS `outbox_entity_version` (
     consumer VARCHAR(255) NOT NULL,
     entity VARBINARY(255) NOT NULL,
     version BIGINT NOT NULL,
     PRIMARY KEY (consumer, entity)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 7, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 7) AND NOT EXISTS (SELECT t.origin_stream FROM `queue_message` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.origin_stream FROM `queue_dead` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.blocks FROM `queue_dead` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.chain FROM `queue_claim` AS t WHERE 1 = 0);
+SELECT t.consumer, t.entity, t.version FROM `outbox_entity_version` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_entity_version' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_tombstone` (
+    consumer VARCHAR(255) NOT NULL,
+    fingerprint BINARY(16) NOT NULL,
+    origin_stream VARCHAR(255) NOT NULL,
+    origin_seq BIGINT NOT NULL,
+    stored_at DATETIME(6) NOT NULL,
+    dead_at DATETIME(6) NOT NULL,
+    PRIMARY KEY (consumer, fingerprint),
+    KEY `outbox_tombstone_dead` (consumer, dead_at)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM `outbox_tombstone` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_tombstone' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_stream` (
+    singleton INT NOT NULL PRIMARY KEY,
+    last_seq BIGINT NOT NULL,
+    pruned_seq BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.singleton, t.last_seq, t.pruned_seq FROM `outbox_stream` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_stream', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_stream' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_stream_message` (
+    seq BIGINT NOT NULL PRIMARY KEY,
+    message_id BINARY(16),
+    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    headers MEDIUMTEXT NOT NULL,
+    payload LONGBLOB NOT NULL,
+    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
+    stored_at DATETIME(6) NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at FROM `outbox_stream_message` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_stream_message', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_stream_message' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_queue` (
+    name VARCHAR(255) NOT NULL PRIMARY KEY,
+    service VARCHAR(64),
+    consumer VARCHAR(255) NOT NULL,
+    subjects TEXT NOT NULL,
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    last_seq BIGINT NOT NULL,
+    delivered_seq BIGINT NOT NULL,
+    low_seq BIGINT NOT NULL,
+    low_due_at DATETIME(6) NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM `outbox_queue` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_queue_backfill` (
+    queue VARCHAR(255) NOT NULL,
+    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    copied_seq BIGINT NOT NULL,
+    PRIMARY KEY (queue, subject)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.queue, t.subject, t.copied_seq FROM `outbox_queue_backfill` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_backfill' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_queue_message` (
+    queue VARCHAR(255) NOT NULL,
+    seq BIGINT NOT NULL,
+    message_id BINARY(16),
+    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    headers MEDIUMTEXT NOT NULL,
+    payload LONGBLOB NOT NULL,
+    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
+    stored_at DATETIME(6) NOT NULL,
+    origin_stream VARCHAR(255) NOT NULL,
+    origin_seq BIGINT NOT NULL,
+    replays INT NOT NULL,
+    PRIMARY KEY (queue, seq)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM `outbox_queue_message` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_message', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_message' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_queue_claim` (
+    queue VARCHAR(255) NOT NULL,
+    seq BIGINT NOT NULL,
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    deliveries BIGINT NOT NULL,
+    due_at DATETIME(6),
+    chain BIGINT,
+    PRIMARY KEY (queue, seq),
+    KEY `outbox_queue_claim_due` (queue, state, due_at),
+    KEY `outbox_queue_claim_chain` (chain, seq)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.queue, t.seq, t.state, t.deliveries, t.due_at, t.chain FROM `outbox_queue_claim` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_claim', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_claim' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_dead_letter` (
+    number BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    service VARCHAR(64),
+    consumer VARCHAR(255) NOT NULL,
+    message_id BINARY(16),
+    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    headers MEDIUMTEXT NOT NULL,
+    payload LONGBLOB NOT NULL,
+    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
+    stored_at DATETIME(6) NOT NULL,
+    origin_stream VARCHAR(255) NOT NULL,
+    origin_seq BIGINT NOT NULL,
+    replays INT NOT NULL,
+    reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    error TEXT NOT NULL,
+    first_error TEXT,
+    attempts BIGINT NOT NULL,
+    deliveries BIGINT NOT NULL,
+    first_failed_at DATETIME(6),
+    dead_at DATETIME(6) NOT NULL,
+    blocking_seq BIGINT,
+    UNIQUE (consumer, origin_seq, stored_at),
+    KEY `outbox_dead_letter_service` (service, number),
+    KEY `outbox_dead_letter_consumer` (consumer, number)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM `outbox_dead_letter` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_journal` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    service VARCHAR(64),
     at DATETIME(6) NOT NULL,
     operator VARCHAR(255) NOT NULL,
     action VARCHAR(64) NOT NULL,
     subject VARCHAR(255) NOT NULL,
     reason TEXT NOT NULL,
-    KEY `outbox_journal_subject` (action, subject, id)
+    KEY `outbox_journal_subject` (action, subject, id),
+    KEY `outbox_journal_at` (at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 8, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 8);
+SELECT t.id, t.service, t.at, t.operator, t.action, t.subject, t.reason FROM `outbox_journal` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_journal', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_journal' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_journal_letter` (
     entry BIGINT NOT NULL,
@@ -216,39 +334,40 @@ CREATE TABLE IF NOT EXISTS `outbox_journal_letter` (
     KEY `outbox_journal_letter_message` (message_id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
+SELECT t.entry, t.letter, t.at, t.message_id, t.attempt_id, t.consumer, t.payload, t.payload_size FROM `outbox_journal_letter` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_journal_letter', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_journal_letter' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_pause` (
+    part VARCHAR(255) NOT NULL PRIMARY KEY,
+    service VARCHAR(64),
+    entry BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.part, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_pause', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_pause' AND version = 1);
+
 CREATE TABLE IF NOT EXISTS `outbox_replay` (
-    target VARCHAR(64) NOT NULL,
-    consumer VARCHAR(255) NOT NULL,
-    cause VARCHAR(64) NOT NULL,
+    selection BINARY(16) NOT NULL PRIMARY KEY,
     entry BIGINT NOT NULL,
-    dead_until BIGINT,
+    target VARCHAR(64) NOT NULL,
+    consumer VARCHAR(255),
+    cause VARCHAR(255),
+    dead_until DATETIME(6),
     trial INT NOT NULL,
     per_second INT NOT NULL,
     found BIGINT NOT NULL,
     replayed BIGINT NOT NULL,
     after_outbox BIGINT NOT NULL,
     after_consumer BIGINT NOT NULL,
-    ended TEXT,
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    stop_reason TEXT,
     process BINARY(16),
     claimed_until DATETIME(6) NOT NULL,
-    changed_at DATETIME(6) NOT NULL,
-    PRIMARY KEY (target, consumer, cause)
+    changed_at DATETIME(6) NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 9, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 9) AND NOT EXISTS (SELECT t.holder FROM `outbox_lease` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.taken_at FROM `outbox_lease` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.per_minute FROM `outbox_lease` AS t WHERE 1 = 0);
+SELECT t.selection, t.entry, t.target, t.consumer, t.cause, t.dead_until, t.trial, t.per_second, t.found, t.replayed, t.after_outbox, t.after_consumer, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM `outbox_replay` AS t WHERE 1 = 0;
 
-CREATE TABLE IF NOT EXISTS `inbox_tombstone` (
-    consumer VARCHAR(255) NOT NULL,
-    fingerprint BINARY(16) NOT NULL,
-    origin_stream VARCHAR(255) NOT NULL,
-    origin_seq BIGINT NOT NULL,
-    stored_at BIGINT NOT NULL,
-    dead_at DATETIME(6) NOT NULL,
-    PRIMARY KEY (consumer, fingerprint)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
-
-ALTER TABLE `queue_dead` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL;
-
-ALTER TABLE `outbox_held` MODIFY reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL;
-
-INSERT INTO `outbox_migration` (component, version, applied_at) SELECT 'shared', 10, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.unfinished FROM `inbox` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM `inbox_attempt` AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM `inbox_attempt` AS t WHERE 1 = 0);
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_replay', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_replay' AND version = 1);

@@ -1,11 +1,59 @@
 PRAGMA journal_mode = WAL;
 
 CREATE TABLE IF NOT EXISTS "outbox_migration" (
-    component TEXT NOT NULL,
+    table_name TEXT NOT NULL,
     version INTEGER NOT NULL,
     applied_at INTEGER NOT NULL,
-    PRIMARY KEY (component, version)
+    PRIMARY KEY (table_name, version)
 ) STRICT, WITHOUT ROWID;
+
+SELECT t.table_name, t.version, t.applied_at FROM "outbox_migration" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_migration', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_migration' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_installation" (
+    singleton INTEGER NOT NULL PRIMARY KEY,
+    id BLOB NOT NULL
+) STRICT;
+
+SELECT t.singleton, t.id FROM "outbox_installation" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_installation" (singleton, id) SELECT 1, randomblob(16) WHERE NOT EXISTS (SELECT 1 FROM "outbox_installation" WHERE singleton = 1);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_installation', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_installation' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_process" (
+    id BLOB NOT NULL PRIMARY KEY,
+    service TEXT NOT NULL,
+    description TEXT NOT NULL,
+    started_at INTEGER NOT NULL,
+    heartbeat_at INTEGER NOT NULL,
+    stopped_at INTEGER,
+    last_error TEXT
+) STRICT, WITHOUT ROWID;
+
+SELECT t.id, t.service, t.description, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_process', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_process' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_event" (
+    seq INTEGER PRIMARY KEY AUTOINCREMENT,
+    message_id BLOB NOT NULL CHECK (length(message_id) = 16),
+    event_type TEXT NOT NULL,
+    event_version INTEGER NOT NULL,
+    subject TEXT NOT NULL,
+    ordering_key TEXT,
+    headers TEXT NOT NULL,
+    payload BLOB NOT NULL,
+    occurred_at INTEGER NOT NULL,
+    service TEXT,
+    attempts INTEGER,
+    first_error TEXT
+) STRICT;
+
+SELECT t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service, t.attempts, t.first_error FROM "outbox_event" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_event', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_event' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_held" (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -25,83 +73,17 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     ordering_key TEXT,
     headers TEXT NOT NULL,
     payload BLOB NOT NULL,
-    occurred_at INTEGER NOT NULL
+    occurred_at INTEGER NOT NULL,
+    service TEXT
 ) STRICT;
+
+SELECT t.id, t.target, t.seq, t.reason, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, due_at);
 
 CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, ordering_key, seq);
 
-CREATE TABLE IF NOT EXISTS "outbox_lease" (
-    target TEXT NOT NULL PRIMARY KEY,
-    owner BLOB,
-    epoch INTEGER NOT NULL,
-    leased_until INTEGER NOT NULL,
-    lease_ms INTEGER NOT NULL,
-    holder TEXT,
-    taken_at INTEGER,
-    per_minute INTEGER
-) STRICT;
-
-CREATE TABLE IF NOT EXISTS "inbox" (
-    message_id BLOB NOT NULL,
-    consumer TEXT NOT NULL,
-    processed_at INTEGER NOT NULL,
-    fingerprint BLOB,
-    unfinished INTEGER,
-    PRIMARY KEY (message_id, consumer)
-) STRICT, WITHOUT ROWID;
-
-CREATE INDEX IF NOT EXISTS "inbox_processed" ON "inbox" (processed_at);
-
-CREATE TABLE IF NOT EXISTS "inbox_attempt" (
-    message_id BLOB NOT NULL,
-    consumer TEXT NOT NULL,
-    attempts INTEGER NOT NULL,
-    open_starts INTEGER NOT NULL,
-    lone_starts INTEGER NOT NULL,
-    uncounted INTEGER NOT NULL,
-    first_error TEXT,
-    last_error TEXT,
-    first_failed_at INTEGER,
-    last_failed_at INTEGER,
-    changed_at INTEGER NOT NULL,
-    last_start BLOB,
-    exclusive_until INTEGER,
-    last_end BLOB,
-    waits INTEGER,
-    waiting_since INTEGER,
-    transaction_ended INTEGER,
-    PRIMARY KEY (message_id, consumer)
-) STRICT, WITHOUT ROWID;
-
-CREATE INDEX IF NOT EXISTS "inbox_attempt_changed" ON "inbox_attempt" (changed_at);
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox" (
-    seq INTEGER PRIMARY KEY AUTOINCREMENT,
-    message_id BLOB NOT NULL CHECK (length(message_id) = 16),
-    event_type TEXT NOT NULL,
-    event_version INTEGER NOT NULL,
-    subject TEXT NOT NULL,
-    ordering_key TEXT,
-    headers TEXT NOT NULL,
-    payload BLOB NOT NULL,
-    occurred_at INTEGER NOT NULL,
-    attempts INTEGER,
-    first_error TEXT
-) STRICT;
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'outbox outbox', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'outbox outbox' AND version = 1);
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'outbox outbox', 2, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'outbox outbox' AND version = 2) AND NOT EXISTS (SELECT t.attempts FROM "outbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.first_error FROM "outbox" AS t WHERE 1 = 0);
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 3) AND NOT EXISTS (SELECT t.fingerprint FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.last_start FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.exclusive_until FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.last_end FROM "inbox_attempt" AS t WHERE 1 = 0);
-
-UPDATE "outbox_held" SET seq = NULL WHERE reason = 'dead' AND NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 4);
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 4, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 4);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_confirmed" (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -117,87 +99,221 @@ CREATE TABLE IF NOT EXISTS "outbox_confirmed" (
     ordering_key TEXT,
     headers TEXT NOT NULL,
     payload BLOB NOT NULL,
-    occurred_at INTEGER NOT NULL
+    occurred_at INTEGER NOT NULL,
+    service TEXT
 ) STRICT;
+
+SELECT t.id, t.target, t.stream, t.stream_seq, t.confirmed_at, t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_confirmed" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_confirmed_stream" ON "outbox_confirmed" (target, stream, stream_seq);
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 5, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 5);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_confirmed', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_confirmed' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "queue_consumer" (
+CREATE TABLE IF NOT EXISTS "outbox_lease" (
     name TEXT NOT NULL PRIMARY KEY,
-    subjects TEXT NOT NULL,
-    stored INTEGER NOT NULL,
-    delivered INTEGER NOT NULL
+    owner BLOB,
+    leased_until INTEGER NOT NULL,
+    lease_ms INTEGER NOT NULL,
+    holder TEXT,
+    taken_at INTEGER,
+    per_minute INTEGER NOT NULL DEFAULT 0,
+    times_caught_up INTEGER NOT NULL DEFAULT 0
 ) STRICT;
 
-CREATE TABLE IF NOT EXISTS "queue_message" (
-    consumer TEXT NOT NULL,
-    seq INTEGER NOT NULL,
-    message_id BLOB,
-    subject TEXT NOT NULL,
-    headers TEXT NOT NULL,
-    payload BLOB NOT NULL,
-    origin_seq INTEGER NOT NULL,
-    stored_at INTEGER NOT NULL,
-    replays INTEGER NOT NULL,
-    origin_stream TEXT,
-    PRIMARY KEY (consumer, seq)
-) STRICT;
+SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.times_caught_up FROM "outbox_lease" AS t WHERE 1 = 0;
 
-CREATE TABLE IF NOT EXISTS "queue_claim" (
-    consumer TEXT NOT NULL,
-    seq INTEGER NOT NULL,
-    deliveries INTEGER NOT NULL,
-    due_at INTEGER NOT NULL,
-    chain INTEGER,
-    PRIMARY KEY (consumer, seq)
-) STRICT;
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_lease', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_lease' AND version = 1);
 
-CREATE INDEX IF NOT EXISTS "queue_claim_due" ON "queue_claim" (consumer, due_at);
-
-CREATE TABLE IF NOT EXISTS "queue_dead" (
-    number INTEGER NOT NULL PRIMARY KEY,
+CREATE TABLE IF NOT EXISTS "outbox_inbox" (
+    message_id BLOB NOT NULL,
     consumer TEXT NOT NULL,
-    message_id BLOB,
-    subject TEXT NOT NULL,
-    headers TEXT NOT NULL,
-    payload BLOB NOT NULL,
-    origin_seq INTEGER NOT NULL,
-    stored_at INTEGER NOT NULL,
-    replays INTEGER NOT NULL,
-    reason TEXT NOT NULL,
-    error TEXT NOT NULL,
-    first_error TEXT NOT NULL,
+    processed_at INTEGER NOT NULL,
+    fingerprint BLOB NOT NULL,
+    unfinished INTEGER NOT NULL DEFAULT 0,
+    discarded INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (message_id, consumer)
+) STRICT, WITHOUT ROWID;
+
+SELECT t.message_id, t.consumer, t.processed_at, t.fingerprint, t.unfinished, t.discarded FROM "outbox_inbox" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_inbox_processed" ON "outbox_inbox" (processed_at);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_inbox', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_inbox' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_attempt" (
+    message_id BLOB NOT NULL,
+    consumer TEXT NOT NULL,
     attempts INTEGER NOT NULL,
-    deliveries INTEGER NOT NULL,
-    first_failed_at INTEGER NOT NULL,
-    dead_at INTEGER NOT NULL,
-    origin_stream TEXT,
-    blocks INTEGER
-) STRICT;
+    open_starts INTEGER NOT NULL,
+    isolated_starts INTEGER NOT NULL,
+    uncounted INTEGER NOT NULL,
+    waits INTEGER,
+    transaction_ended INTEGER,
+    first_error TEXT,
+    last_error TEXT,
+    last_start BLOB,
+    last_end BLOB,
+    exclusive_until INTEGER,
+    waiting_since INTEGER,
+    first_failed_at INTEGER,
+    last_failed_at INTEGER,
+    changed_at INTEGER NOT NULL,
+    PRIMARY KEY (message_id, consumer)
+) STRICT, WITHOUT ROWID;
 
-CREATE INDEX IF NOT EXISTS "queue_dead_origin" ON "queue_dead" (consumer, origin_seq);
+SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at FROM "outbox_attempt" AS t WHERE 1 = 0;
 
-INSERT INTO "queue_consumer" (name, subjects, stored, delivered) SELECT '', '', 0, 0 WHERE NOT EXISTS (SELECT 1 FROM "queue_consumer" WHERE name = '');
+CREATE INDEX IF NOT EXISTS "outbox_attempt_changed" ON "outbox_attempt" (changed_at);
 
-INSERT INTO "queue_consumer" (name, subjects, stored, delivered) SELECT '/letters', '', 0, 0 WHERE NOT EXISTS (SELECT 1 FROM "queue_consumer" WHERE name = '/letters');
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 1);
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 6, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 6);
-
-CREATE TABLE IF NOT EXISTS "inbox_version" (
+CREATE TABLE IF NOT EXISTS "outbox_entity_version" (
     consumer TEXT NOT NULL,
     entity TEXT NOT NULL,
     version INTEGER NOT NULL,
     PRIMARY KEY (consumer, entity)
 ) STRICT, WITHOUT ROWID;
 
-CREATE INDEX IF NOT EXISTS "queue_claim_chain" ON "queue_claim" (chain, seq) WHERE chain IS NOT NULL;
+SELECT t.consumer, t.entity, t.version FROM "outbox_entity_version" AS t WHERE 1 = 0;
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 7, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 7) AND NOT EXISTS (SELECT t.origin_stream FROM "queue_message" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.origin_stream FROM "queue_dead" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.blocks FROM "queue_dead" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.chain FROM "queue_claim" AS t WHERE 1 = 0);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_tombstone" (
+    consumer TEXT NOT NULL,
+    fingerprint BLOB NOT NULL,
+    origin_stream TEXT NOT NULL,
+    origin_seq INTEGER NOT NULL,
+    stored_at INTEGER NOT NULL,
+    dead_at INTEGER NOT NULL,
+    PRIMARY KEY (consumer, fingerprint)
+) STRICT, WITHOUT ROWID;
+
+SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM "outbox_tombstone" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_tombstone_dead" ON "outbox_tombstone" (consumer, dead_at);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_tombstone' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_stream" (
+    singleton INTEGER NOT NULL PRIMARY KEY,
+    last_seq INTEGER NOT NULL,
+    pruned_seq INTEGER NOT NULL
+) STRICT;
+
+SELECT t.singleton, t.last_seq, t.pruned_seq FROM "outbox_stream" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_stream_message" (
+    seq INTEGER NOT NULL PRIMARY KEY,
+    message_id BLOB,
+    subject TEXT NOT NULL,
+    headers TEXT NOT NULL,
+    payload BLOB NOT NULL,
+    stored_at INTEGER NOT NULL
+) STRICT;
+
+SELECT t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at FROM "outbox_stream_message" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream_message', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream_message' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_queue" (
+    name TEXT NOT NULL PRIMARY KEY,
+    service TEXT,
+    consumer TEXT NOT NULL,
+    subjects TEXT NOT NULL,
+    state TEXT NOT NULL,
+    last_seq INTEGER NOT NULL,
+    delivered_seq INTEGER NOT NULL,
+    low_seq INTEGER NOT NULL,
+    low_due_at INTEGER NOT NULL
+) STRICT;
+
+SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_queue_backfill" (
+    queue TEXT NOT NULL,
+    subject TEXT NOT NULL,
+    copied_seq INTEGER NOT NULL,
+    PRIMARY KEY (queue, subject)
+) STRICT, WITHOUT ROWID;
+
+SELECT t.queue, t.subject, t.copied_seq FROM "outbox_queue_backfill" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_backfill' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
+    queue TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    message_id BLOB,
+    subject TEXT NOT NULL,
+    headers TEXT NOT NULL,
+    payload BLOB NOT NULL,
+    stored_at INTEGER NOT NULL,
+    origin_stream TEXT NOT NULL,
+    origin_seq INTEGER NOT NULL,
+    replays INTEGER NOT NULL,
+    PRIMARY KEY (queue, seq)
+) STRICT;
+
+SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM "outbox_queue_message" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_message', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_message' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_queue_claim" (
+    queue TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    state TEXT NOT NULL,
+    deliveries INTEGER NOT NULL,
+    due_at INTEGER,
+    chain INTEGER,
+    PRIMARY KEY (queue, seq)
+) STRICT;
+
+SELECT t.queue, t.seq, t.state, t.deliveries, t.due_at, t.chain FROM "outbox_queue_claim" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_queue_claim_due" ON "outbox_queue_claim" (queue, state, due_at);
+
+CREATE INDEX IF NOT EXISTS "outbox_queue_claim_chain" ON "outbox_queue_claim" (chain, seq) WHERE chain IS NOT NULL;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_claim', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_claim' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
+    number INTEGER PRIMARY KEY AUTOINCREMENT,
+    service TEXT,
+    consumer TEXT NOT NULL,
+    message_id BLOB,
+    subject TEXT NOT NULL,
+    headers TEXT NOT NULL,
+    payload BLOB NOT NULL,
+    stored_at INTEGER NOT NULL,
+    origin_stream TEXT NOT NULL,
+    origin_seq INTEGER NOT NULL,
+    replays INTEGER NOT NULL,
+    reason TEXT NOT NULL,
+    error TEXT NOT NULL,
+    first_error TEXT,
+    attempts INTEGER NOT NULL,
+    deliveries INTEGER NOT NULL,
+    first_failed_at INTEGER,
+    dead_at INTEGER NOT NULL,
+    blocking_seq INTEGER,
+    UNIQUE (consumer, origin_seq, stored_at)
+) STRICT;
+
+SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM "outbox_dead_letter" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" (service, number);
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, number);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_journal" (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
+    service TEXT,
     at INTEGER NOT NULL,
     operator TEXT NOT NULL,
     action TEXT NOT NULL,
@@ -205,9 +321,13 @@ CREATE TABLE IF NOT EXISTS "outbox_journal" (
     reason TEXT NOT NULL
 ) STRICT;
 
+SELECT t.id, t.service, t.at, t.operator, t.action, t.subject, t.reason FROM "outbox_journal" AS t WHERE 1 = 0;
+
 CREATE INDEX IF NOT EXISTS "outbox_journal_subject" ON "outbox_journal" (action, subject, id);
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 8, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 8);
+CREATE INDEX IF NOT EXISTS "outbox_journal_at" ON "outbox_journal" (at);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_journal_letter" (
     entry INTEGER NOT NULL,
@@ -220,13 +340,28 @@ CREATE TABLE IF NOT EXISTS "outbox_journal_letter" (
     PRIMARY KEY (entry, letter)
 ) STRICT, WITHOUT ROWID;
 
+SELECT t.entry, t.letter, t.at, t.message_id, t.attempt_id, t.consumer, t.payload FROM "outbox_journal_letter" AS t WHERE 1 = 0;
+
 CREATE INDEX IF NOT EXISTS "outbox_journal_letter_message" ON "outbox_journal_letter" (message_id);
 
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal_letter', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal_letter' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_pause" (
+    part TEXT NOT NULL PRIMARY KEY,
+    service TEXT,
+    entry INTEGER NOT NULL
+) STRICT;
+
+SELECT t.part, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
+
 CREATE TABLE IF NOT EXISTS "outbox_replay" (
-    target TEXT NOT NULL,
-    consumer TEXT NOT NULL,
-    cause TEXT NOT NULL,
+    selection BLOB NOT NULL PRIMARY KEY,
     entry INTEGER NOT NULL,
+    target TEXT NOT NULL,
+    consumer TEXT,
+    cause TEXT,
     dead_until INTEGER,
     trial INTEGER NOT NULL,
     per_second INTEGER NOT NULL,
@@ -234,23 +369,13 @@ CREATE TABLE IF NOT EXISTS "outbox_replay" (
     replayed INTEGER NOT NULL,
     after_outbox INTEGER NOT NULL,
     after_consumer INTEGER NOT NULL,
-    ended TEXT,
+    state TEXT NOT NULL,
+    stop_reason TEXT,
     process BLOB,
     claimed_until INTEGER NOT NULL,
-    changed_at INTEGER NOT NULL,
-    PRIMARY KEY (target, consumer, cause)
+    changed_at INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 9, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 9) AND NOT EXISTS (SELECT t.holder FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.taken_at FROM "outbox_lease" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.per_minute FROM "outbox_lease" AS t WHERE 1 = 0);
+SELECT t.selection, t.entry, t.target, t.consumer, t.cause, t.dead_until, t.trial, t.per_second, t.found, t.replayed, t.after_outbox, t.after_consumer, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
 
-CREATE TABLE IF NOT EXISTS "inbox_tombstone" (
-    consumer TEXT NOT NULL,
-    fingerprint BLOB NOT NULL,
-    origin_stream TEXT NOT NULL,
-    origin_seq INTEGER NOT NULL,
-    stored_at INTEGER NOT NULL,
-    dead_at INTEGER NOT NULL,
-    PRIMARY KEY (consumer, fingerprint)
-) STRICT, WITHOUT ROWID;
-
-INSERT INTO "outbox_migration" (component, version, applied_at) SELECT 'shared', 10, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE component = 'shared' AND version = 10) AND NOT EXISTS (SELECT t.unfinished FROM "inbox" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waits FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.waiting_since FROM "inbox_attempt" AS t WHERE 1 = 0) AND NOT EXISTS (SELECT t.transaction_ended FROM "inbox_attempt" AS t WHERE 1 = 0);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);

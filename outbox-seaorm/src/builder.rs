@@ -9,20 +9,23 @@ use std::{
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{DatabaseConnection, DatabaseConnectionType, DbBackend};
 
-use crate::{
-    clock::Clock,
-    connections::{Connections, Limits, is_scattered},
-    dialect::{self, Dialect},
-    hints::Hints,
-    outage_probe::Sentinel,
-    queue::Subscriptions,
-    store::{Inner, SeaOrm},
-    tables::{Names, Tables},
-};
 #[cfg(feature = "replication")]
 use crate::{
-    error::refused,
+    db::error::refused,
     replication::{Replication, Source},
+};
+use crate::{
+    db::{
+        clock::Clock,
+        dialect::{self, Dialect},
+        monitor::Monitor,
+        notify::Notifier,
+        pools::{Limits, Pools, is_scattered},
+    },
+    queue::Subscriptions,
+    schema::tables::{Names, Tables},
+    service::Service,
+    store::{Inner, SeaOrm},
 };
 
 const BUILD: &str = "set up the store";
@@ -94,7 +97,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// A prefix for the table names: with `"shop_"` they are `shop_outbox`, `shop_inbox` and so on.
+    /// A prefix for the table names: with `"shop_"` they are `shop_outbox_event`, `shop_outbox_inbox` and so on.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.names.prefix = prefix.into();
         self
@@ -112,7 +115,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// How long the broker in the database keeps a message for consumers that are added later. Default 24 hours.
+    /// How long the broker in the database keeps a message for consumers and handlers that are added later. Default 24 hours.
     ///
     /// Each runtime deletes older messages once per minute, so the shortest setting of all processes applies. A message
     /// that a consumer has not handled yet stays in that consumer's queue.
@@ -229,23 +232,25 @@ impl SeaOrmBuilder {
             None
         };
         SeaOrm {
+            service: Service::default(),
             inner: Arc::new(Inner {
                 dialect: self.dialect(),
                 is_mariadb: OnceLock::new(),
                 tables,
+                installation: tokio::sync::OnceCell::new(),
                 clock: self.clock,
                 message_retention: self.message_retention,
-                connections: Connections::new(self.db, self.limits),
-                sentinel: Sentinel::default(),
+                connections: Pools::new(self.db, self.limits),
+                monitor: Monitor::default(),
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
-                hints: Hints::default(),
+                notifier: Notifier::default(),
                 coalesced: parking_lot::Mutex::default(),
                 #[cfg(feature = "replication")]
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]
-                faults: crate::faults::Faults::default(),
-                in_flight: crate::in_flight::InFlight::default(),
+                faults: crate::testing::faults::Faults::default(),
+                in_flight: crate::queue::in_flight::InFlight::default(),
                 problem,
             }),
         }

@@ -8,7 +8,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use outbox_core::{
@@ -20,25 +20,31 @@ use sea_orm::{
     ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
     QueryResult, Statement, Value,
 };
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use uuid::Uuid;
 
 #[cfg(feature = "replication")]
 use crate::replication::Replication;
 use crate::{
-    batches::Batches,
-    clock::Clock,
-    connections::Connections,
-    dialect::{self, Dialect},
-    error::{failed, is_outdated, refused},
-    guard,
-    hints::Hints,
-    in_flight::InFlight,
-    outage_probe::Sentinel,
-    queue::Subscriptions,
-    retry::retried,
-    rollback,
-    tables::{Table, Tables},
+    db::{
+        batches::Batches,
+        clock::{Clock, ManualClock},
+        dialect::{self, Dialect},
+        error::{DatabaseError, cause, failed, is_outdated, refused},
+        guard,
+        monitor::Monitor,
+        notify::Notifier,
+        pools::Pools,
+        retry::retried,
+        rollback,
+        rows::{Row, read_all},
+    },
+    queue::{Subscriptions, in_flight::InFlight},
+    schema::tables::{Table, Tables},
+    service::Service,
 };
 
 /// Stores events through SeaORM, in PostgreSQL, MySQL, MariaDB or SQLite.
@@ -57,6 +63,7 @@ use crate::{
 #[derive(Clone)]
 pub struct SeaOrm {
     pub(crate) inner: Arc<Inner>,
+    pub(crate) service: Service,
 }
 
 /// Rows of two ids that wait for one statement.
@@ -67,21 +74,23 @@ pub(crate) struct Inner {
     /// Whether the server of the MySQL dialect is MariaDB. Known after the first publish.
     pub(crate) is_mariadb: OnceLock<bool>,
     pub(crate) tables: Tables,
+    /// The id of the installation, and the name of its database.
+    pub(crate) installation: OnceCell<(Uuid, String)>,
     pub(crate) clock: Clock,
     pub(crate) message_retention: Duration,
-    pub(crate) connections: Connections,
-    pub(crate) sentinel: Sentinel,
+    pub(crate) connections: Pools,
+    pub(crate) monitor: Monitor,
     /// Rows that this process has moved to the held table.
     pub(crate) held: AtomicU64,
     /// Those to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
-    pub(crate) hints: Hints,
+    pub(crate) notifier: Notifier,
     /// One per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
     #[cfg(feature = "replication")]
     pub(crate) replication: Replication,
     #[cfg(feature = "testing")]
-    pub(crate) faults: crate::faults::Faults,
+    pub(crate) faults: crate::testing::faults::Faults,
     pub(crate) in_flight: InFlight,
     /// Why the connection cannot be used.
     pub(crate) problem: Option<&'static str>,
@@ -116,6 +125,29 @@ impl SeaOrm {
     /// The expression for the moment that lies as far ahead as a parameter says, in microseconds.
     pub(crate) fn later(&self) -> String {
         self.dialect().later(&self.now(), "?")
+    }
+
+    /// The expression for the time that a parameter gives in microseconds since 1970.
+    pub(crate) fn time_parameter(&self) -> String {
+        let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
+        self.dialect().later(&self.dialect().now(&epoch), "?")
+    }
+
+    /// The expression for `time` in microseconds since 1970. NULL if `time` is.
+    pub(crate) fn micros(&self, time: &str) -> String {
+        format!(
+            "CASE WHEN {time} IS NOT NULL THEN {} END",
+            self.dialect().micros(time)
+        )
+    }
+
+    /// The expression for the microseconds since `time`. NULL if `time` is.
+    pub(crate) fn age(&self, time: &str) -> String {
+        format!(
+            "({} - {})",
+            self.dialect().micros(&self.now()),
+            self.micros(time)
+        )
     }
 
     pub(crate) fn outbox(
@@ -179,6 +211,55 @@ impl SeaOrm {
         Ok(rows)
     }
 
+    /// Runs a query as [`query`](Self::query) does, and converts each row with `read`.
+    pub(crate) async fn fetch<T>(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<Vec<T>, StoreError> {
+        let rows = self.query(operation, statement).await?;
+        read_all(&rows, read).map_err(|error| failed(operation, &error))
+    }
+
+    /// The same for a query with at most one row.
+    pub(crate) async fn fetch_one<T>(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<Option<T>, StoreError> {
+        Ok(self.fetch(operation, statement, read).await?.pop())
+    }
+
+    /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a unique key refuses the row.
+    pub(crate) async fn insert_new(
+        &self,
+        operation: &'static str,
+        insert: Statement,
+    ) -> Result<bool, StoreError> {
+        match self.execute(operation, insert).await {
+            Err(error) if cause(&error).is_some_and(DatabaseError::is_duplicate) => Ok(false),
+            done => done.map(|done| done.rows_affected() > 0),
+        }
+    }
+
+    /// Changes a row, or inserts it if there is none. `false` if there is one that must not be changed.
+    pub(crate) async fn upsert(
+        &self,
+        operation: &'static str,
+        upsert: &Upsert,
+    ) -> Result<bool, StoreError> {
+        let update = async || {
+            let done = self.execute(operation, upsert.update.clone()).await?;
+            Ok::<_, StoreError>(done.rows_affected() > 0)
+        };
+        // Another process may insert the row in between; then the second UPDATE finds it.
+        Ok(update().await?
+            || self.insert_new(operation, upsert.insert.clone()).await?
+            || update().await?)
+    }
+
     /// Waits for an answer, but not for ever.
     pub(crate) async fn bounded<T>(
         &self,
@@ -195,6 +276,12 @@ impl SeaOrm {
             None => Err(overdue(operation)),
         }
     }
+}
+
+/// The UPDATE of a row, and the INSERT if there is none.
+pub(crate) struct Upsert {
+    pub(crate) update: Statement,
+    pub(crate) insert: Statement,
 }
 
 /// What a statement is to a test that kills the process after it.
@@ -324,6 +411,7 @@ impl SeaOrm {
 impl fmt::Debug for SeaOrm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SeaOrm")
+            .field("service", &self.service.name())
             .field("backend", &self.dialect().backend())
             .field(
                 "targets",

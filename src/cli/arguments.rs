@@ -11,6 +11,7 @@ const AFTER: &str = "\
 Environment:
   DATABASE_URL     the service's database: postgres://.., mysql://.. or sqlite://..
   NATS_URL         the NATS servers, if the events go through NATS
+  OUTBOX_SERVICE   the default of --service
   OUTBOX_OPERATOR  your name for the journal, by default that of the system's user
 
 Exit codes: 0 done, 1 failed, 2 wrong usage, 3 `check` or `contract` found a problem";
@@ -24,6 +25,12 @@ pub(crate) struct Arguments {
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     pub(crate) json: bool,
+    /// The service. By default the only one that has run in the database
+    #[arg(long, global = true)]
+    pub(crate) service: Option<String>,
+    /// The namespace in NATS. By default the one that the service has recorded in the database
+    #[arg(long, global = true)]
+    pub(crate) namespace: Option<String>,
     /// The target: a named outbox
     #[arg(long, global = true, default_value = "default")]
     pub(crate) target: String,
@@ -79,6 +86,29 @@ pub(crate) enum Command {
     Pause(Paused),
     /// Resume a consumer or the relay
     Resume(Paused),
+    /// Make this database the owner of the service's consumers and dead letters in NATS, after the database was recreated or renamed
+    TakeOver {
+        /// Why, for the journal
+        #[arg(long, default_value = "")]
+        why: String,
+    },
+    /// Delete a consumer that is no longer in the code: its waiting messages, its position and its inbox. Its dead letters stay
+    RemoveConsumer {
+        /// The consumer's name
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+        /// Why, for the journal
+        #[arg(long, default_value = "")]
+        why: String,
+    },
+    /// Forget the processes of a stopped service, so that other services in the database can use another broker
+    Forget {
+        /// Why, for the journal
+        #[arg(long, default_value = "")]
+        why: String,
+    },
     /// List what operators have done, the latest first
     Journal {
         /// Print the old body of an edited dead letter. The value is the number of the journal entry

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use outbox::{BoxError, Broker, Part, Problem};
+use outbox_core::broker::Owner;
 use serde_json::json;
+use uuid::Uuid;
 
 use crate::{
     Desk, Done,
@@ -56,6 +58,12 @@ pub(crate) async fn run(
     }
     if let (Some(contract), Ok(broker)) = (contract, broker) {
         let Subjects { publishes, reads } = subjects(contract)?;
+        // Only the names of the service's consumers and dead letters matter here.
+        let broker = broker.owned_by(&Owner {
+            service: desk.bus.service().to_owned(),
+            installation: Uuid::nil(),
+            database: String::new(),
+        });
         for right in broker.missing_rights(&publishes, &reads).await? {
             well = false;
             let remedy = "The service of this contract needs it.";

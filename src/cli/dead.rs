@@ -262,7 +262,7 @@ async fn agreed(
 }
 
 /// Asks at a terminal. Without one the answer is no.
-fn confirmed(question: &str) -> io::Result<bool> {
+pub(crate) fn confirmed(question: &str) -> io::Result<bool> {
     if !io::stdin().is_terminal() {
         return Ok(false);
     }

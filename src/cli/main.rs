@@ -8,10 +8,12 @@ mod contract;
 mod dashboard;
 mod database;
 mod dead;
+mod deployment;
 mod held;
 mod journal;
 mod output;
 mod replays;
+mod service;
 mod status;
 mod trace;
 
@@ -28,6 +30,7 @@ struct Desk {
     bus: Bus,
     /// Without it, the broker is the one in the database.
     nats_url: Option<String>,
+    namespace: Option<String>,
     out: Output,
 }
 
@@ -67,7 +70,7 @@ async fn run(arguments: Arguments) -> Result<Done, BoxError> {
     }
     let desk = Desk::open(&arguments).await?;
     match &desk.nats_url {
-        Some(url) => obey(&desk, connect(url).await, arguments.command).await,
+        Some(url) => obey(&desk, connect(url, &desk).await, arguments.command).await,
         None => obey(&desk, Ok(desk.bus.broker()), arguments.command).await,
     }
 }
@@ -83,20 +86,25 @@ impl Desk {
         if arguments.target != "default" {
             store = store.target(&arguments.target);
         }
+        // The names are checked here.
+        let (bus, namespace) = service::choose(arguments, store.build()?).await?;
         Ok(Self {
-            // The names are checked here.
-            bus: Bus::new(store.build()?).with_target(arguments.target.as_str()),
+            bus,
+            namespace,
             nats_url: env::var("NATS_URL").ok(),
             out: Output::new(arguments.json),
         })
     }
 }
 
-/// Connects to NATS. Nothing is created or changed there.
-async fn connect(nats_url: &str) -> Result<JetStream, BoxError> {
-    let builder = JetStream::builder()
+/// Connects to NATS. Connecting creates and changes nothing there.
+async fn connect(nats_url: &str, desk: &Desk) -> Result<JetStream, BoxError> {
+    let mut builder = JetStream::builder()
         .name("outbox-cli")
         .topology(Topology::Verify);
+    if let Some(namespace) = desk.namespace.as_deref().filter(|name| !name.is_empty()) {
+        builder = builder.namespace(namespace);
+    }
     Ok(builder.connect(nats_url).await?)
 }
 
@@ -171,6 +179,11 @@ async fn obey<B: Broker>(
             desk.bus.resume(&part, &operator(), &paused.why).await?;
             eprintln!("{part} is resumed. Processes notice it within five seconds");
         }
+        Command::TakeOver { why } => deployment::take_over(desk, &broker?, &why).await?,
+        Command::RemoveConsumer { name, yes, why } => {
+            deployment::remove_consumer(desk, &broker?, &name, yes, &why).await?;
+        }
+        Command::Forget { why } => deployment::forget(desk, &why).await?,
         Command::Journal { original: None } => journal::list(desk).await?,
         Command::Journal {
             original: Some(entry),

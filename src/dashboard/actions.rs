@@ -18,7 +18,7 @@ use super::{
     access::{Role, Visit},
     layout::{address, failed},
 };
-use crate::{AdminError, Broker, DeadLetterFilter, DeadLetterId, ReplayOptions};
+use crate::{AdminError, Broker, DeadLetterFilter, DeadLetterId, Part, ReplayOptions};
 
 /// How long the browser waits.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -84,8 +84,17 @@ async fn apply<B: Broker>(
     let (bus, letters) = (&desk.bus, &desk.letters);
     let letter = what.parse::<DeadLetterId>().ok();
     match action {
-        Action::Pause => bus.record(operator, "pause", what, why).await?,
-        Action::Resume => bus.record(operator, "resume", what, why).await?,
+        Action::Pause | Action::Resume => {
+            let part = match what.split_once(' ') {
+                Some(("consumer", name)) => Part::Consumer(name.to_owned()),
+                Some(("relay", target)) => Part::Relay(target.to_owned()),
+                _ => return Ok("/"),
+            };
+            match action {
+                Action::Pause => bus.pause(&part, operator, why).await?,
+                _ => bus.resume(&part, operator, why).await?,
+            }
+        }
         Action::Replay | Action::Discard | Action::Edit | Action::Release => {
             let Some(id) = letter else {
                 return Ok("/dead-letters");

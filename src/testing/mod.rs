@@ -76,6 +76,7 @@ pub enum TestError {
 }
 
 /// The database of a service in a test, with a clock that jumps over delays. Events go through the broker in the database.
+/// The service's name is `test`.
 #[derive(Debug, Clone)]
 pub struct Test {
     bus: Bus,
@@ -95,7 +96,7 @@ impl Test {
     async fn starting_at(db: DatabaseConnection, now: SystemTime) -> Result<Self, StoreError> {
         let clock = ManualClock::new(now);
         let store = SeaOrm::builder(db).clock(Clock::Manual(clock.clone()));
-        let bus = Bus::new(store.build()?);
+        let bus = Bus::new("test", store.build()?);
         bus.migrate().await?;
         Ok(Self { bus, clock })
     }

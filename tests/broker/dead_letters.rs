@@ -16,7 +16,7 @@ use outbox_tests::{
     Database, NatsConfig, NatsServer, Proxy, count_messages, eventually, read_stream,
 };
 
-use super::{SOON, message, publisher, pull, shop, spec};
+use super::{SOON, message, owner, publisher, pull, shop, spec};
 
 const MAX_PAYLOAD: usize = 65_536;
 
@@ -386,7 +386,7 @@ async fn a_used_again_sequence_is_another_letter() {
         .expect("subscribe");
     let first = give_up(&broker, &mut subscription, 10).await;
     let mut second = first.clone();
-    second.origin.stored_at += Duration::from_nanos(1);
+    second.origin.stored_at += Duration::from_micros(1);
     second.message.payload = "other".into();
     broker.dead_letter(&second).await.expect("stored");
     let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
@@ -398,7 +398,12 @@ async fn a_used_again_sequence_is_another_letter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_letters_come_in_short_pages_and_none_is_missing() {
     let server = NatsServer::start().await;
+    let db = Database::Sqlite.fresh().await;
+    let store = SeaOrm::new(db.connection.clone());
+    store.migrate().await.expect("migrate");
+    let bus = Bus::new("shop", store);
     let broker = shop().connect(server.nats().url()).await.expect("connect");
+    let broker = broker.owned_by(&owner("shop", "earlier"));
     let mut subscription = broker
         .subscribe(&spec("c", &["shop.a"]))
         .await
@@ -422,10 +427,11 @@ async fn large_letters_come_in_short_pages_and_none_is_missing() {
     }
     assert_eq!(numbers.len(), 20);
 
-    let db = Database::Sqlite.fresh().await;
-    let store = SeaOrm::new(db.connection.clone());
-    store.migrate().await.expect("migrate");
-    let listed = Bus::new(store)
+    drop(subscription);
+    bus.take_over(&broker, "test", "new database")
+        .await
+        .expect("taken over");
+    let listed = bus
         .dead_letters(broker)
         .list(&DeadLetterFilter::default())
         .await;

@@ -1,22 +1,25 @@
 //! JetStream as a broker, on real servers that break, refuse, and hold strange things.
 
+mod backfill;
 mod cluster;
 mod connecting;
 mod dead_letters;
 mod delivering;
 mod hostile;
 mod moving;
+mod namespaces;
+mod ownership;
+mod permissions;
 mod positions;
 mod publishing;
-mod rights;
 mod topology;
 
 use std::time::Duration;
 
 use outbox::{JetStream, JetStreamBuilder, StreamSpec};
 use outbox_core::broker::{
-    ConsumerSpec, Delivered, History, Publisher, PublishingBroker, StartAt, Subscription,
-    WireMessage,
+    BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetter, DeadReason, Delivered, History, Owner,
+    Publisher, PublishingBroker, StartAt, Subscription, WireMessage,
 };
 use outbox_nats::{JetStreamDelivery, JetStreamPublisher, JetStreamSubscription};
 use outbox_tests::{NatsConfig, NatsServer};
@@ -48,6 +51,42 @@ pub(crate) fn spec(name: &str, subjects: &[&str]) -> ConsumerSpec {
         start: StartAt::Beginning,
         order: None,
         history: History::Unknown,
+    }
+}
+
+/// A service in a database. The same database name gives the same installation.
+fn owner(service: &str, database: &str) -> Owner {
+    Owner {
+        service: service.to_owned(),
+        installation: Uuid::new_v5(&Uuid::NAMESPACE_OID, database.as_bytes()),
+        database: database.to_owned(),
+    }
+}
+
+fn dead_letter<H>(consumer: &str, delivered: &Delivered<H>) -> DeadLetter {
+    DeadLetter {
+        consumer: consumer.to_owned(),
+        origin: delivered.origin.clone(),
+        message: delivered.message.clone(),
+        reason: DeadReason::Rejected,
+        error: "no".to_owned(),
+        first_error: None,
+        attempts: 1,
+        deliveries: 1,
+        replays: 0,
+        first_failed_at: None,
+        dead_at: std::time::SystemTime::now(),
+    }
+}
+
+/// Asserts a configuration error whose text has all `parts`.
+#[track_caller]
+fn assert_refused<T>(result: Result<T, BrokerError>, parts: &[&str]) {
+    let error = result.map(drop).expect_err("refused");
+    let text = outbox_tests::chain(&error);
+    assert_eq!(error.kind(), BrokerErrorKind::Configuration, "{text}");
+    for part in parts {
+        assert!(text.contains(part), "{part}: {text}");
     }
 }
 

@@ -282,50 +282,6 @@ async fn delete_markers_are_no_messages() {
     assert_eq!((pending.waiting, pending.unsettled), (0, 0));
 }
 
-/// A consumer whose code is gone is named by those who read the same stream.
-#[tokio::test]
-async fn a_consumer_that_nobody_reads_is_named() {
-    for server in servers().await {
-        let old = shop().connect(server.nats().url()).await.expect("connect");
-        for name in ["removed", "idle"] {
-            drop(
-                old.subscribe(&spec(name, &["shop.a"]))
-                    .await
-                    .expect("subscribe"),
-            );
-        }
-        let broker = shop().connect(server.nats().url()).await.expect("connect");
-        let mut subscription = broker
-            .subscribe(&spec("c", &["shop.b"]))
-            .await
-            .expect("subscribe");
-        assert_eq!(broker.unread().await.expect("a list"), [""; 0]);
-        publish(&publisher(&broker).await, "shop.a", "a").await;
-        let mut idle = old
-            .subscribe(&spec("idle", &["shop.a"]))
-            .await
-            .expect("subscribe");
-        pull(&mut idle, SOON)
-            .await
-            .handle
-            .ack()
-            .await
-            .expect("acknowledged");
-        let waited = tokio::time::timeout(Duration::from_millis(100), subscription.pull(1)).await;
-        assert!(waited.is_err());
-        let unread = broker.unread().await.expect("a list");
-        assert_eq!(unread.len(), 1, "{unread:?}");
-        for part in [
-            "1 messages",
-            "stream `SHOP`",
-            "consumer `removed`",
-            "its service runs",
-        ] {
-            assert!(unread[0].contains(part), "{part}: {unread:?}");
-        }
-    }
-}
-
 /// A consumer whose handlers are all busy has no open request: neither while they work, nor right after they have finished.
 #[tokio::test]
 async fn a_busy_consumer_is_not_called_unread() {
@@ -345,7 +301,8 @@ async fn a_busy_consumer_is_not_called_unread() {
         }
         pull(&mut reading, SOON).await;
         let in_flight = pull(&mut working, SOON).await;
-        assert_eq!(other.unread().await.expect("a list"), [""; 0]);
+        let consumers = other.consumers().await.expect("a list");
+        assert_eq!((&*consumers[0].name, consumers[0].read), ("busy", None));
         in_flight.handle.ack().await.expect("acknowledged");
         let progress = outbox_tests::eventually("the acknowledgement", SOON, async || {
             let consumers = other.consumers().await.expect("a list");
@@ -355,6 +312,5 @@ async fn a_busy_consumer_is_not_called_unread() {
         })
         .await;
         assert_ne!(progress.read, Some(false));
-        assert_eq!(other.unread().await.expect("a list"), [""; 0]);
     }
 }

@@ -383,7 +383,7 @@ async fn filters_grow_and_shrink_only_on_demand() {
             .await
             .expect("subscribe"),
     );
-    assert_eq!(filters().await, ["shop.b"]);
+    assert_eq!(filters().await, ["shop.a", "shop.b"]);
 }
 
 /// A subject that is added later begins where the durable stands: what it has passed over is not

@@ -4,7 +4,7 @@ use futures_util::future::LocalBoxFuture;
 use outbox::{Consumer, handlers};
 use outbox_tests::Database;
 
-use super::service::{work, work_in_batches, work_without_transaction};
+use super::service::{redo, redo_in_batches, work, work_in_batches, work_without_transaction};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Broker {
@@ -30,6 +30,17 @@ impl Mode {
             Self::Shared => handlers![work].messages_per_transaction(8),
             Self::Batch => handlers![work_in_batches],
             Self::WithoutTransaction => handlers![work_without_transaction],
+        }
+    }
+
+    /// The same in a release that has a second handler.
+    pub(super) fn larger_consumer(self) -> Consumer {
+        match self {
+            Self::Plain => handlers![work, redo],
+            Self::Ordered => handlers![work, redo].ordered(),
+            Self::Shared => handlers![work, redo].messages_per_transaction(8),
+            Self::Batch => handlers![work_in_batches, redo_in_batches],
+            Self::WithoutTransaction => handlers![work_without_transaction, redo],
         }
     }
 }

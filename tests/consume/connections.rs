@@ -57,7 +57,7 @@ async fn waiting_for_a_connection_uses_no_time_of_the_handler(database: Database
     join_all(consumers.map(async |consumer| {
         let mut world = World::open(Cell::of(Mode::Plain, database)).await;
         let store = SeaOrm::builder(world.db.connection.clone()).max_connections(3);
-        world.bus = Bus::new(store.build().unwrap());
+        world.bus = Bus::new("shop", store.build().unwrap());
         world
             .publish(&jobs(16, |_| vec![Step::Sleep(TIMEOUT / 8)]))
             .await;
@@ -132,7 +132,7 @@ async fn health_names_a_connection_limit_that_is_too_low(database: Database) {
         .await
         .unwrap();
     assert!(problem.is_none_or(|problem| !problem.contains(limit)));
-    let running = Bus::new(db).runtime().start().await.unwrap();
+    let running = Bus::new("shop", db).runtime().start().await.unwrap();
     let names_it = |problem: &String| problem.contains(limit) && problem.contains("can need 19");
     eventually("the problem", DEADLINE, async || {
         problems(&running).iter().any(names_it)
@@ -148,7 +148,7 @@ test_on!(health_names_a_connection_limit_that_is_too_low: postgres, mariadb, mys
 async fn notifications_do_not_pile_up() {
     let db = Database::Postgres.fresh().await;
     let proxy = Proxy::start(&db.url).await;
-    let bus = Bus::new(connect(&proxy.through(&db.url), 1).await.unwrap());
+    let bus = Bus::new("shop", connect(&proxy.through(&db.url), 1).await.unwrap());
     proxy.pause();
     let before = proxy.connections();
     for _ in 0..100 {
@@ -172,7 +172,7 @@ async fn writers_on_sqlite_wait_beyond_the_busy_timeout() {
     let mut options = ConnectOptions::new(&db.url);
     options.max_connections(8);
     options.map_sqlx_sqlite_opts(|options| options.busy_timeout(Duration::from_millis(50)));
-    let bus = Bus::new(sea_orm::Database::connect(options).await.unwrap());
+    let bus = Bus::new("shop", sea_orm::Database::connect(options).await.unwrap());
     join_all((0..8).map(async |_| {
         for _ in 0..2 {
             let tx = bus.begin().await.unwrap();

@@ -4,6 +4,8 @@ mod cell;
 mod clock;
 mod connections;
 mod matrix;
+mod missing_rows;
+mod procedures;
 mod retries;
 mod service;
 mod services;

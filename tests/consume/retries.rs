@@ -40,7 +40,7 @@ async fn retries_do_not_stop_new_messages(broker: Broker) {
         database: Database::Postgres,
     })
     .await;
-    world.bus = Bus::new(world.db.connection.clone());
+    world.bus = Bus::new("shop", world.db.connection.clone());
     world
         .publish(&jobs(count + 1, |number| {
             Vec::from_iter((number <= count).then_some(Step::Unavailable))
@@ -60,7 +60,7 @@ async fn retries_do_not_stop_new_messages(broker: Broker) {
         .await;
     await_count("new messages", count + 1, async || reached.load(SeqCst)).await;
     running.stop().await.unwrap();
-    assert_eq!(world.count("inbox").await, 1);
+    assert_eq!(world.count("outbox_inbox").await, 1);
     world.assert_result([], &[]).await;
 }
 

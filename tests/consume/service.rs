@@ -187,6 +187,54 @@ pub(super) async fn work_without_transaction(
     work(job, cx.begin().await?, probe, cx.clone()).await
 }
 
+/// A job with another subject, for a handler that a release adds or removes.
+#[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.jobs.reopened", key = key)]
+pub(super) struct Redo {
+    pub(super) number: i64,
+    pub(super) key: Option<String>,
+}
+
+/// Jobs of one key without steps.
+pub(super) fn of_one_key(numbers: impl IntoIterator<Item = i64>) -> Vec<Job> {
+    let job = |number| Job {
+        number,
+        key: Some("one".to_owned()),
+        steps: Vec::new(),
+    };
+    numbers.into_iter().map(job).collect()
+}
+
+/// The same as events of the second handler.
+pub(super) fn redos(numbers: impl IntoIterator<Item = i64>) -> Vec<Redo> {
+    let redo = |Job { number, key, .. }| Redo { number, key };
+    of_one_key(numbers).into_iter().map(redo).collect()
+}
+
+#[handler(consumer = "worker")]
+pub(super) async fn redo(
+    Redo { number, key }: Redo,
+    tx: &DatabaseTransaction,
+    probe: State<Arc<Probe>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let steps = Vec::new();
+    work(Job { number, key, steps }, tx, probe, cx).await
+}
+
+#[handler(consumer = "worker")]
+pub(super) async fn redo_in_batches(
+    events: Vec<Redo>,
+    tx: &DatabaseTransaction,
+    probe: State<Arc<Probe>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    for event in events {
+        redo(event, tx, probe.clone(), cx.clone()).await?;
+    }
+    Ok(())
+}
+
 /// The event of a second consumer.
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.mails.requested")]

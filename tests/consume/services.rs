@@ -119,7 +119,7 @@ async fn a_handler_has_its_own_layer() {
         .start_consumer(handlers![note, work.layer(from_fn(refuse))])
         .await;
     world.finish(running, [], &["rejected"]).await;
-    assert_eq!(world.count("inbox").await, 1);
+    assert_eq!(world.count("outbox_inbox").await, 1);
 }
 
 /// To the second call of a retry layer, and after a time-out, the message looks like a duplicate.
@@ -215,7 +215,7 @@ async fn a_process_does_not_call_another_service_twice_at_once() {
     world
         .until("redeliveries", async || {
             world.advance(Duration::from_mins(1)).await;
-            world.count("queue_claim WHERE deliveries > 5").await == 1
+            world.count("outbox_queue_claim WHERE deliveries > 5").await == 1
         })
         .await;
     assert_eq!(calls.available_permits(), 0);

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, jetstream};
 use outbox::{
-    Bus, Clock, Consumer, DeadLetterFilter, DeadLetterSummary, IntegrationEvent, JetStream,
-    ManualClock, PublishOptions, Relay, Running, Runtime, SeaOrm,
+    AdminError, Bus, Clock, Consumer, ConsumerProgress, DeadLetterFilter, DeadLetterSummary,
+    IntegrationEvent, JetStream, ManualClock, PublishOptions, Relay, Running, Runtime, SeaOrm,
 };
 use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
 use sea_orm::ConnectionTrait;
@@ -42,8 +42,8 @@ pub(super) struct World {
 
 pub(super) struct Nats {
     pub(super) server: NatsServer,
-    broker: JetStream,
-    jetstream: jetstream::Context,
+    pub(super) broker: JetStream,
+    pub(super) jetstream: jetstream::Context,
     delayed: DelayedNaks,
 }
 
@@ -51,7 +51,7 @@ impl World {
     pub(super) async fn open(cell: Cell) -> Self {
         let (db, clock) = (cell.database.fresh().await, ManualClock::default());
         let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone()));
-        let bus = Bus::new(store.build().unwrap());
+        let bus = Bus::new("shop", store.build().unwrap());
         bus.migrate().await.unwrap();
         let mut nats = None;
         if cell.broker == Broker::JetStream {
@@ -102,7 +102,7 @@ impl World {
             }
             tx.commit().await.unwrap();
             let relay = Relay::new(self.bus.clone(), self.bus.broker());
-            while self.count("outbox").await > 0 {
+            while self.count("outbox_event").await > 0 {
                 relay.dispatch_batch().await.unwrap();
             }
             return;
@@ -205,9 +205,10 @@ impl World {
 
     /// Whether the broker has no message for any consumer.
     pub(super) async fn is_settled(&self) -> bool {
-        use outbox_core::broker::SubscribingBroker;
+        use outbox_core::{broker::SubscribingBroker, store::OrderedStore};
         if let Some(nats) = &self.nats {
-            let consumers = nats.broker.consumers().await.unwrap();
+            let owned = self.bus.store().ordered(nats.broker.clone());
+            let consumers = owned.consumers().await.unwrap();
             if consumers
                 .iter()
                 .any(|consumer| consumer.waiting + consumer.unsettled > 0)
@@ -215,7 +216,7 @@ impl World {
                 return false;
             }
         }
-        self.count("queue_message WHERE consumer <> ''").await == 0
+        self.count("outbox_queue_message").await + self.count("outbox_queue_backfill").await == 0
     }
 
     /// Waits until all messages are settled and health is clean.
@@ -306,21 +307,36 @@ impl World {
         );
     }
 
+    pub(super) async fn discard(&self, letter: &DeadLetterSummary) {
+        assert!(
+            with_broker!(self, broker => self.bus.dead_letters(broker).discard(letter.id).await.unwrap())
+        );
+    }
+
+    pub(super) async fn remove_consumer(&self, name: &str) -> Result<(), AdminError> {
+        with_broker!(self, broker => self.bus.remove_consumer(&broker, name, "ann", "retired").await)
+    }
+
+    /// The consumers as operators see them.
+    pub(super) async fn consumers(&self) -> Vec<ConsumerProgress> {
+        with_broker!(self, broker => self.bus.overview(&broker).await.consumers.unwrap())
+    }
+
     /// Lets the broker refuse dead letters, or accept them again.
     pub(super) async fn refuse_dead_letters(&self, refuse: bool) {
         match &self.nats {
             Some(nats) => {
-                let stream = nats.jetstream.get_stream("OUTBOX_DLQ").await.unwrap();
+                let stream = nats.jetstream.get_stream("OUTBOX_DLQ_shop").await.unwrap();
                 let mut config = stream.cached_info().config.clone();
                 config.max_bytes = if refuse { 1 } else { -1 };
                 nats.jetstream.update_stream(config).await.unwrap();
             }
             None if refuse => {
-                self.run("ALTER TABLE queue_dead RENAME COLUMN error TO other")
+                self.run("ALTER TABLE outbox_dead_letter RENAME COLUMN error TO other")
                     .await
             }
             None => {
-                self.run("ALTER TABLE queue_dead RENAME COLUMN other TO error")
+                self.run("ALTER TABLE outbox_dead_letter RENAME COLUMN other TO error")
                     .await
             }
         }

@@ -23,6 +23,7 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
         orders: Some(ORDERS),
         pace: 10,
         nats: true,
+        three_services: false,
     };
     let world = World::open(settings, kind.fresh().await).await;
     let library = program("faketime", "libfaketimeMT.so.1")

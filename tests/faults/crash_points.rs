@@ -39,8 +39,8 @@ const LANDMARKS: [&str; 24] = [
     "delete published rows: ",
     "move rows to the held table: DELETE",
     "move rows to the held table: COMMIT",
-    "bring held rows back: INSERT",
-    "bring held rows back: COMMIT",
+    "return held rows to the outbox: INSERT",
+    "return held rows to the outbox: COMMIT",
     "look for earlier rows that are held: SELECT",
     "record a message in the inbox: INSERT",
     "record an attempt's start: ",
@@ -114,6 +114,7 @@ async fn world(kind: Database, broker: Broker) -> World {
         orders: Some(ORDERS),
         pace: 0,
         nats: broker == Broker::Nats,
+        three_services: false,
     };
     World::open(settings, kind.fresh().await).await
 }
@@ -244,7 +245,7 @@ fn belongs_to(place: &str, kind: Database) -> bool {
 /// R5: a relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
 async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {
     for place in [
-        "bring held rows back: INSERT",
+        "return held rows to the outbox: INSERT",
         "move rows to the held table: DELETE",
     ] {
         let world = world(kind, Broker::Nats).await;

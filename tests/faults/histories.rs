@@ -1,10 +1,10 @@
-//! Random histories: the seed is printed on failure, and reproduces plan and faults.
+//! Random histories of three services with the default settings. The seed is printed on failure, and reproduces plan and faults.
 
 use std::time::Duration;
 
 use outbox_tests::{
     Database,
-    history::{Restart, Settings, Storm, World},
+    history::{Fault, Restart, Settings, Storm, World},
     test_on,
 };
 
@@ -12,6 +12,14 @@ use super::crash_points::PROGRAM;
 use crate::guarantees::server::Server;
 
 const RAGE: Duration = Duration::from_secs(12);
+/// So short a storm has few faults. These follow each storm, while the messages of a killed node wait for their time-out.
+const ALWAYS: [Fault; 5] = [
+    Fault::RepeatMessage,
+    Fault::KillPooler,
+    Fault::DiscardAll,
+    Fault::Deploy,
+    Fault::Replay,
+];
 
 fn settings(nats: bool) -> Settings {
     let seed = std::env::var("HISTORY_SEED").ok();
@@ -22,8 +30,9 @@ fn settings(nats: bool) -> Settings {
             .unwrap_or_else(|| fastrand::u64(..)),
         slots: 2,
         orders: None,
-        pace: 20,
+        pace: 400,
         nats,
+        three_services: true,
     }
 }
 
@@ -31,8 +40,10 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
     let seed = world.settings.seed;
     println!("HISTORY_SEED={seed}");
     storm.rage(RAGE).await;
-    let (_nodes, faults) = storm.end().await;
-    let findings = world.come_to_rest(true).await;
+    for fault in ALWAYS {
+        storm.strike(fault).await;
+    }
+    let (findings, faults) = storm.end().await;
     println!("{findings}; {faults:?}");
     assert!(
         findings.violations.is_empty(),
@@ -43,22 +54,23 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
 async fn run(kind: Database, nats: bool) {
     if kind == Database::Sqlite {
         let world = World::open(settings(nats), kind.fresh().await).await;
-        return rage(Storm::begin(&world, 0, None), &world).await;
+        return rage(Storm::begin(&world, 0, None).await, &world).await;
     }
     let (server, db) = Server::start(kind).await;
     let world = World::open(settings(nats), db).await;
     let restart: Box<Restart<'_>> = Box::new(|| Box::pin(server.restart()));
-    rage(Storm::begin(&world, 0, Some(restart)), &world).await;
+    rage(Storm::begin(&world, 0, Some(restart)).await, &world).await;
 }
 
 async fn random_faults(kind: Database) {
     run(kind, true).await;
 }
 
-test_on!(random_faults: postgres, mariadb, mysql, sqlite);
+// A history takes about a minute, so each database has one. `outbox-soak` runs every combination.
+test_on!(random_faults: postgres, mysql);
 
 async fn random_faults_without_nats(kind: Database) {
     run(kind, false).await;
 }
 
-test_on!(random_faults_without_nats: postgres, mariadb, mysql, sqlite);
+test_on!(random_faults_without_nats: mariadb, sqlite);

@@ -24,6 +24,7 @@ async fn a_pooler_in_transaction_mode_harms_nothing() {
         orders: Some(150),
         pace: 10,
         nats: true,
+        three_services: false,
     };
     let db = TestDatabase::on(Database::Postgres, url).await;
     let world = World::open(settings, db).await;

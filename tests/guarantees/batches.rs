@@ -110,10 +110,10 @@ on_every_database! {
         let desk = Desk::new(Script::always_ship());
         let consumer = consume(&shop, &desk, shipping_together());
         shop.await_effects(1..=230).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         consumer.stop().await;
         relay.stop().await;
-        assert_eq!(shop.count("inbox").await, 230);
+        assert_eq!(shop.count("outbox_inbox").await, 230);
         let batches = desk.batches();
         assert!(batches.iter().all(|batch| batch.len() <= 50 && batch.is_sorted()), "{batches:?}");
         assert!(batches.len() < 20, "they are together: {batches:?}");
@@ -147,11 +147,11 @@ on_every_database! {
         consumer.stop().await;
         place(&shop, 31..=45).await;
         let jetstream = shop.nats.nats().jetstream().await;
-        jetstream.get_stream("SHOP").await.unwrap().delete_consumer("shipping").await.unwrap();
+        jetstream.get_stream("SHOP").await.unwrap().delete_consumer("shop_shipping").await.unwrap();
         let before = desk.batches().len();
         let consumer = consume(&shop, &desk, shipping_together().batch_size(200));
         shop.await_effects(1..=45).await;
-        let info = async || jetstream.get_stream("SHOP").await.unwrap().consumer_info("shipping").await.unwrap();
+        let info = async || jetstream.get_stream("SHOP").await.unwrap().consumer_info("shop_shipping").await.unwrap();
         eventually("all is settled", DEADLINE, async || {
             let info = info().await;
             info.num_pending == 0 && info.num_ack_pending == 0
@@ -160,7 +160,7 @@ on_every_database! {
         consumer.stop().await;
         relay.stop().await;
         assert_eq!(desk.batches()[before..].concat(), (31..=45).collect::<Vec<_>>());
-        assert_eq!(shop.count("inbox").await, 45);
+        assert_eq!(shop.count("outbox_inbox").await, 45);
     }
 
     /// A full batch waits for nobody, and one that is not full no longer than it is told to.
@@ -174,7 +174,7 @@ on_every_database! {
         shop.order(1).await;
         let jetstream = shop.nats.nats().jetstream().await;
         eventually("the first is collected before the others are there", DEADLINE, async || {
-            let info = jetstream.get_stream("SHOP").await.ok()?.consumer_info("shipping").await.ok()?;
+            let info = jetstream.get_stream("SHOP").await.ok()?.consumer_info("shop_shipping").await.ok()?;
             (info.num_ack_pending == 1).then_some(())
         })
         .await;
@@ -200,7 +200,7 @@ on_every_database! {
         let consumer = consume(&shop, &desk, patient());
         let jetstream = shop.nats.nats().jetstream().await;
         eventually("they are collected", DEADLINE, async || {
-            let info = jetstream.get_stream("SHOP").await.ok()?.consumer_info("shipping").await.ok()?;
+            let info = jetstream.get_stream("SHOP").await.ok()?.consumer_info("shop_shipping").await.ok()?;
             (info.num_ack_pending == 10).then_some(())
         })
         .await;

@@ -71,7 +71,7 @@ on_every_database! {
             shop.order(number).await;
         }
         shop.await_effects(1..=30).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert!(shop.dead_letters().await.is_empty());
         running.stop().await;
     }
@@ -101,7 +101,7 @@ on_every_database! {
             assert!(shop.effects().await.len() < next as usize - 1, "{:?}", shop.effects().await);
             proxy.restore().await;
             shop.await_effects(1..next).await;
-            shop.await_empty("outbox").await;
+            shop.await_empty("outbox_event").await;
         }
         assert!(shop.dead_letters().await.is_empty());
         assert_eq!(shop.count("outbox_held").await, 0);
@@ -116,18 +116,18 @@ on_every_database! {
         // None of the waiting counts as a failure: the first would make a row dead.
         let relay = shop.relay_with(relay().max_attempts(1));
         publish_news(&shop, [1]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         jetstream.delete_stream("NEWS").await.unwrap();
         publish_news(&shop, 2..=5).await;
         shop.order(1).await;
         shop.await_published([1]).await;
         shop.order(2).await;
         shop.await_published([1, 2]).await;
-        let waiting = "(SELECT subject FROM outbox WHERE subject = 'news.written' UNION ALL \
+        let waiting = "(SELECT subject FROM outbox_event WHERE subject = 'news.written' UNION ALL \
                        SELECT subject FROM outbox_held WHERE subject = 'news.written') AS waiting";
         assert_eq!(shop.count(waiting).await, 4);
         create_stream(&jetstream, "NEWS", &["news.>"]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;
         assert_eq!(count_messages(&jetstream, "NEWS").await, 4);
         relay.stop().await;
@@ -146,7 +146,7 @@ on_every_database! {
             relays.push(shop.relay());
         }
         shop.await_published(1..=120).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.published().await, (1..=120).collect::<Vec<i64>>());
         for relay in relays {
             relay.stop().await;
@@ -172,7 +172,7 @@ on_every_database! {
         }
         let expected = (1..=40).filter(|number| number % 5 != 1).collect::<Vec<i64>>();
         shop.await_effects(expected).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_dead_letters(8).await;
         consumer.stop().await;
         relay.stop().await;
@@ -188,13 +188,13 @@ on_every_database! {
         shop.await_dead_letters(1).await;
         let jetstream = shop.nats.nats().jetstream().await;
         let limit = async |max_messages| {
-            let stream = jetstream.get_stream("OUTBOX_DLQ").await.unwrap();
+            let stream = jetstream.get_stream("OUTBOX_DLQ_shop").await.unwrap();
             let mut config = stream.cached_info().config.clone();
             config.max_messages = max_messages;
             config.discard = DiscardPolicy::New;
             jetstream.update_stream(config).await.unwrap();
         };
-        let full = count_messages(&jetstream, "OUTBOX_DLQ").await;
+        let full = count_messages(&jetstream, "OUTBOX_DLQ_shop").await;
         limit(i64::try_from(full).unwrap()).await;
         for number in 2..=6 {
             shop.order(number).await;
@@ -244,7 +244,7 @@ async fn shop_on_a_cluster(
             .await
     })
     .await;
-    (Bus::new(store), db, broker)
+    (Bus::new("shop", store), db, broker)
 }
 
 async fn order(bus: &Bus, db: &TestDatabase, number: i64) {

@@ -8,13 +8,18 @@ use std::{
     },
 };
 
-use outbox::PublishOptions;
-use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
+use outbox::{Bus, DeadLetterFilter, JetStream, PublishOptions, Running, StreamSpec};
+use outbox_tests::{
+    Database, NatsServer, TestDatabase, chain, eventually, on_every_database, test_on,
+};
 use sea_orm::ConnectionTrait;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
-use super::shop::{Act, OrderPlaced, Script, Shop, shipping};
+use super::{
+    procedures::{await_effects, order, record, with_effects},
+    shop::{Act, DEADLINE, OrderPlaced, Script, Shop, connect, shipping},
+};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-cli");
 
@@ -190,10 +195,13 @@ on_every_database! {
             shop.bus.publish_with(&tx, &event, delayed).await.unwrap();
             tx.commit().await.unwrap();
         }
-        let (_, held, _) = outbox(&shop, "held --reason scheduled").await;
-        let (code, _, said) = outbox(&shop, &format!("delayed {} --seconds 0", held[0]["id"])).await;
+        // No runtime has started, so the database does not know the service yet.
+        let (code, _, said) = outbox(&shop, "held --reason scheduled").await;
+        assert!(code == 1 && said.contains("--service"), "{said}");
+        let (_, held, _) = outbox(&shop, "--service shop held --reason scheduled").await;
+        let (code, _, said) = outbox(&shop, &format!("--service shop delayed {} --seconds 0", held[0]["id"])).await;
         assert_eq!(code, 0, "{said}");
-        let cancel = format!("delayed {} --cancel", held[1]["id"]);
+        let cancel = format!("--service shop delayed {} --cancel", held[1]["id"]);
         assert_eq!(outbox(&shop, &cancel).await.0, 0);
         assert_eq!(outbox(&shop, &cancel).await.0, 1, "it is gone");
         let relay = shop.relay();
@@ -208,9 +216,9 @@ on_every_database! {
         let id = shop.order(1).await;
         let (code, problems, _) = outbox(&shop, "check").await;
         assert_eq!((code, &problems[0]["code"]), (3, &"no-relay".into()), "{problems:?}");
-        let (_, story, _) = outbox(&shop, &format!("trace {id}")).await;
+        let (_, story, _) = outbox(&shop, &format!("trace {id} --service shop")).await;
         assert_eq!(story[0]["what"], "written to the outbox, and waits to be published", "{story:?}");
-        let (code, _, said) = outbox(&shop, &format!("trace {}", uuid::Uuid::nil())).await;
+        let (code, _, said) = outbox(&shop, &format!("trace {} --service shop", uuid::Uuid::nil())).await;
         assert_eq!(code, 1);
         assert!(said.contains("nothing is known"), "{said}");
     }
@@ -241,7 +249,7 @@ on_every_database! {
         assert_eq!(commands, ["dead replay", "dead discard"]);
         let shop = Shop::open(db).await;
         shop.order(1).await;
-        shop.db.connection.execute_unprepared("UPDATE outbox SET headers = 'nonsense'").await.unwrap();
+        shop.db.connection.execute_unprepared("UPDATE outbox_event SET headers = 'nonsense'").await.unwrap();
         shop.order(2).await;
         let (relay, consumer) = (shop.relay(), shop.consumer(&Script::new(|_, _| Act::Reject), shipping()));
         let letters = shop.await_dead_letters(2).await;
@@ -266,6 +274,157 @@ on_every_database! {
             }
         }
     }
+}
+
+/// Runs `outbox` with NATS, and checks what it says.
+async fn says(db: &TestDatabase, nats: &NatsServer, arguments: &str, expected: &str) {
+    let said = run(&db.url, Some(nats.nats().url()), arguments).await;
+    assert!(said.contains(expected), "{arguments}: {said}");
+}
+
+/// The services `shop` and `billing` share NATS and the name of a consumer, which rejects each order.
+async fn services_keep_their_dead_letters(databases: [&TestDatabase; 2], nats: &NatsServer) {
+    let mut services = Vec::new();
+    for (name, db) in ["shop", "billing"].into_iter().zip(databases) {
+        let bus = Bus::new(name, db.connection.clone());
+        bus.migrate().await.unwrap();
+        let broker = JetStream::builder().namespace("staging");
+        let broker = broker.stream(StreamSpec::new("SHOP", ["shop.>"]));
+        let broker = broker.connect(nats.nats().url()).await.unwrap();
+        let runtime = bus.runtime().broker(broker.clone()).consumer(shipping());
+        let running = runtime.state(Script::new(|_, _| Act::Reject)).start().await;
+        services.push((bus.dead_letters(broker), running.unwrap(), bus));
+    }
+    order(&services[0].2, 1..4).await;
+    let dead = async |service: usize| {
+        let letters = services[service].0.list(&DeadLetterFilter::default()).await;
+        letters.unwrap().len()
+    };
+    eventually("three dead letters of each service", DEADLINE, async || {
+        (dead(0).await, dead(1).await) == (3, 3)
+    })
+    .await;
+
+    let [db, other] = databases;
+    let mut discard = "dead discard --all --yes".to_owned();
+    if db.url == other.url {
+        says(db, nats, &discard, "several services: `billing`, `shop`").await;
+        discard.push_str(" --service shop");
+    }
+    says(
+        db,
+        nats,
+        "dead discard --all --yes --service shpo",
+        "`shop`",
+    )
+    .await;
+    says(
+        db,
+        nats,
+        &format!("{discard} --namespace production"),
+        "no dead letters",
+    )
+    .await;
+    assert_eq!((dead(0).await, dead(1).await), (3, 3));
+    says(db, nats, &discard, "3 discarded").await;
+    assert_eq!((dead(0).await, dead(1).await), (0, 3));
+    says(
+        other,
+        nats,
+        "check --service billing",
+        "3 messages could not be handled",
+    )
+    .await;
+    says(
+        other,
+        nats,
+        "journal --service billing",
+        "no operator has changed anything",
+    )
+    .await;
+    says(db, nats, "migrate", "up to date").await;
+    for (_, running, _) in services {
+        running.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_in_one_database_keep_their_dead_letters() {
+    let db = Database::Postgres.fresh().await;
+    services_keep_their_dead_letters([&db, &db], &NatsServer::start().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_in_two_databases_keep_their_dead_letters() {
+    let (first, second) = (
+        Database::Postgres.fresh().await,
+        Database::Sqlite.fresh().await,
+    );
+    services_keep_their_dead_letters([&first, &second], &NatsServer::start().await).await;
+}
+
+/// A new process of the service `shop`.
+async fn start(db: &TestDatabase, nats: &NatsServer) -> Result<Running, outbox::RuntimeError> {
+    let runtime = Bus::new("shop", db.connection.clone()).runtime();
+    let runtime = runtime.broker(connect(nats).await);
+    runtime.consumer(outbox::handlers![record]).start().await
+}
+
+/// The database was created anew. The error of the start names the command.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_database_takes_over() {
+    let old = Shop::open(Database::Sqlite.fresh().await).await;
+    let nats = &old.nats;
+    let running = start(&old.db, nats).await.unwrap();
+    order(&old.bus, 1..2).await;
+    old.await_effects([1]).await;
+    running.stop().await.unwrap();
+
+    let new = with_effects(Database::Sqlite).await;
+    says(&new, nats, "check", "schema: ").await;
+    says(&new, nats, "migrate", "up to date").await;
+    let refused = chain(&start(&new, nats).await.unwrap_err());
+    assert!(
+        refused.contains("outbox take-over --service shop"),
+        "{refused}"
+    );
+    says(&new, nats, "take-over", "--service").await;
+    says(
+        &new,
+        nats,
+        "take-over --service shop --why recreated",
+        "shop_shipping",
+    )
+    .await;
+    let running = start(&new, nats).await.unwrap();
+    order(&Bus::new("shop", new.connection.clone()), 2..3).await;
+    await_effects(&new, [2]).await;
+    says(&new, nats, "journal", "recreated").await;
+    assert!(start(&old.db, nats).await.is_err());
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_is_removed() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let (db, nats) = (&shop.db, &shop.nats);
+    let running = start(db, nats).await.unwrap();
+    order(&shop.bus, 1..2).await;
+    shop.await_effects([1]).await;
+    for command in ["remove-consumer shipping --yes", "forget"] {
+        let (code, _, said) = outbox(&shop, command).await;
+        assert_eq!(code, 1, "it runs: {said}");
+    }
+    running.stop().await.unwrap();
+    says(db, nats, "remove-consumer shipping", "--yes").await;
+    assert_eq!(shop.count("outbox_inbox").await, 1);
+
+    says(db, nats, "remove-consumer shipping --yes", "is removed").await;
+    assert_eq!(shop.count("outbox_inbox").await, 0);
+    let stream = nats.nats().jetstream().await.get_stream("SHOP").await;
+    assert_eq!(stream.unwrap().cached_info().state.consumer_count, 0);
+    says(db, nats, "forget", "is forgotten").await;
+    assert!(shop.bus.processes().await.unwrap().is_empty());
 }
 
 #[tokio::test]

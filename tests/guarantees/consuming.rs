@@ -113,7 +113,7 @@ on_every_database! {
         assert_eq!(script.starts(1), 1);
         // It was not even delivered again: signs of life were sent.
         let jetstream = shop.nats.nats().jetstream().await;
-        let info = jetstream.get_stream("SHOP").await.unwrap().consumer_info("shipping").await.unwrap();
+        let info = jetstream.get_stream("SHOP").await.unwrap().consumer_info("shop_shipping").await.unwrap();
         assert_eq!(info.delivered.consumer_sequence, 1);
         first.stop().await;
         second.stop().await;
@@ -145,7 +145,7 @@ on_every_database! {
         shop.await_effects([1, 101]).await;
         shop.await_dead_letters(0).await;
         assert_eq!((shipping_script.starts(1), billing_script.starts(1)), (2, 2));
-        assert_eq!(shop.count("inbox").await, 2);
+        assert_eq!(shop.count("outbox_inbox").await, 2);
         shipping.stop().await;
         billing.stop().await;
         relay.stop().await;
@@ -254,7 +254,7 @@ on_every_database! {
         let relay = crate::guarantees::shop::relay().lease_duration(Duration::from_secs(10));
         let relaying = tokio::spawn(run_until(shop.bus.runtime().broker(broker).relay(relay), stop.clone()));
         shop.order(1).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let ids: Vec<_> = {
             let tx = shop.db.connection.begin().await.unwrap();
             let mut ids = Vec::new();
@@ -267,9 +267,9 @@ on_every_database! {
             ids
         };
         shop.await_published(1..=20).await;
-        assert_eq!(shop.count("outbox").await + shop.count("outbox_held").await, 19, "unconfirmed rows stay");
+        assert_eq!(shop.count("outbox_event").await + shop.count("outbox_held").await, 19, "unconfirmed rows stay");
         proxy.restore().await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;
         for message in shop.stream().await.iter().skip(1) {
             let id = message.header("ce-id").expect("an id").to_owned();
@@ -298,7 +298,7 @@ on_every_database! {
         }
         shop.await_published(1..=30).await;
         let stop = CancellationToken::new();
-        let runtime = Bus::new(store)
+        let runtime = Bus::new("shop", store)
             .runtime().without_relay().broker(shop.broker.clone())
             .state(pool)
             .consumer(handlers![ship_greedily]);
@@ -311,7 +311,7 @@ on_every_database! {
     }
 
     /// R5: while builds with and without a handler share a durable, a message that only the newer one
-    /// takes waits for it, with no attempt spent; it is given up if no such build comes.
+    /// takes waits for it, with no attempt spent. After a rollback it is acknowledged, and the next deploy gets it.
     async fn a_message_for_a_newer_build_waits_for_its_deploy(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::always_ship();
@@ -327,23 +327,33 @@ on_every_database! {
             shop.bus.publish(&tx, &OrderCancelled { number }).await.unwrap();
             tx.commit().await.unwrap();
         };
-        // The first process of the newer build widens the durable.
+        let old = shop.consumer(&script, older());
+        shop.order(1).await;
+        shop.await_effects([1]).await;
+        // The first process of the newer build widens the durable, and restarts.
         let deploying = shop.consumer(&script, newer());
         cancel(1).await;
-        shop.await_effects([101]).await;
+        shop.await_effects([1, 101]).await;
         deploying.stop().await;
-        let old = shop.consumer(&script, older());
         cancel(2).await;
-        eventually("the older build has met it", DEADLINE, async || shop.count("inbox_attempt").await == 1).await;
+        eventually("the older build has met it", DEADLINE, async || shop.count("outbox_attempt").await == 1).await;
         let new = shop.consumer(&script, newer());
         old.stop().await;
-        shop.await_effects([101, 102]).await;
-        shop.await_empty("inbox_attempt").await;
+        shop.await_effects([1, 101, 102]).await;
+        shop.await_empty("outbox_attempt").await;
         assert!(shop.dead_letters().await.is_empty());
         new.stop().await;
-        // A build that was rolled back for good.
+        // A rollback, and the next deploy.
         let old = shop.consumer(&script, older());
         cancel(3).await;
+        shop.await_empty("outbox_event").await;
+        shop.await_settled("shipping").await;
+        assert!(shop.dead_letters().await.is_empty());
+        let new = shop.consumer(&script, newer());
+        shop.await_effects([1, 101, 102, 103]).await;
+        // The newer build does not come back.
+        new.stop().await;
+        cancel(4).await;
         let dead = shop.await_dead_letters(1).await;
         assert_eq!((dead[0].reason.as_str(), dead[0].attempts), ("unknown-type", 0), "{dead:?}");
         assert!(dead[0].error.contains("shop.orders.cancelled"), "{dead:?}");
@@ -397,7 +407,7 @@ on_every_database! {
         }
         assert!(dead.iter().any(|letter| letter.error.contains("lost its head")));
         assert_eq!((script.starts(1), script.starts(2), script.starts(3), script.starts(4)), (3, 1, 3, 3));
-        shop.await_empty("inbox_attempt").await;
+        shop.await_empty("outbox_attempt").await;
         assert!(shop.is_settled("shipping").await, "every original is settled");
         consumer.stop().await;
         relay.stop().await;
@@ -450,7 +460,7 @@ on_every_database! {
             })
             .await;
             assert_eq!((dead.attempts, script.starts(1)), (3, 3 * (replays + 1)));
-            shop.await_empty("inbox_attempt").await;
+            shop.await_empty("outbox_attempt").await;
             if replays < 2 {
                 assert!(letters.replay(dead.id).await.unwrap());
             }
@@ -714,7 +724,7 @@ async fn never_again(order: OrderPlaced, script: State<Script>) -> Result<(), Ha
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_may_be_asked_for_after_the_longest_delay() {
     let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new(db.connection.clone());
+    let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let script = Script::always_ship();
     let consumer = handlers![never_again].ack_wait(Duration::from_secs(1));
@@ -766,7 +776,7 @@ async fn the_next_message_comes_while_one_is_committed_and_begins_after() {
             DEADLINE,
             async || {
                 let stream = jetstream.get_stream("SHOP").await.unwrap();
-                let Ok(info) = stream.consumer_info("shipping").await else {
+                let Ok(info) = stream.consumer_info("shop_shipping").await else {
                     return Err("no durable".to_owned());
                 };
                 let seen = (info.num_ack_pending, info.num_waiting);

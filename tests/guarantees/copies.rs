@@ -121,8 +121,8 @@ on_every_database! {
         shop.await_settled("mail").await;
         let lock = shop.db.connection.begin().await.unwrap();
         let (take, leave) = match shop.db.kind {
-            Database::Postgres => ("LOCK TABLE inbox IN SHARE MODE", "SELECT 1"),
-            _ => ("LOCK TABLES inbox READ", "UNLOCK TABLES"),
+            Database::Postgres => ("LOCK TABLE outbox_inbox IN SHARE MODE", "SELECT 1"),
+            _ => ("LOCK TABLES outbox_inbox READ", "UNLOCK TABLES"),
         };
         lock.execute_unprepared(take).await.unwrap();
         publish(&shop, "shop", Uuid::now_v7(), 1).await;

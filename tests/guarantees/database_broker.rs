@@ -17,9 +17,9 @@ fn process(shop: &Shop, script: &Script) -> Runtime {
 }
 
 async fn await_empty_queue(shop: &Shop) {
-    shop.await_empty("queue_message WHERE consumer = 'shipping'")
+    shop.await_empty("outbox_queue_message WHERE queue = 'shop.shipping'")
         .await;
-    shop.await_empty("queue_claim").await;
+    shop.await_empty("outbox_queue_claim").await;
 }
 
 on_every_database! {
@@ -44,7 +44,7 @@ on_every_database! {
         running.stop().await;
         let relay = Running::start(shop.bus.runtime().relay(relay()));
         let waits = shop.order_for(2, Some("ann")).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let letters = shop.bus.dead_letters(shop.bus.broker());
         let found = letters.with_key("ann").await.unwrap();
         let found: Vec<_> = found.iter().map(|message| (message.id, message.place.as_str())).collect();
@@ -65,7 +65,7 @@ on_every_database! {
         let third = Running::start(process(&shop, &script));
         shop.await_effects(1..=60).await;
         await_empty_queue(&shop).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.effects().await, (1..=60).collect::<Vec<_>>());
         second.stop().await;
         third.stop().await;
@@ -102,7 +102,7 @@ on_every_database! {
         for number in 1..=3 {
             shop.order(number).await;
         }
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let shipping = Running::start(process(&shop, &Script::always_ship()));
         shop.order(4).await;
         shop.await_effects(1..=4).await;

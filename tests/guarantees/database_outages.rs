@@ -24,7 +24,7 @@ on_servers! {
             shop.order(number).await;
         }
         shop.await_published(2..=20).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         // Long enough for a floor to be proved, if one could be.
         tokio::time::sleep(Duration::from_secs(2)).await;
         shop.order(21).await;
@@ -47,12 +47,12 @@ on_servers! {
         let consumer = shop.consumer(&Script::always_ship(), shipping());
         let (lock_it, unlock_it, deletions) = match kind {
             Database::Postgres => (
-                "LOCK TABLE outbox IN SHARE MODE",
+                "LOCK TABLE outbox_event IN SHARE MODE",
                 "SELECT 1",
                 "SELECT pid::bigint AS number FROM pg_stat_activity WHERE query LIKE 'DELETE%'",
             ),
             _ => (
-                "LOCK TABLES outbox READ",
+                "LOCK TABLES outbox_event READ",
                 "UNLOCK TABLES",
                 "SELECT CAST(id AS SIGNED) AS number FROM information_schema.processlist WHERE info LIKE 'DELETE%'",
             ),
@@ -73,7 +73,7 @@ on_servers! {
             let far = sea_orm::Database::connect(proxy.through(&shop.db.url)).await.unwrap();
             let store = SeaOrm::builder(far).acquire_timeout(Duration::from_secs(1)).build().unwrap();
             let lease = Duration::from_secs(if dies { 1 } else { 60 });
-            let runtime = Bus::new(store).runtime().broker(shop.broker.clone()).relay(relay().lease_duration(lease));
+            let runtime = Bus::new("shop", store).runtime().broker(shop.broker.clone()).relay(relay().lease_duration(lease));
             let stop = CancellationToken::new();
             let running = tokio::spawn(run_until(runtime, stop.clone()));
             eventually("all rows in the stream", DEADLINE, async || placed().await.len() as i64 == ordered).await;
@@ -92,10 +92,10 @@ on_servers! {
             .await;
             lock.execute_unprepared(unlock_it).await.unwrap();
             lock.rollback().await.unwrap();
-            assert_eq!(shop.count("outbox WHERE subject = 'shop.orders.placed'").await, 10);
+            assert_eq!(shop.count("outbox_event WHERE subject = 'shop.orders.placed'").await, 10);
             proxy.restore().await;
             let next = dies.then(|| shop.relay());
-            shop.await_empty("outbox").await;
+            shop.await_empty("outbox_event").await;
             assert_eq!(placed().await.len(), expected);
             match next {
                 Some(next) => {
@@ -114,7 +114,7 @@ on_servers! {
         assert_eq!(ids.len(), 20);
         eventually("all copies handled", DEADLINE, async || {
             let stream = js.get_stream("SHOP").await.unwrap();
-            let mut durable: async_nats::jetstream::consumer::PullConsumer = stream.get_consumer("shipping").await.unwrap();
+            let mut durable: async_nats::jetstream::consumer::PullConsumer = stream.get_consumer("shop_shipping").await.unwrap();
             let info = durable.info().await.unwrap();
             info.num_pending == 0 && info.num_ack_pending == 0
         })
@@ -184,7 +184,7 @@ on_servers! {
         shop.await_messages(ORDERS).await;
         let proxy = Proxy::start(&shop.db.url).await;
         let far = sea_orm::Database::connect(proxy.through(&shop.db.url)).await.unwrap();
-        let runtime = Bus::new(SeaOrm::new(far)).runtime().without_relay().broker(shop.broker.clone()).state(script);
+        let runtime = Bus::new("shop", SeaOrm::new(far)).runtime().without_relay().broker(shop.broker.clone()).state(script);
         let consumer = Running::start(runtime.consumer(shipping().options(|options| options.max_attempts(2))));
         let flapping = async {
             for _ in 0..60 {
@@ -266,7 +266,7 @@ on_servers! {
             order(number).await;
         }
         shop.await_published(1..=300).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let published = shop.published().await;
         for customer in 0..3 {
             let of: Vec<i64> = published.iter().copied().filter(|number| number % 3 == customer).collect();

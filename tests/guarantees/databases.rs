@@ -58,7 +58,7 @@ pub(crate) async fn kill_all_others(db: &DatabaseConnection) {
 async fn deliveries(shop: &Shop) -> u64 {
     let jetstream = shop.nats.nats().jetstream().await;
     let stream = jetstream.get_stream("SHOP").await.unwrap();
-    match stream.consumer_info("shipping").await {
+    match stream.consumer_info("shop_shipping").await {
         Ok(info) => info.delivered.consumer_sequence,
         Err(_) => 0,
     }
@@ -95,7 +95,7 @@ on_every_database! {
         tx.commit().await.expect_err("the commit fails");
         shop.order(3).await;
         shop.await_published([3]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_published([3]).await;
         assert_eq!(numbers(&shop.db.connection, "SELECT number FROM orders").await, [3]);
         relay.stop().await;
@@ -110,23 +110,23 @@ on_every_database! {
             shop.order(number).await;
         }
         shop.await_effects(1..=20).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         // What a backup of an earlier moment holds: rows that wait, and lower numbers to come.
         let held_back = shop.db.connection.begin().await.unwrap();
         shop.order_in(&held_back, 21, None).await;
-        run(&held_back, "CREATE TABLE backup AS SELECT * FROM outbox").await;
+        run(&held_back, "CREATE TABLE backup AS SELECT * FROM outbox_event").await;
         held_back.commit().await.unwrap();
         shop.await_effects(1..=21).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         const COLUMNS: &str = "seq, message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at";
         let (overriding, again) = match shop.db.kind {
-            Database::Postgres => ("OVERRIDING SYSTEM VALUE", "ALTER TABLE outbox ALTER COLUMN seq RESTART WITH 1"),
-            Database::MariaDb | Database::MySql => ("", "ALTER TABLE outbox AUTO_INCREMENT = 1"),
-            Database::Sqlite => ("", "UPDATE sqlite_sequence SET seq = 0 WHERE name = 'outbox'"),
+            Database::Postgres => ("OVERRIDING SYSTEM VALUE", "ALTER TABLE outbox_event ALTER COLUMN seq RESTART WITH 1"),
+            Database::MariaDb | Database::MySql => ("", "ALTER TABLE outbox_event AUTO_INCREMENT = 1"),
+            Database::Sqlite => ("", "UPDATE sqlite_sequence SET seq = 0 WHERE name = 'outbox_event'"),
         };
-        let restore = format!("INSERT INTO outbox ({COLUMNS}) {overriding} SELECT {COLUMNS} FROM backup");
+        let restore = format!("INSERT INTO outbox_event ({COLUMNS}) {overriding} SELECT {COLUMNS} FROM backup");
         run(&shop.db.connection, &restore).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         run(&shop.db.connection, again).await;
         kill_all_others(&shop.db.connect(1).await).await;
         // More than there were, at once: whoever looks at the sequence sees it beyond where it was.
@@ -139,7 +139,7 @@ on_every_database! {
         })
         .await;
         shop.await_effects(1..=60).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert!(shop.dead_letters().await.is_empty());
         relay.stop().await;
         consumer.stop().await;
@@ -181,7 +181,7 @@ async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
         let customer = if number % 2 == 0 { "a\\b" } else { "c'd" };
         shop.order_for(number, Some(customer)).await;
     }
-    let spoil = "UPDATE outbox SET headers = 'nonsense' WHERE seq = 7";
+    let spoil = "UPDATE outbox_event SET headers = 'nonsense' WHERE seq = 7";
     run(&shop.db.connection, spoil).await;
     let tx = shop.db.connection.begin().await.unwrap();
     let soon = PublishOptions::new().delay(Duration::from_millis(100));
@@ -205,7 +205,7 @@ async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
     let letters = shop.bus.dead_letters(shop.broker.clone());
     assert!(letters.discard(dead[0].id).await.unwrap());
     shop.await_empty("outbox_held").await;
-    shop.await_empty("inbox_attempt").await;
+    shop.await_empty("outbox_attempt").await;
     consumer.stop().await;
     relay.stop().await;
 }
@@ -232,7 +232,7 @@ on_every_database! {
             let columns = format!("{word} subject {text}, {word} event_version {number}");
             for (table, change) in [
                 ("prices", format!("{word} name {text}")),
-                ("outbox", columns.clone()),
+                ("outbox_event", columns.clone()),
                 ("outbox_held", columns),
             ] {
                 // No type of a column can change on SQLite.
@@ -247,7 +247,7 @@ on_every_database! {
         for shared in [false, true] {
             let builder = SeaOrm::builder(shop.db.connect(8).await);
             let builder = if shared { builder.share_connections() } else { builder };
-            let bus = Bus::new(builder.build().unwrap());
+            let bus = Bus::new("shop", builder.build().unwrap());
             let stop = CancellationToken::new();
             let runtime = bus
                 .runtime().broker(shop.broker.clone())
@@ -276,11 +276,9 @@ on_servers! {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
         let relay = shop.relay();
-        for number in 1..=5 {
-            shop.order(number).await;
-        }
-        shop.await_published(1..=5).await;
-        shop.await_empty("outbox").await;
+        let start = || shop.consumer(&Script::always_ship(), shipping().options(|options| options.max_attempts(1)));
+        let consumer = start();
+        eventually("a durable", DEADLINE, async || consumer.health.report().consumers.iter().any(|it| it.pending.is_some())).await;
         let admin = shop.db.connect(1).await;
         let read_only = |on: bool| match kind {
             Database::Postgres => format!(
@@ -292,7 +290,11 @@ on_servers! {
         };
         run(&admin, &read_only(true)).await;
         kill_all_others(&admin).await;
-        let consumer = shop.consumer(&Script::always_ship(), shipping().options(|options| options.max_attempts(1)));
+        // A process that starts now cannot record itself, and waits.
+        let late = start();
+        for number in 1..=5 {
+            super::identity::publish(&shop, "shop", uuid::Uuid::now_v7(), number).await;
+        }
         eventually("deliveries in vain", DEADLINE, async || {
             let seen = deliveries(&shop).await;
             if seen >= 5 { Ok(()) } else { Err(seen) }
@@ -305,6 +307,7 @@ on_servers! {
         })
         .await;
         assert!(shop.effects().await.is_empty());
+        assert!(!late.health.report().ready);
         if kind == Database::Postgres {
             run(&admin, "SET default_transaction_read_only = off").await;
         }
@@ -317,6 +320,8 @@ on_servers! {
             if report.ready && report.problems.is_empty() { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;
+        eventually("the late start", DEADLINE, async || late.health.report().ready).await;
+        late.stop().await;
         consumer.stop().await;
         relay.stop().await;
     }
@@ -330,7 +335,7 @@ on_servers! {
             shop.order(number).await;
         }
         shop.await_published(1..=5).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let mut hogs = Vec::new();
         while let Ok(Ok(hog)) = tokio::time::timeout(Duration::from_secs(3), connect(&shop.db.url, 1)).await {
             hogs.push(hog);

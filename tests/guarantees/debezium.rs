@@ -21,7 +21,7 @@ fn options() -> BTreeMap<&'static str, &'static str> {
     block.lines().filter_map(option).collect()
 }
 
-/// The value of a column in a line such as `table public.outbox: INSERT: seq[bigint]:1 subject[text]:'a'`.
+/// The value of a column in a line such as `table public.outbox_event: INSERT: seq[bigint]:1 subject[text]:'a'`.
 fn value<'a>(row: &'a str, column: &str) -> &'a str {
     let (_, rest) = row
         .split_once(&format!(" {column}["))
@@ -50,7 +50,7 @@ async fn the_outbox_event_router_finds_its_columns() {
     let row = changes
         .iter()
         .map(|row| row.try_get_by_index::<String>(0).unwrap())
-        .find(|row| row.starts_with("table public.outbox: INSERT:"))
+        .find(|row| row.starts_with("table public.outbox_event: INSERT:"))
         .expect("the row of the outbox");
     let options = options();
     let routed = |option: &str| value(&row, options[option]);
@@ -76,4 +76,12 @@ async fn the_outbox_event_router_finds_its_columns() {
         };
         assert_eq!(value(&row, column), expected);
     }
+
+    // The page's scheduled job deletes only old rows.
+    let page = include_str!("../../docs/comparison.md");
+    let job = page.split('`').find(|code| code.starts_with("DELETE FROM"));
+    query("UPDATE outbox_event SET occurred_at = now() - interval '2 days'").await;
+    shop.order(8).await;
+    query(job.expect("the job")).await;
+    assert_eq!(shop.count("outbox_event").await, 1);
 }

@@ -89,7 +89,7 @@ on_every_database! {
             if shipped >= expected { Ok(()) } else { Err(format!("{shipped} of {expected}")) }
         })
         .await;
-        eventually("an empty outbox", LONG, async || shop.count("outbox").await == 0).await;
+        eventually("an empty outbox", LONG, async || shop.count("outbox_event").await == 0).await;
         node.terminate();
         node.exit(LONG).await;
         assert_eq!(shop.effects().await, committed, "each committed order once, and no other");
@@ -217,7 +217,7 @@ async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
         other.stop().await;
     }
     assert_eq!(shop.effects().await, [1, 2]);
-    assert_eq!(shop.count("inbox").await, 2);
+    assert_eq!(shop.count("outbox_inbox").await, 2);
     assert!(shop.dead_letters().await.is_empty());
     relay.stop().await;
 }
@@ -272,7 +272,7 @@ async fn a_handler_that_blocks_its_thread_stops_nobody(kind: Database) {
         other.stop().await;
     }
     assert_eq!(
-        shop.count("inbox").await,
+        shop.count("outbox_inbox").await,
         i64::try_from(expected.len()).unwrap()
     );
     assert!(shop.dead_letters().await.is_empty());
@@ -320,6 +320,6 @@ async fn end_idle_transactions(shop: &Shop) {
 async fn unsettled(shop: &Shop) -> usize {
     let js = shop.nats.nats().jetstream().await;
     let stream = js.get_stream("SHOP").await.unwrap();
-    let info = stream.consumer_info("shipping").await.unwrap();
+    let info = stream.consumer_info("shop_shipping").await.unwrap();
     info.num_ack_pending + usize::try_from(info.num_pending).unwrap()
 }

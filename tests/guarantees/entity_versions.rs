@@ -47,7 +47,7 @@ on_every_database! {
         }
         let runtime = shop.bus.runtime().broker(shop.broker.clone()).relay(relay());
         let running = Running::start(runtime.consumer(handlers![follow]));
-        let waiting = "inbox_attempt WHERE last_error LIKE '%version 10 %version 9 is late%'";
+        let waiting = "outbox_attempt WHERE last_error LIKE '%version 10 %version 9 is late%'";
         eventually("version 10 waits", DEADLINE, async || shop.count(waiting).await == 2).await;
         let applied = async |customer: &str| {
             let sql = format!("SELECT number FROM steps WHERE customer = '{customer}' ORDER BY id");

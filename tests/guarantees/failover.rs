@@ -162,7 +162,7 @@ async fn a_failover_to_a_synchronous_standby_loses_and_doubles_nothing() {
     }
     shop.await_effects(orders.iter().copied()).await;
     shop.await_published(orders).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert!(shop.dead_letters().await.is_empty());
     relay.stop().await;
     consumer.stop().await;
@@ -211,7 +211,7 @@ async fn after_a_failover_that_lost_commits_the_stream_can_be_read_again() {
     consumer.stop().await;
     let jetstream = shop.nats.nats().jetstream().await;
     let stream = jetstream.get_stream("SHOP").await.unwrap();
-    stream.delete_consumer("shipping").await.unwrap();
+    stream.delete_consumer("shop_shipping").await.unwrap();
     // As a new process does: a broker remembers the positions of its consumers.
     let runtime = shop.bus.runtime().broker(connect(&shop.nats).await);
     let runtime = runtime.without_relay().state(Script::always_ship());
@@ -274,7 +274,7 @@ async fn a_cluster_of_nats_that_loses_each_server_in_turn_loses_and_doubles_noth
     orders.sort_unstable();
     shop.await_effects(orders.iter().copied()).await;
     shop.await_published(orders).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert!(shop.dead_letters().await.is_empty());
     relay.stop().await;
     consumer.stop().await;

@@ -40,17 +40,17 @@ const MESSAGE: [(&str, &str); 10] = [
     ("tenant", "Zoë"),
 ];
 
-const LETTER_SUBJECT: &str = "outbox.dlq.letter.shipping.SHOP.41.1767323046000000001";
+const LETTER_SUBJECT: &str = "outbox.dlq.shop.letter.shipping.SHOP.41.1767323046000001000";
 /// Where the body is of a letter that is too large for one message.
-const BODY_SUBJECT: &str = "outbox.dlq.letter.shipping.SHOP.41.1767323046000000001.body";
-const REPLAY_SUBJECT: &str = "outbox.dlq.replay.shipping.SHOP.41.1767323046000000001.3";
+const BODY_SUBJECT: &str = "outbox.dlq.shop.letter.shipping.SHOP.41.1767323046000001000.body";
+const REPLAY_SUBJECT: &str = "outbox.dlq.shop.replay.shipping.SHOP.41.1767323046000001000.3";
 
 /// What a dead letter and its replay have beside the headers of the message.
 const IDENTITY: [(&str, &str); 6] = [
     ("outbox-consumer", "shipping"),
     ("outbox-stream", "SHOP"),
     ("outbox-sequence", "41"),
-    ("outbox-stored-at", "2026-01-02T03:04:06.000000001Z"),
+    ("outbox-stored-at", "2026-01-02T03:04:06.000001Z"),
     ("outbox-subject", "shop.orders.placed"),
     ("outbox-message-id", ID),
 ];
@@ -126,7 +126,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let (id, payload, time) = literals(shop.db.kind);
         let insert = format!(
-            "INSERT INTO outbox (message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at) \
+            "INSERT INTO outbox_event (message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at) \
              VALUES ({id}, 'shop.orders.placed', 1, 'shop.orders.placed', '{KEY}', '{ROW_HEADERS}', {payload}, {time})",
         );
         shop.db.connection.execute_unprepared(&insert).await.unwrap();
@@ -140,7 +140,7 @@ on_every_database! {
 
     async fn a_row_is_written_as_it_always_was(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let bus = outbox_core::Bus::builder(outbox_seaorm::SeaOrm::new(shop.db.connection.clone())).source("old shop").build();
+        let bus = outbox_core::Bus::builder("shop", outbox_seaorm::SeaOrm::new(shop.db.connection.clone())).source("old shop").build();
         let options = PublishOptions::new().id(Uuid::parse_str(ID).unwrap()).correlation_id("c 1").header("tenant", "Zoë");
         let tx = shop.db.connection.begin().await.unwrap();
         let order = OrderPlaced { number: 7, customer: Some(KEY.to_owned()) };
@@ -153,10 +153,10 @@ on_every_database! {
             _ => format!("headers = '{ROW_HEADERS}'"),
         };
         let same = format!(
-            "outbox WHERE message_id = {id} AND event_type = 'shop.orders.placed' AND event_version = 1 \
+            "outbox_event WHERE message_id = {id} AND event_type = 'shop.orders.placed' AND event_version = 1 \
              AND subject = 'shop.orders.placed' AND ordering_key = '{KEY}' AND payload = {payload} AND {headers}"
         );
-        let row = Statement::from_string(shop.db.connection.get_database_backend(), "SELECT headers FROM outbox");
+        let row = Statement::from_string(shop.db.connection.get_database_backend(), "SELECT headers FROM outbox_event");
         let row = shop.db.connection.query_one_raw(row).await.unwrap().unwrap();
         assert_eq!(shop.count(&same).await, 1, "{:?}", row.try_get::<String>("", "headers"));
     }
@@ -168,7 +168,7 @@ async fn shop_with_a_dead_letter_stream(nats: NatsServer) -> Shop {
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     let jetstream = shop.nats.nats().jetstream().await;
     eventually("the dead-letter stream", DEADLINE, async || {
-        jetstream.get_stream("OUTBOX_DLQ").await.map(drop)
+        jetstream.get_stream("OUTBOX_DLQ_shop").await.map(drop)
     })
     .await;
     consumer.stop().await;
@@ -217,11 +217,11 @@ async fn a_dead_letter_is_read_and_replayed_as_it_always_was() {
     assert_eq!((origin.stream.as_str(), origin.sequence), ("SHOP", 41));
     assert_eq!(
         origin.stored_at,
-        at(1_767_323_046) + Duration::from_nanos(1)
+        at(1_767_323_046) + Duration::from_micros(1)
     );
 
     assert!(letters.replay(letter.id).await.unwrap());
-    let stream = read_stream(&jetstream, "OUTBOX_DLQ").await;
+    let stream = read_stream(&jetstream, "OUTBOX_DLQ_shop").await;
     assert_eq!(stream.len(), 1);
     let subject = REPLAY_SUBJECT.strip_suffix('3').unwrap();
     assert_eq!(stream[0].subject, format!("{subject}{number}"));
@@ -249,7 +249,7 @@ async fn a_replay_is_handled_and_given_up_as_it_always_was() {
     let consumer = shop.consumer(&script, shipping());
     shop.await_dead_letters(1).await;
     consumer.stop().await;
-    let stream = read_stream(&jetstream, "OUTBOX_DLQ").await;
+    let stream = read_stream(&jetstream, "OUTBOX_DLQ_shop").await;
     let letter = stream.last().unwrap();
     assert_eq!(letter.subject, LETTER_SUBJECT);
     assert_eq!(letter.payload, PAYLOAD);
@@ -299,7 +299,7 @@ async fn a_large_dead_letter_is_read_and_replayed_as_it_always_was() {
     assert_eq!(listed[0].key.as_deref(), Some(KEY));
     let letters = shop.bus.dead_letters(shop.broker.clone());
     assert!(letters.replay(listed[0].id).await.unwrap());
-    let stream = read_stream(&jetstream, "OUTBOX_DLQ").await;
+    let stream = read_stream(&jetstream, "OUTBOX_DLQ_shop").await;
     assert_eq!(stream.len(), 2, "the body and the replay");
     let subject = REPLAY_SUBJECT.strip_suffix('3').unwrap();
     assert_eq!(stream[1].subject, format!("{subject}{number}"));
@@ -311,7 +311,7 @@ async fn a_large_dead_letter_is_read_and_replayed_as_it_always_was() {
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     shop.await_effects([7]).await;
     eventually("nothing is left of the letter", DEADLINE, async || {
-        read_stream(&jetstream, "OUTBOX_DLQ").await.is_empty()
+        read_stream(&jetstream, "OUTBOX_DLQ_shop").await.is_empty()
     })
     .await;
     consumer.stop().await;
@@ -339,7 +339,7 @@ async fn a_large_dead_letter_is_written_as_it_always_was() {
     shop.await_dead_letters(1).await;
     // The replay goes last.
     let [body, letter] = eventually("the letter alone, in two messages", DEADLINE, async || {
-        let stream = read_stream(&jetstream, "OUTBOX_DLQ").await;
+        let stream = read_stream(&jetstream, "OUTBOX_DLQ_shop").await;
         <[_; 2]>::try_from(stream).map_err(|stream| format!("{stream:?}"))
     })
     .await;

@@ -46,7 +46,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let id = Uuid::now_v7();
         for (source, number) in [("shop", 1), ("billing", 2), ("shop", 1)] {
-            let bus = Bus::builder(shop.bus.store().clone()).source(source).build();
+            let bus = Bus::builder("shop", shop.bus.store().clone()).source(source).build();
             let tx = bus.begin().await.unwrap();
             let order = OrderPlaced { number, customer: None };
             bus.publish_with(&tx, &order, PublishOptions::new().id(id)).await.unwrap();
@@ -57,7 +57,7 @@ on_every_database! {
         shop.bus.publish_with(&tx, &OrderShipped { number: 1 }, PublishOptions::new().id(id)).await.unwrap();
         tx.commit().await.unwrap();
         let relay = shop.relay();
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.published().await, [1, 2]);
         assert_eq!(shop.stream().await.len(), 3, "one is a copy");
         relay.stop().await;

@@ -129,7 +129,13 @@ impl Desk {
 /// Runs a command until it says what the runbook says.
 async fn obey(step: &str, command: &str, url: &str, nats: Option<&str>) {
     let (command, expected) = command.split_once(" # ").unwrap_or((command, ""));
-    eventually(step, DEADLINE, async || {
+    // A replay returns when it is done. Thousands of dead letters can take more than a minute on a busy machine.
+    let factor = if command.starts_with("dead replay") {
+        4
+    } else {
+        1
+    };
+    eventually(step, DEADLINE * factor, async || {
         let said = run(url, nats, command.trim()).await;
         if said.contains(expected.trim()) {
             Ok(())

@@ -112,7 +112,7 @@ on_every_database! {
         shop.await_effects([1]).await;
         eventually("the follow-up", DEADLINE, async || shop.stream().await.len() == 2).await;
         assert_eq!(script.starts(1), 3);
-        assert_eq!(shop.count("inbox").await, 1);
+        assert_eq!(shop.count("outbox_inbox").await, 1);
         assert!(shop.dead_letters().await.is_empty());
         consumer.stop().await;
         relay.stop().await;

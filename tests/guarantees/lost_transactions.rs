@@ -112,7 +112,7 @@ async fn nothing_is_published_after_a_deadlock_that_nobody_noticed(kind: Databas
         let published = shop.bus.publish(&tx, &event).await;
         let committed = tx.commit().await;
         assert!(published.is_err() && committed.is_err(), "{how:?}");
-        assert_eq!(shop.count("outbox").await, 0, "{how:?}");
+        assert_eq!(shop.count("outbox_event").await, 0, "{how:?}");
     }
 }
 
@@ -134,7 +134,7 @@ async fn nothing_is_published_after_sqlite_has_rolled_back() {
     let published = shop.bus.publish(&tx, &OrderShipped { number: 1 }).await;
     let committed = tx.commit().await;
     assert!(published.is_err() && committed.is_err());
-    assert_eq!(shop.count("outbox").await, 0);
+    assert_eq!(shop.count("outbox_event").await, 0);
 }
 
 /// A plain SeaORM transaction ends by a statement that runs at the same time as `publish`, or just before it.
@@ -153,7 +153,7 @@ async fn nothing_is_published_beside_the_end_of_a_transaction(kind: Database) {
             .await
             .unwrap_err();
         assert_eq!(
-            shop.count("outbox").await + shop.count("outbox_held").await,
+            shop.count("outbox_event").await + shop.count("outbox_held").await,
             0
         );
     }

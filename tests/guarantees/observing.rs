@@ -113,7 +113,7 @@ on_every_database! {
         let order = |number| OrderPlaced { number, customer: None };
         let orders: Vec<_> = (0..Backlog::COUNT_LIMIT as i64 + 50).map(order).collect();
         shop.bus.publish_all(&tx, &orders).await.unwrap();
-        make_older(&tx, "outbox").await;
+        make_older(&tx, "outbox_event").await;
         tx.commit().await.unwrap();
         let late = || {
             let report = relay.health.report();
@@ -127,8 +127,8 @@ on_every_database! {
         };
         eventually("a late event", DEADLINE, async || late()).await;
         let lock = match shop.db.kind {
-            Database::Postgres => "LOCK TABLE outbox",
-            Database::MariaDb | Database::MySql => "LOCK TABLES outbox WRITE",
+            Database::Postgres => "LOCK TABLE outbox_event",
+            Database::MariaDb | Database::MySql => "LOCK TABLES outbox_event WRITE",
             // Readers wait for nobody.
             Database::Sqlite => return,
         };
@@ -148,10 +148,10 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let store = SeaOrm::builder(shop.db.connection.clone()).target("analytics").build().unwrap();
         store.migrate().await.unwrap();
-        let bus = Bus::new(store);
+        let bus = Bus::new("shop", store);
         let tx = shop.db.connection.begin().await.unwrap();
         bus.with_target("analytics").publish(&tx, &OrderPlaced { number: 1, customer: None }).await.unwrap();
-        make_older(&tx, "outbox_analytics").await;
+        make_older(&tx, "outbox_event_analytics").await;
         tx.commit().await.unwrap();
         let running = Running::start(bus.runtime().broker(shop.broker.clone()).relay(crate::guarantees::shop::relay()));
         eventually("it is told", DEADLINE, async || {
@@ -166,7 +166,7 @@ on_every_database! {
     /// The runtime prunes what the inbox has remembered for long enough, unasked.
     async fn the_inbox_shrinks_by_itself(db: TestDatabase) {
         let clock = ManualClock::default();
-        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone())).build().unwrap();
+        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone())).build().unwrap().for_service("shop");
         store.migrate().await.unwrap();
         for days in [2, 6, 0] {
             let tx = store.begin(Pool::Consumer).await.unwrap();
@@ -179,14 +179,14 @@ on_every_database! {
             clock.advance(Duration::from_secs(86_400) * days);
         }
         let stop = tokio_util::sync::CancellationToken::new();
-        let runtime = Bus::new(store).runtime().without_relay().state(Script::always_ship()).consumer(shipping());
+        let runtime = Bus::new("shop", store).runtime().without_relay().state(Script::always_ship()).consumer(shipping());
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         let count = async |table: &str| {
             let sql = format!("SELECT COUNT(*) AS number FROM {table}");
             crate::guarantees::shop::numbers(&db.connection, &sql).await[0]
         };
         eventually("the rows of the last week alone", DEADLINE, async || {
-            let left = (count("inbox").await, count("inbox_attempt").await);
+            let left = (count("outbox_inbox").await, count("outbox_attempt").await);
             if left == (3000, 2) { Ok(()) } else { Err(format!("{left:?}")) }
         })
         .await;
@@ -198,7 +198,7 @@ on_every_database! {
     async fn held_rows_are_counted_and_listed_by_reason(db: TestDatabase) {
         let shop = Shop::open(db).await;
         shop.order_for(1, Some("k")).await;
-        shop.db.connection.execute_unprepared("UPDATE outbox SET headers = 'nonsense'").await.unwrap();
+        shop.db.connection.execute_unprepared("UPDATE outbox_event SET headers = 'nonsense'").await.unwrap();
         let relay = shop.relay_with(crate::guarantees::shop::relay().on_dead_event(DeadKeyPolicy::Block));
         let dead = eventually("a dead row", DEADLINE, async || {
             let rows = shop.bus.held(&[HeldReason::Dead], 0, 10).await.unwrap();
@@ -238,10 +238,10 @@ on_every_database! {
             Database::MariaDb | Database::MySql => "REPEAT('x', 900000)",
             Database::Sqlite => "zeroblob(900000)",
         };
-        let sql = format!("UPDATE outbox SET headers = 'nonsense', payload = {large}");
+        let sql = format!("UPDATE outbox_event SET headers = 'nonsense', payload = {large}");
         shop.db.connection.execute_unprepared(&sql).await.unwrap();
         let relay = shop.relay();
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let letters = shop.dead_letters().await;
         assert_eq!(letters.len(), 25);
         let after_outbox = match letters[9].id {
@@ -419,7 +419,7 @@ async fn the_metrics_tell_how_many_rows_are_held_and_why() {
     let _guard = metrics::set_default_local_recorder(&metrics);
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
     shop.order_for(1, Some("k")).await;
-    let spoil = "UPDATE outbox SET headers = 'nonsense'";
+    let spoil = "UPDATE outbox_event SET headers = 'nonsense'";
     shop.db.connection.execute_unprepared(spoil).await.unwrap();
     shop.order_for(2, Some("k")).await;
     shop.order_for(3, Some("k")).await;
@@ -530,7 +530,7 @@ async fn no_payload_is_logged_at_trace(kind: Database) {
     let runtime = runtime.relay(crate::guarantees::shop::relay());
     let running = Running::start(runtime.consumer(handlers![charge]));
     shop.await_effects([1]).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     running.stop().await;
     let lines = log.lines();
     let statement = |line: &String| line.contains("sqlx::query") && line.contains("INSERT INTO");

@@ -183,7 +183,7 @@ on_every_database! {
         shop.await_messages(6).await;
         relay.stop().await;
         let stream = shop.nats.nats().jetstream().await.get_stream("SHOP").await.unwrap();
-        let durable = stream.get_consumer::<Config>("following").await.unwrap();
+        let durable = stream.get_consumer::<Config>("shop_following").await.unwrap();
         let mut held = durable.fetch().max_messages(1).messages().await.unwrap();
         assert!(held.next().await.is_some());
         let running = process(&shop.bus, shop.broker.clone(), &script, following());
@@ -241,7 +241,7 @@ on_every_database! {
         running.stop().await;
         let relay = Running::start(shop.bus.runtime().relay(relay()));
         shop.order_for(2, Some("a")).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let running = process(&shop.bus, shop.bus.broker(), &script, following());
         await_steps(&shop, "a", &[1, 2]).await;
         running.stop().await;
@@ -283,7 +283,7 @@ on_every_database! {
         assert!(letters.discard(letter(12)).await.unwrap());
         await_steps(&shop, "b", &[10, 11, 13, 14]).await;
         running.stop().await;
-        shop.await_empty("queue_claim").await;
+        shop.await_empty("outbox_queue_claim").await;
     }
 }
 
@@ -333,7 +333,7 @@ async fn an_ordered_consumer_collects_many_unacknowledged_messages() {
     relay.stop().await;
     let jetstream = shop.nats.nats().jetstream().await;
     let durable = jetstream
-        .get_consumer_from_stream::<Config, _, _>("following", "SHOP")
+        .get_consumer_from_stream::<Config, _, _>("shop_following", "SHOP")
         .await
         .unwrap();
     let held = durable.fetch().max_messages(350).messages().await.unwrap();

@@ -11,7 +11,7 @@ use super::shop::{DEADLINE, Shop, relay};
 /// Makes the relay refuse an order's row until [`mend`] repairs it: its subject is not allowed.
 async fn spoil(shop: &Shop, sequence: i64) {
     let sql = format!(
-        "UPDATE outbox SET subject = 'shop.orders.*' WHERE seq = (SELECT s FROM (SELECT MIN(seq) + {sequence} AS s FROM outbox) AS m)"
+        "UPDATE outbox_event SET subject = 'shop.orders.*' WHERE seq = (SELECT s FROM (SELECT MIN(seq) + {sequence} AS s FROM outbox_event) AS m)"
     );
     shop.db.connection.execute_unprepared(&sql).await.unwrap();
 }
@@ -78,7 +78,7 @@ on_every_database! {
             Database::Sqlite => format!("CAST(payload || X'{blanks}' AS BLOB)"),
         };
         let sql = format!(
-            "UPDATE outbox SET payload = {larger} WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox) AS m)"
+            "UPDATE outbox_event SET payload = {larger} WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox_event) AS m)"
         );
         shop.db.connection.execute_unprepared(&sql).await.unwrap();
         for number in 4..=5 {

@@ -82,11 +82,11 @@ on_every_database! {
             numbers(&shop.db.connection, open).await == [0]
         })
         .await;
-        assert_eq!(shop.count("inbox").await, 0);
+        assert_eq!(shop.count("outbox_inbox").await, 0);
         mailer.answers.add_permits(5);
         shop.await_settled("mail").await;
-        assert_eq!(shop.count("inbox").await, 5);
-        shop.await_empty("inbox_attempt").await;
+        assert_eq!(shop.count("outbox_inbox").await, 5);
+        shop.await_empty("outbox_attempt").await;
         assert_eq!(mailer.asked(), 5);
         consumer.stop().await;
         relay.stop().await;
@@ -109,7 +109,7 @@ on_every_database! {
         let (one, two) = (start(&shop, &mailer), start(&shop, &mailer));
         eventually("the copy was handed back", Duration::from_secs(60), async || {
             let stream = jetstream.get_stream("SHOP").await.unwrap();
-            let consumer = stream.get_consumer::<async_nats::jetstream::consumer::pull::Config>("mail").await;
+            let consumer = stream.get_consumer::<async_nats::jetstream::consumer::pull::Config>("shop_mail").await;
             let Ok(mut consumer) = consumer else { return false };
             // Longer than the ack wait, after which a start that is not renewed would be over.
             consumer.info().await.unwrap().delivered.consumer_sequence >= 5
@@ -119,8 +119,8 @@ on_every_database! {
         mailer.answers.add_permits(2);
         shop.await_settled("mail").await;
         assert_eq!(mailer.asked(), 1);
-        assert_eq!(shop.count("inbox").await, 1);
-        eventually("it is recorded", DEADLINE, async || shop.count("inbox").await == 1).await;
+        assert_eq!(shop.count("outbox_inbox").await, 1);
+        eventually("it is recorded", DEADLINE, async || shop.count("outbox_inbox").await == 1).await;
         one.stop().await;
         two.stop().await;
         relay.stop().await;
@@ -143,7 +143,7 @@ on_every_database! {
         let copy = jetstream.publish_with_headers(original.subject, headers, original.payload);
         copy.await.unwrap().await.unwrap();
         shop.await_settled("mail").await;
-        shop.await_empty("inbox_attempt").await;
+        shop.await_empty("outbox_attempt").await;
         assert_eq!(mailer.asked(), 1);
         consumer.stop().await;
         relay.stop().await;

@@ -25,7 +25,7 @@ async fn a_service_moves_from_its_own_table() {
     let db: TestDatabase = Database::Sqlite.fresh().await;
     for sql in [
         "CREATE TABLE effects (number BIGINT NOT NULL)",
-        "CREATE TABLE my_outbox (position INTEGER PRIMARY KEY, event_id TEXT, payload TEXT, published_at TEXT)",
+        "CREATE TABLE outbox (position INTEGER PRIMARY KEY, event_id TEXT, payload TEXT, published_at TEXT)",
     ] {
         db.connection.execute_unprepared(sql).await.unwrap();
     }
@@ -52,7 +52,7 @@ async fn a_service_moves_from_its_own_table() {
             publish(bus, order_id, id).await;
         }
         let row = format!(
-            "INSERT INTO my_outbox (event_id, payload) VALUES ('{id}', '{{\"order_id\":{order_id}}}')"
+            "INSERT INTO outbox (event_id, payload) VALUES ('{id}', '{{\"order_id\":{order_id}}}')"
         );
         db.connection.execute_unprepared(&row).await.unwrap();
         if order_id % 60 == 59 {
@@ -65,5 +65,14 @@ async fn a_service_moves_from_its_own_table() {
     let effects = numbers(&db.connection, "SELECT number FROM effects ORDER BY number").await;
     let expected: Vec<i64> = (0..250).chain([1059, 1119, 1179, 1239]).collect();
     assert_eq!(effects, expected);
+    // The last step.
+    db.connection
+        .execute_unprepared("DROP TABLE outbox")
+        .await
+        .unwrap();
+    publish(bus, 2000, Uuid::now_v7()).await;
+    test.settle().await.unwrap();
+    let last = numbers(&db.connection, "SELECT MAX(number) AS number FROM effects").await;
+    assert_eq!(last, [2000]);
     running.stop().await.unwrap();
 }

@@ -50,7 +50,7 @@ on_every_database! {
         assert!(relay.health.report().problems.contains(&"paused by ann: the stream is being moved".to_owned()));
         shop.bus.resume(&part, "ann", "").await.unwrap();
         shop.await_published(1..=2).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
     }
 }

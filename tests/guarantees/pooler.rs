@@ -23,10 +23,10 @@ async fn share_a_pooler(store: impl Fn(sea_orm::DatabaseConnection) -> SeaOrm) {
     let pooler = PgBouncer::start(postgres.port()).await;
     let url = pooler.server().create_database().await;
     let shop = Shop::open(TestDatabase::on(Database::Postgres, url).await).await;
-    let runtime = Bus::new(store(shop.db.connect(10).await)).runtime();
+    let runtime = Bus::new("shop", store(shop.db.connect(10).await)).runtime();
     let running = Running::start(runtime.state(Script::always_ship()).consumer(shipping()));
     let publish = async |first: i64| {
-        let bus = Bus::new(store(shop.db.connect(5).await));
+        let bus = Bus::new("shop", store(shop.db.connect(5).await));
         for number in first..first + 150 {
             let tx = bus.begin().await.unwrap();
             Shop::write_order(&bus, &tx, number, None).await.unwrap();
@@ -81,7 +81,7 @@ async fn without_a_pooler_another_process_wakes_the_relay() {
         numbers(&shop.db.connection, listens).await == [1]
     })
     .await;
-    let other = Bus::new(shop.db.connect(1).await);
+    let other = Bus::new("shop", shop.db.connect(1).await);
     let tx = other.begin().await.unwrap();
     Shop::write_order(&other, &tx, 1, None).await.unwrap();
     tx.commit().await.unwrap();

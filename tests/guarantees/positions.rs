@@ -17,7 +17,7 @@ async fn await_durable(shop: &Shop) {
     let jetstream = shop.nats.nats().jetstream().await;
     eventually("a durable", DEADLINE, async || {
         let stream = jetstream.get_stream("SHOP").await.ok()?;
-        stream.consumer_info("shipping").await.ok()
+        stream.consumer_info("shop_shipping").await.ok()
     })
     .await;
 }
@@ -25,7 +25,7 @@ async fn await_durable(shop: &Shop) {
 async fn delete_durable(shop: &Shop) {
     let jetstream = shop.nats.nats().jetstream().await;
     let stream = jetstream.get_stream("SHOP").await.unwrap();
-    stream.delete_consumer("shipping").await.unwrap();
+    stream.delete_consumer("shop_shipping").await.unwrap();
 }
 
 on_every_database! {
@@ -44,7 +44,7 @@ on_every_database! {
         shop.await_effects([1]).await;
         consumer.stop().await;
         let stream = jetstream.get_stream("SHOP").await.unwrap();
-        stream.delete_consumer("shipping").await.unwrap();
+        stream.delete_consumer("shop_shipping").await.unwrap();
         publish(&shop, "shop", Uuid::now_v7(), 2).await;
 
         // The broker comes back while a migration of the application holds the inbox.
@@ -52,16 +52,16 @@ on_every_database! {
         let broker = crate::guarantees::shop::connect_to(&proxy.through(shop.nats.nats().url())).await;
         proxy.cut().await;
         let store = SeaOrm::builder(shop.db.connection.clone()).statement_timeout(Duration::from_secs(2));
-        let bus = Bus::new(store.build().unwrap());
+        let bus = Bus::new("shop", store.build().unwrap());
         let runtime = bus.runtime().without_relay().broker(broker).state(script.clone()).consumer(from_now());
         let consumer = Running::start(runtime);
         tokio::time::sleep(Duration::from_secs(4)).await;
         let lock = shop.db.connection.begin().await.unwrap();
-        lock.execute_unprepared("LOCK TABLE inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
+        lock.execute_unprepared("LOCK TABLE outbox_inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
         proxy.restore().await;
         tokio::time::sleep(Duration::from_secs(15)).await;
         lock.rollback().await.unwrap();
-        eventually("a durable", DEADLINE, async || stream.consumer_info("shipping").await).await;
+        eventually("a durable", DEADLINE, async || stream.consumer_info("shop_shipping").await).await;
         publish(&shop, "shop", Uuid::now_v7(), 3).await;
         eventually("the third", DEADLINE, async || shop.effects().await.contains(&3)).await;
         shop.await_settled("shipping").await;
@@ -111,7 +111,7 @@ on_every_database! {
         let jetstream = shop.nats.nats().jetstream().await;
         let stream = jetstream.get_stream("SHOP").await.unwrap();
         let hour = time::OffsetDateTime::now_utc() + Duration::from_secs(3_600);
-        stream.pause_consumer("shipping", hour).await.unwrap();
+        stream.pause_consumer("shop_shipping", hour).await.unwrap();
         eventually("a problem", DEADLINE, async || {
             let problems = consumer.health.report().problems;
             let paused = |problem: &String| problem.contains("consumer `shipping` is paused at the broker");
@@ -120,7 +120,7 @@ on_every_database! {
         .await;
         shop.order(1).await;
         shop.await_published([1]).await;
-        stream.resume_consumer("shipping").await.unwrap();
+        stream.resume_consumer("shop_shipping").await.unwrap();
         shop.await_effects([1]).await;
         eventually("no problem", DEADLINE, async || consumer.health.report().problems.is_empty()).await;
         consumer.stop().await;

@@ -87,7 +87,7 @@ on_every_database! {
         let store = SeaOrm::builder(db.connection.clone())
             .clock(Clock::Manual(clock.clone()))
             .target("partner");
-        let bus = Bus::new(store.build().unwrap());
+        let bus = Bus::new("shop", store.build().unwrap());
         bus.migrate().await.unwrap();
         let broker = bus.broker();
         let partner = bus.with_target("partner");
@@ -134,7 +134,7 @@ on_every_database! {
     async fn a_consumer_that_is_behind_is_a_problem(db: TestDatabase) {
         let clock = ManualClock::default();
         let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone()));
-        let bus = Bus::new(store.build().unwrap());
+        let bus = Bus::new("shop", store.build().unwrap());
         bus.migrate().await.unwrap();
         let broker = bus.broker();
         let waiting = async |what: &str, expected: u64| {
@@ -155,7 +155,12 @@ on_every_database! {
         tx.commit().await.unwrap();
         waiting("a message", 1).await;
         clock.advance(Duration::from_secs(120));
-        await_problems("a late message", &bus, &broker, &["behind"]).await;
+        await_problems("a late message", &bus, &broker, &["unread-consumer"]).await;
+        // The clock stands still, so the retry is never due.
+        let failing = bus.runtime().without_relay().state(Script::new(|_, _| Act::Fail)).consumer(shipping());
+        let failing = Running::start(failing);
+        await_problems("a late message and a process", &bus, &broker, &["behind"]).await;
+        failing.stop().await;
         running.stop().await;
     }
 }
@@ -188,7 +193,7 @@ async fn an_overview_takes_few_statements() {
         .setting("pg_stat_statements.track_utility", "off");
     let server = Postgres::start_with(config).await;
     let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
-    let bus = Bus::new(db.connection.clone());
+    let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let create = "CREATE EXTENSION pg_stat_statements";
     db.connection.execute_unprepared(create).await.unwrap();
@@ -204,7 +209,7 @@ async fn an_overview_takes_few_statements() {
 async fn an_overview_survives_its_database() {
     let server = Postgres::start().await;
     let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
-    let bus = Bus::new(db.connection.clone());
+    let bus = Bus::new("shop", db.connection.clone());
     let nats = NatsServer::start().await;
     let broker = connect(&nats).await;
     assert_eq!(codes(&bus.overview(&broker).await), ["schema"]);

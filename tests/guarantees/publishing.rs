@@ -102,7 +102,7 @@ on_every_database! {
 
         shop.order(6).await;
         shop.await_published([6]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
         assert_eq!(shop.published().await, [6]);
     }
@@ -119,7 +119,7 @@ on_every_database! {
         tx.rollback().await.unwrap();
 
         let store = SeaOrm::new(shop.db.connection.clone());
-        shop.bus = Bus::builder(store).max_message_bytes(6 * 1024 * 1024).build();
+        shop.bus = Bus::builder("shop", store).max_message_bytes(6 * 1024 * 1024).build();
         let tx = shop.db.connection.begin().await.unwrap();
         shop.bus.publish(&tx, &label).await.unwrap();
         let larger = LabelDrawn { image: "x".repeat(6 * 1024 * 1024) };
@@ -135,7 +135,7 @@ on_every_database! {
         assert!(dead[0].size > SIZE, "{dead:?}");
         assert!(shop.bus.dead_letters(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_effects([SIZE as i64]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;
         consumer.stop().await;
         relay.stop().await;
@@ -180,7 +180,7 @@ on_every_database! {
 
         let relay = shop.relay();
         shop.await_published([1, 3, 5, 7]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
         assert_eq!(shop.published().await, [1, 3, 5, 7]);
     }
@@ -197,7 +197,7 @@ on_every_database! {
             stream
         };
         eventually("a label", DEADLINE, async || !labels().await.is_empty()).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         consumer.stop().await;
         relay.stop().await;
         let labels = labels().await;
@@ -209,7 +209,7 @@ on_every_database! {
     async fn dropped_transactions_give_their_connections_back(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let two = shop.db.connect(2).await;
-        let bus = Bus::new(SeaOrm::new(two.clone()));
+        let bus = Bus::new("shop", SeaOrm::new(two.clone()));
         for round in 0..100 {
             let tx = two.begin().await.unwrap();
             Shop::write_order(&bus, &tx, round, None).await.unwrap();
@@ -233,7 +233,7 @@ on_every_database! {
         let tx = two.begin().await.unwrap();
         Shop::write_order(&bus, &tx, 1000, None).await.unwrap();
         tx.commit().await.unwrap();
-        assert_eq!(shop.count("outbox").await, 1);
+        assert_eq!(shop.count("outbox_event").await, 1);
         let relay = shop.relay();
         shop.await_published([1000]).await;
         relay.stop().await;
@@ -255,16 +255,16 @@ on_every_database! {
             shop.bus.publish(&tx, &event(4)).await.unwrap();
         }
         tx.commit().await.unwrap();
-        assert_eq!(shop.count("outbox").await, 5);
+        assert_eq!(shop.count("outbox_event").await, 5);
         let relay = shop.relay();
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         // Also when the first row is gone.
         let tx = db.begin().await.unwrap();
         shop.bus.publish_with(&tx, &event(5), PublishOptions::new().id(id)).await.unwrap();
         tx.commit().await.unwrap();
         shop.order(6).await;
         shop.await_published([1, 4, 6]).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
         assert_eq!(shop.stream().await.len(), 4, "one of the id, two equal ones, and the last");
         assert_eq!(shop.count("outbox_held").await, 0);
@@ -278,7 +278,7 @@ on_every_database! {
         tx.execute_unprepared("ROLLBACK").await.unwrap();
         let error = tx.commit().await.unwrap_err();
         assert_eq!(error.kind(), StoreErrorKind::TransactionLost, "{error}");
-        assert_eq!(shop.count("outbox").await, 0);
+        assert_eq!(shop.count("outbox_event").await, 0);
     }
 
     /// R1: SeaORM's own commit reports success and commits nothing while a nested transaction is alive.
@@ -289,7 +289,7 @@ on_every_database! {
         let leaked = tx.begin().await.unwrap();
         let result = tx.commit().await;
         drop(leaked);
-        let committed = shop.count("outbox").await;
+        let committed = shop.count("outbox_event").await;
         assert_eq!(committed, i64::from(result.is_ok()), "what was said and what was done differ: {result:?}");
     }
 
@@ -379,7 +379,7 @@ async fn publishing_after_an_ignored_deadlock_is_refused(kind: Database) {
     ended.commit().await.expect_err("it has ended");
     lives.commit().await.unwrap();
     assert_eq!(
-        (shop.count("outbox").await, shop.count("orders").await),
+        (shop.count("outbox_event").await, shop.count("orders").await),
         (1, 0)
     );
 }

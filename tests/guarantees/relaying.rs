@@ -29,8 +29,8 @@ on_every_database! {
                 shop.order_for(number, (number % 2 == 0).then_some("k")).await;
             }
             // The second one is to be held.
-            let spoil = "UPDATE outbox SET headers = 'nonsense' \
-                         WHERE seq = (SELECT seq FROM (SELECT MIN(seq) + 1 AS seq FROM outbox) AS o)";
+            let spoil = "UPDATE outbox_event SET headers = 'nonsense' \
+                         WHERE seq = (SELECT seq FROM (SELECT MIN(seq) + 1 AS seq FROM outbox_event) AS o)";
             shop.db.connection.execute_unprepared(spoil).await.unwrap();
             let relay = shop.relay_with(relay().max_buffered_bytes(bytes));
             expected.extend(numbers.filter(|number| *number != round as i64 * 20 + 2));
@@ -58,7 +58,7 @@ on_every_database! {
         }
         shop.nats.restart().await;
         shop.await_published(1..=50).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.count("outbox_held").await, 0, "an outage is not counted");
         relay.stop().await;
     }
@@ -77,7 +77,7 @@ on_every_database! {
         }
         let relay = shop.relay_with(options());
         shop.await_published(1..=200).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
     }
 
@@ -113,7 +113,7 @@ on_every_database! {
             Database::MariaDb | Database::MySql | Database::Sqlite => format!("X'{blob}'"),
         };
         let sql = format!(
-            "UPDATE outbox SET payload = {payload} WHERE seq = (SELECT s FROM (SELECT MAX(seq) AS s FROM outbox) AS m)"
+            "UPDATE outbox_event SET payload = {payload} WHERE seq = (SELECT s FROM (SELECT MAX(seq) AS s FROM outbox_event) AS m)"
         );
         relay.stop().await;
         shop.order(3).await;
@@ -144,7 +144,7 @@ on_every_database! {
             Database::Postgres => format!("decode('{blob}', 'hex')"),
             Database::MariaDb | Database::MySql | Database::Sqlite => format!("X'{blob}'"),
         };
-        shop.db.connection.execute_unprepared(&format!("UPDATE outbox SET payload = {payload}")).await.unwrap();
+        shop.db.connection.execute_unprepared(&format!("UPDATE outbox_event SET payload = {payload}")).await.unwrap();
         for number in 26..=45 {
             shop.order(number).await;
         }
@@ -154,7 +154,7 @@ on_every_database! {
         assert_eq!(shop.count("outbox_held WHERE reason = 'dead'").await, 0, "the good ones did not wait for the others");
         let dead = shop.await_dead_letters(25).await;
         assert!(dead.iter().all(|letter| letter.attempts == 3 && letter.error.contains("size")), "{dead:?}");
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
         assert_eq!(shop.stream().await.len(), 20);
     }
@@ -164,7 +164,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let store = SeaOrm::builder(shop.db.connection.clone()).target("analytics").build().unwrap();
         store.migrate().await.unwrap();
-        let bus = Bus::new(store).with_target("analytics");
+        let bus = Bus::new("shop", store).with_target("analytics");
         let place = async |number: i64| {
             let tx = shop.db.connection.begin().await.unwrap();
             Shop::write_order(&bus, &tx, number, None).await.unwrap();
@@ -173,14 +173,14 @@ on_every_database! {
         for number in 1..=10 {
             place(number).await;
         }
-        let sql = "UPDATE outbox_analytics SET headers = 'nonsense' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox_analytics) AS m)";
+        let sql = "UPDATE outbox_event_analytics SET headers = 'nonsense' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox_event_analytics) AS m)";
         shop.db.connection.execute_unprepared(sql).await.unwrap();
         let stop = CancellationToken::new();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         let other = shop.relay();
         shop.await_published(2..=10).await;
-        shop.await_empty("outbox_analytics").await;
+        shop.await_empty("outbox_event_analytics").await;
         let dead = bus.held(&[HeldReason::Dead], 0, 10).await.unwrap();
         assert_eq!(dead.len(), 1);
         assert!(shop.dead_letters().await.is_empty(), "it is none of the first target's");
@@ -212,9 +212,9 @@ on_every_database! {
             }
         });
         let open = || SeaOrm::builder(shop.db.connection.clone()).clock(Clock::Manual(clock.clone())).build().unwrap();
-        let bus = Bus::new(open());
+        let bus = Bus::new("shop", open());
         let stop = CancellationToken::new();
-        let relays: Vec<_> = [bus.clone(), Bus::new(open())]
+        let relays: Vec<_> = [bus.clone(), Bus::new("shop", open())]
             .into_iter()
             .map(|bus| {
                 let options = relay().max_attempts(3).backoff(Backoff::fixed(Duration::from_millis(400)));
@@ -302,14 +302,14 @@ on_every_database! {
             let sql = format!("ALTER TABLE {from} RENAME TO {to}");
             eventually("the table renamed", DEADLINE, async || shop.db.connection.execute_unprepared(&sql).await).await;
         };
-        rename("outbox", "elsewhere").await;
+        rename("outbox_event", "elsewhere").await;
         eventually("a report that names the database", DEADLINE, async || {
             let report = health.report();
             let seen = !report.ready && report.problems.iter().any(|problem| problem.contains("database"));
             if seen { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;
-        rename("elsewhere", "outbox").await;
+        rename("elsewhere", "outbox_event").await;
         shop.order(4).await;
         shop.await_published(1..=4).await;
         eventually("a report without problems", DEADLINE, async || {
@@ -336,7 +336,7 @@ on_every_database! {
         {
             let nth = position + 3;
             let sql = format!(
-                "UPDATE outbox SET {edit} WHERE seq = (SELECT s FROM (SELECT MIN(seq) + {nth} AS s FROM outbox) AS m)"
+                "UPDATE outbox_event SET {edit} WHERE seq = (SELECT s FROM (SELECT MIN(seq) + {nth} AS s FROM outbox_event) AS m)"
             );
             shop.db.connection.execute_unprepared(&sql).await.unwrap();
         }
@@ -344,7 +344,7 @@ on_every_database! {
         shop.await_published((1..=20).filter(|number| !(4..=10).contains(number))).await;
         let dead = shop.await_dead_letters(7).await;
         assert!(dead.iter().all(|letter| !letter.error.is_empty()));
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         relay.stop().await;
     }
 
@@ -353,18 +353,18 @@ on_every_database! {
         let shop = Shop::open(db).await;
         shop.order(1).await;
         shop.order(2).await;
-        let sql = "UPDATE outbox SET subject = 'elsewhere.orders' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox) AS m)";
+        let sql = "UPDATE outbox_event SET subject = 'elsewhere.orders' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox_event) AS m)";
         shop.db.connection.execute_unprepared(sql).await.unwrap();
         let relay = shop.relay();
         shop.await_published([2]).await;
-        eventually("one row that waits", DEADLINE, async || shop.count("outbox").await == 1).await;
+        eventually("one row that waits", DEADLINE, async || shop.count("outbox_event").await == 1).await;
         let js = shop.nats.nats().jetstream().await;
         outbox_tests::create_stream(&js, "ELSEWHERE", &["elsewhere.>"]).await;
         eventually("the row in the new stream", DEADLINE, async || {
             outbox_tests::count_messages(&js, "ELSEWHERE").await == 1
         })
         .await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.count("outbox_held").await, 0);
         relay.stop().await;
     }
@@ -384,7 +384,7 @@ on_every_database! {
         for number in 1..=100 {
             shop.order(number).await;
         }
-        shop.db.connection.execute_unprepared("UPDATE outbox SET subject = 'full.orders'").await.unwrap();
+        shop.db.connection.execute_unprepared("UPDATE outbox_event SET subject = 'full.orders'").await.unwrap();
         for number in 101..=200 {
             shop.order(number).await;
         }
@@ -398,7 +398,7 @@ on_every_database! {
             outbox_tests::count_messages(&js, "FULL").await == 100
         })
         .await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;
         relay.stop().await;
     }
@@ -412,14 +412,14 @@ on_every_database! {
         for number in 1..=60 {
             shop.order(number).await;
         }
-        let sql = "UPDATE outbox SET headers = 'nonsense' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox) AS m)";
+        let sql = "UPDATE outbox_event SET headers = 'nonsense' WHERE seq = (SELECT s FROM (SELECT MIN(seq) AS s FROM outbox_event) AS m)";
         shop.db.connection.execute_unprepared(sql).await.unwrap();
         let done = relay.dispatch_batch().await.unwrap();
         assert_eq!((done.published, done.failed, done.dead), (49, 1, 1));
-        assert_eq!(shop.count("outbox").await, 10);
+        assert_eq!(shop.count("outbox_event").await, 10);
         assert_eq!(shop.stream().await.len(), 49);
         let active = shop.relay();
-        eventually("another active relay", DEADLINE, async || shop.count("outbox").await == 0).await;
+        eventually("another active relay", DEADLINE, async || shop.count("outbox_event").await == 0).await;
         let refused = relay.dispatch_batch().await.unwrap_err();
         assert!(matches!(refused, DispatchError::NotActive { .. }), "{refused}");
         active.stop().await;
@@ -441,7 +441,7 @@ async fn everything_works_over_one_sqlite_connection() {
         }
         let store = SeaOrm::new(db.clone());
         store.migrate().await.unwrap();
-        let bus = Bus::new(store);
+        let bus = Bus::new("shop", store);
         let broker = bus.broker();
         let script = Script::new(|number, before| match (number % 10, before) {
             (7, _) => Act::Reject,
@@ -508,19 +508,19 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
     let columns = "event_type, event_version, subject, ordering_key, headers, payload, occurred_at";
     let copies = |count: i64| {
         format!(
-            "INSERT INTO outbox (message_id, {columns}) SELECT gen_random_uuid(), {columns} \
-             FROM (SELECT * FROM outbox LIMIT 1) AS first, generate_series(1, {count})"
+            "INSERT INTO outbox_event (message_id, {columns}) SELECT gen_random_uuid(), {columns} \
+             FROM (SELECT * FROM outbox_event LIMIT 1) AS first, generate_series(1, {count})"
         )
     };
     db.execute_unprepared(&copies(DEAD)).await.unwrap();
     let level = sea_orm::IsolationLevel::RepeatableRead;
     let snapshot = db.begin_with_config(Some(level), None).await.unwrap();
-    let see = "SELECT COUNT(*) FROM outbox";
+    let see = "SELECT COUNT(*) FROM outbox_event";
     snapshot.execute_unprepared(see).await.unwrap();
     db.execute_unprepared(&copies(BACKLOG)).await.unwrap();
-    let dead = format!("DELETE FROM outbox WHERE seq <= {}", DEAD + 1);
+    let dead = format!("DELETE FROM outbox_event WHERE seq <= {}", DEAD + 1);
     db.execute_unprepared(&dead).await.unwrap();
-    db.execute_unprepared("ANALYZE outbox").await.unwrap();
+    db.execute_unprepared("ANALYZE outbox_event").await.unwrap();
 
     // A server's counts of a session are complete when it has ended.
     let store = SeaOrm::new(db.clone());
@@ -529,7 +529,7 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
         .read_batch_size(BATCH as u32)
         .max_buffered_rows(2 * BATCH as usize)
         .max_in_flight(1);
-    let runtime = Bus::new(store)
+    let runtime = Bus::new("shop", store)
         .runtime()
         .broker(shop.broker.clone())
         .relay(options);
@@ -538,18 +538,19 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
     shop.await_messages(BACKLOG).await;
     stop.cancel();
     running.await.unwrap().unwrap();
-    let settled = "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox'";
+    let settled =
+        "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox_event'";
     eventually("the sessions' counts", DEADLINE, async || {
         numbers(db, settled).await[0] > DEAD + BACKLOG
     })
     .await;
-    let read = "SELECT SUM(idx_tup_read)::bigint AS number FROM pg_stat_user_indexes WHERE relname = 'outbox'";
+    let read = "SELECT SUM(idx_tup_read)::bigint AS number FROM pg_stat_user_indexes WHERE relname = 'outbox_event'";
     let read = numbers(db, read).await[0];
     assert!(
         read < DEAD * BACKLOG / BATCH / 2,
         "{read} entries were read, {DEAD} by each read from the beginning"
     );
-    assert_eq!(shop.count("outbox").await, 0);
+    assert_eq!(shop.count("outbox_event").await, 0);
     snapshot.rollback().await.unwrap();
 }
 
@@ -572,7 +573,7 @@ on_servers! {
         let level = sea_orm::IsolationLevel::RepeatableRead;
         let old = db.begin_with_config(Some(level), None).await.unwrap();
         old.execute_unprepared("INSERT INTO orders VALUES (0)").await.unwrap();
-        old.execute_unprepared("SELECT COUNT(*) FROM outbox").await.unwrap();
+        old.execute_unprepared("SELECT COUNT(*) FROM outbox_event").await.unwrap();
         // So long that only a few fit on a page.
         let notes = vec![Noted { text: "n".repeat(3_000) }; 1_000];
         for _ in 0..ROWS / 1_000 {
@@ -582,7 +583,7 @@ on_servers! {
         }
         // A session's counts are complete when it has ended.
         let read = match kind {
-            Database::Postgres => "SELECT idx_tup_read::bigint AS number FROM pg_stat_user_indexes WHERE indexrelname = 'outbox_pkey'",
+            Database::Postgres => "SELECT idx_tup_read::bigint AS number FROM pg_stat_user_indexes WHERE indexrelname = 'outbox_event_pkey'",
             Database::MySql => "SELECT count AS number FROM information_schema.innodb_metrics WHERE name = 'buffer_pool_read_requests'",
             _ => "SELECT CAST(variable_value AS SIGNED) AS number FROM information_schema.global_status \
                   WHERE variable_name = 'Innodb_buffer_pool_read_requests'",
@@ -591,21 +592,21 @@ on_servers! {
         let stop = CancellationToken::new();
         // Only the relay that has deleted the rows knows their numbers, so it must keep its lease.
         let options = relay().lease_duration(10 * DEADLINE).read_batch_size(BATCH as u32).max_buffered_rows(10 * BATCH as usize);
-        let runtime = Bus::new(db.clone()).runtime().broker(shop.broker.clone()).relay(options);
+        let runtime = Bus::new("shop", db.clone()).runtime().broker(shop.broker.clone()).relay(options);
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         // Whoever counted the table's rows would read what is dead, too.
         shop.await_messages(ROWS).await;
         stop.cancel();
         running.await.unwrap().unwrap();
         if kind == Database::Postgres {
-            let settled = "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox'";
+            let settled = "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox_event'";
             eventually("the sessions' counts", DEADLINE, async || numbers(db, settled).await[0] >= ROWS).await;
         }
         let read = numbers(db, read).await[0] - before;
         // 430,000 index entries, and 120,000 pages; without passing over them 3,630,000 and 1,020,000.
         let most = if kind == Database::Postgres { 1_200_000 } else { 500_000 };
         assert!((ROWS..most).contains(&read), "{read} index entries or pages were read");
-        assert_eq!(shop.count("outbox").await, 0);
+        assert_eq!(shop.count("outbox_event").await, 0);
         old.rollback().await.unwrap();
     }
 
@@ -619,10 +620,10 @@ on_servers! {
         let notes = vec![Noted { text: "n".to_owned() }; 6_000];
         shop.bus.publish_all(&tx, &notes).await.unwrap();
         tx.commit().await.unwrap();
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         let empty = match kind {
-            Database::Postgres => "TRUNCATE outbox RESTART IDENTITY",
-            _ => "TRUNCATE TABLE outbox",
+            Database::Postgres => "TRUNCATE outbox_event RESTART IDENTITY",
+            _ => "TRUNCATE TABLE outbox_event",
         };
         shop.db.connection.execute_unprepared(empty).await.unwrap();
         for number in 1..=10 {
@@ -647,10 +648,10 @@ on_servers! {
         let late = shop.db.connection.begin().await.unwrap();
         shop.order_in(&late, 1, Some("late")).await;
         publish(6_000).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         late.commit().await.unwrap();
         shop.order_for(2, Some("late")).await;
-        shop.await_empty("outbox").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(shop.published().await, [1, 2]);
         relay.stop().await;
     }
@@ -681,7 +682,7 @@ async fn learn_of_others_events(database: Database) {
             .is_some_and(|relay| relay.state == RelayState::Active)
     })
     .await;
-    let other = Bus::new(shop.db.connection.clone());
+    let other = Bus::new("shop", shop.db.connection.clone());
     other.migrate().await.unwrap();
     let tx = other.begin().await.unwrap();
     Shop::write_order(&other, &tx, 1, None).await.unwrap();

@@ -97,7 +97,7 @@ on_every_database! {
     /// A replayed dead letter counts as a waiting message until its consumer reads it, in NATS and in the database.
     async fn replayed_dead_letters_are_seen_to_wait(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let in_database = Bus::new(SeaOrm::builder(shop.db.connection.clone()).prefix("own_").build().unwrap());
+        let in_database = Bus::new("shop", SeaOrm::builder(shop.db.connection.clone()).prefix("own_").build().unwrap());
         in_database.migrate().await.unwrap();
         replayed_and_waiting(&shop.bus, shop.broker.clone()).await;
         replayed_and_waiting(&in_database, in_database.broker()).await;
@@ -236,7 +236,7 @@ on_every_database! {
         for number in 1..=3 {
             shop.order_for(number, Some("ann")).await;
         }
-        let edit = "UPDATE outbox SET headers = 'edited by hand' WHERE seq = (SELECT seq FROM (SELECT MIN(seq) AS seq FROM outbox) AS o)";
+        let edit = "UPDATE outbox_event SET headers = 'edited by hand' WHERE seq = (SELECT seq FROM (SELECT MIN(seq) AS seq FROM outbox_event) AS o)";
         sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, edit).await.unwrap();
         let relay = shop.relay_with(relay().max_attempts(1).on_dead_event(DeadKeyPolicy::Block));
         let letter = shop.await_dead_letters(1).await.remove(0);

@@ -10,9 +10,10 @@ use std::{
 };
 
 use outbox::{Bus, SeaOrm, StoreErrorKind};
-use outbox_tests::{Database, Postgres, PostgresConfig, TestDatabase, connect, eventually};
+use outbox_tests::{Database, Log, Postgres, PostgresConfig, TestDatabase, connect, eventually};
 use sea_orm::{ConnectionTrait, DbBackend, Statement, TransactionTrait};
 use tokio_util::sync::CancellationToken;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::shop::{DEADLINE, Running, Shop, relay};
 
@@ -30,7 +31,7 @@ impl Replicated {
         let shop = Shop::open(db).await;
         let own = connect(&shop.db.url, 5).await.unwrap();
         let store = SeaOrm::builder(own).replication(&shop.db.url).build();
-        let bus = Bus::new(store.unwrap());
+        let bus = Bus::new("shop", store.unwrap());
         Self {
             server,
             shop: Arc::new(shop),
@@ -88,7 +89,7 @@ async fn new_events_are_received() {
         }
     }
     let reads = replicated.number(reads).await - before;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     relay.stop().await;
     assert!(reads <= 20, "the table was read {reads} times");
     let numbers: Vec<i64> = (1..=210).collect();
@@ -132,7 +133,7 @@ async fn an_event_waits_until_others_see_its_order() {
     let replicated = Replicated {
         server,
         shop: Arc::clone(&shop),
-        bus: Bus::new(store.build().unwrap()),
+        bus: Bus::new("shop", store.build().unwrap()),
     };
     let relay = replicated.relay();
     replicated.await_stream().await;
@@ -248,6 +249,35 @@ async fn a_server_without_logical_replication_is_enough() {
     replicated.shop.await_published(1..=20).await;
     relay.stop().await;
     drop(replicated.server);
+}
+
+/// The service's role may not create the publication. An operator runs the statement that the log names.
+#[tokio::test]
+async fn an_operator_creates_the_publication() {
+    let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
+    let mut replicated = Replicated::open(PostgresConfig::default()).await;
+    let shop = Arc::clone(&replicated.shop);
+    let admin = &shop.db.connection;
+    let role = "CREATE ROLE service IN ROLE pg_read_all_data, pg_write_all_data";
+    admin.execute_unprepared(role).await.unwrap();
+    let url = format!("{}?options[role]=service", shop.db.url);
+    let store = SeaOrm::builder(connect(&url, 5).await.unwrap()).replication(&shop.db.url);
+    replicated.bus = Bus::new("shop", store.build().unwrap());
+    let relay = replicated.relay();
+    let create = eventually("the statement in the log", DEADLINE, async || {
+        let log = log.lines().concat();
+        let statement = log.find("CREATE PUBLICATION").map(|start| &log[start..]);
+        match statement.and_then(|statement| statement.split_once(')')) {
+            Some((statement, _)) => Ok(format!("{statement})")),
+            None => Err(format!("{log} {:?}", relay.health.report().problems)),
+        }
+    })
+    .await;
+    admin.execute_unprepared(&create).await.unwrap();
+    replicated.await_stream().await;
+    shop.order(1).await;
+    shop.await_published([1]).await;
+    relay.stop().await;
 }
 
 /// The error does not show the password.

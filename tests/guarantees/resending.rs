@@ -39,7 +39,7 @@ async fn publish(shop: &Shop, orders: impl Iterator<Item = i64>) -> Uuid {
     for number in orders {
         last = shop.order_for(number, Some("ann")).await;
     }
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     last
 }
 
@@ -69,21 +69,21 @@ async fn lose_the_last_events(shop: &Shop) {
     let consumer = shop.consumer(&script, shipping().ack_wait(Duration::from_secs(2)));
     publish(shop, 1..=30).await;
     shop.await_effects(1..=30).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     let saved = publish(shop, 31..=31).await;
     shop.await_effects(1..=31).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     shop.nats.await_written(&saved.to_string()).await;
     shop.nats.save();
     publish(shop, 32..=50).await;
     shop.await_effects(1..=50).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert_eq!(last_sequence(shop).await, 100, "50 orders, 50 shipments");
     shop.nats.lose_since_saved().await;
     await_last_sequence(shop, 100).await;
     publish(shop, 51..=55).await;
     shop.await_effects(1..=55).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     await_last_sequence(shop, 110).await;
     // nats-server 2.10 keeps counting a message as unacknowledged if a work queue removed it just before the power failed.
     eventually("all messages are acknowledged", DEADLINE, async || {
@@ -265,7 +265,8 @@ async fn a_stream_that_boots_late_gets_its_lost_events_first() {
     let tx = shop.bus.begin().await.unwrap();
     shop.bus.publish(&tx, &MailSent {}).await.unwrap();
     tx.commit().await.unwrap();
-    shop.await_empty("outbox WHERE subject = 'mail.sent'").await;
+    shop.await_empty("outbox_event WHERE subject = 'mail.sent'")
+        .await;
     shop.await_empty("outbox_confirmed WHERE stream = 'MAIL'")
         .await;
     assert_eq!(shop.count("outbox_confirmed").await, 20);
@@ -276,7 +277,7 @@ async fn a_stream_that_boots_late_gets_its_lost_events_first() {
     .await;
 
     servers[1].lose_since_saved().await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
     eventually("no problem", DEADLINE, async || problems().is_empty()).await;
     relay.stop().await;
@@ -289,7 +290,7 @@ async fn a_loss_on_another_server_of_the_cluster_is_found() {
     let relay = shop.relay_with(keeping());
     cut_the_power(&shop, &servers[1]).await;
     servers[1].lose_since_saved().await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
     relay.stop().await;
 }

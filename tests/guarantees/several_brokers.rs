@@ -59,7 +59,9 @@ async fn a_route_that_leads_nowhere_is_refused() {
         ("shop.>", vec![], "has no target"),
         ("shop.>.placed", vec!["default"], "matches no subject"),
     ] {
-        let bus = Bus::builder(store.clone()).route(subject, targets).build();
+        let bus = Bus::builder("shop", store.clone())
+            .route(subject, targets)
+            .build();
         let tx = bus.begin().await.unwrap();
         let event = OrderPlaced {
             number: 1,
@@ -70,7 +72,7 @@ async fn a_route_that_leads_nowhere_is_refused() {
         let refused = bus.runtime().start().await.unwrap_err();
         assert!(chain(&refused).contains(reason), "{refused:?}");
     }
-    let bus = Bus::new(store);
+    let bus = Bus::new("shop", store);
     let runtime = bus.runtime().target("default", bus.broker());
     assert!(
         runtime
@@ -98,7 +100,7 @@ on_every_database! {
             .unwrap();
         store.migrate().await.unwrap();
         let targets = ["default", "partner", "analytics", "away"];
-        let bus = Bus::builder(store.clone()).route("shop.orders.*", targets).build();
+        let bus = Bus::builder("shop", store.clone()).route("shop.orders.*", targets).build();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
         let runtime = runtime.target("partner", to_partner).target("analytics", connect(&analytics).await);
         let running = Running::start(runtime.target("away", to_away.clone()));
@@ -108,7 +110,7 @@ on_every_database! {
         assert_eq!(await_orders("the partner's broker", ORDERS, of_partner).await, in_shop);
         let of_analytics = async || read_stream(&analytics.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the analytics broker", ORDERS, of_analytics).await, in_shop);
-        assert_eq!(shop.count("outbox_away").await + shop.count("outbox_held WHERE target = 'away'").await, ORDERS);
+        assert_eq!(shop.count("outbox_event_away").await + shop.count("outbox_held WHERE target = 'away'").await, ORDERS);
         eventually("health names the broker that is away", DEADLINE, async || {
             let problems = running.health.report().problems;
             let told = matches!(&problems[..], [problem] if problem.contains("`away`"));
@@ -118,7 +120,7 @@ on_every_database! {
         running.stop().await;
 
         // Without its route, it still gets what waits, and nothing new.
-        let bus = Bus::builder(store).route("shop.orders.*", ["default"]).build();
+        let bus = Bus::builder("shop", store).route("shop.orders.*", ["default"]).build();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
         let running = Running::start(runtime.target("away", to_away));
         place(&shop, &bus, ORDERS + 1..=ORDERS + 5).await;
@@ -126,7 +128,7 @@ on_every_database! {
         away.restart().await;
         let of_away = async || read_stream(&away.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the broker that was away", ORDERS, of_away).await, in_shop);
-        shop.await_empty("outbox_away").await;
+        shop.await_empty("outbox_event_away").await;
         running.stop().await;
     }
 }

@@ -79,14 +79,14 @@ async fn messages_that_wait_share_a_transaction() {
         let sql = "SELECT COUNT(DISTINCT number) AS number FROM effects";
         let found = numbers(&shop.db.connection, sql).await[0];
         assert!(transactions.contains(&found), "{found} for {messages}");
-        for sql in ["DELETE FROM effects", "DELETE FROM inbox"] {
+        for sql in ["DELETE FROM effects", "DELETE FROM outbox_inbox"] {
             sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, sql)
                 .await
                 .unwrap();
         }
         let jetstream = shop.nats.nats().jetstream().await;
         let stream = jetstream.get_stream("SHOP").await.unwrap();
-        stream.delete_consumer("counting").await.unwrap();
+        stream.delete_consumer("shop_counting").await.unwrap();
     }
 }
 

@@ -247,7 +247,7 @@ impl Shop {
                 .await
                 .unwrap();
         }
-        let bus = Bus::new(db.connection.clone());
+        let bus = Bus::new("shop", db.connection.clone());
         bus.migrate().await.unwrap();
         Self {
             db,
@@ -473,7 +473,8 @@ impl Shop {
 
     async fn settled(&self, consumer: &str) -> Result<(), String> {
         let stream = self.nats.nats().jetstream().await.get_stream("SHOP").await;
-        let consumer = stream.unwrap().get_consumer::<Config>(consumer).await;
+        let durable = format!("shop_{consumer}");
+        let consumer = stream.unwrap().get_consumer::<Config>(&durable).await;
         let consumer = consumer.map_err(|error| error.to_string())?;
         match consumer.cached_info() {
             info if info.num_pending == 0 && info.num_ack_pending == 0 => Ok(()),

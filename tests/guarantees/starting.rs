@@ -155,7 +155,7 @@ async fn a_runtime_that_cannot_start_says_why_in_log_and_health() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
     let empty = Database::Sqlite.fresh().await;
     let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
-    let bus_without_tables = Bus::new(SeaOrm::new(empty.connection.clone()));
+    let bus_without_tables = Bus::new("shop", SeaOrm::new(empty.connection.clone()));
     let twice = || handlers![first];
     let runtimes = [
         (
@@ -203,35 +203,27 @@ async fn a_runtime_that_cannot_start_says_why_in_log_and_health() {
     }
 }
 
-/// A start that is refused ends, although the relay beside it waits for a lock that is never given back.
+/// A start waits for a locked file, because it records its process. A stop does not wait, neither during the start nor later.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_start_does_not_wait_for_a_locked_file() {
+async fn a_stop_does_not_wait_for_a_locked_file() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
-    let writer = shop.db.connection.begin().await.unwrap();
+    let runtime = || shop.bus.runtime().broker(shop.broker.clone());
+    let relay = runtime().start().await.unwrap();
+    let health = relay.health();
+    eventually("the first start", DEADLINE, async || health.report().ready).await;
+    let writer = shop.bus.begin().await.unwrap();
     let write = "INSERT INTO orders (number) VALUES (1)";
     writer.execute_unprepared(write).await.unwrap();
-    let runtime = shop
-        .bus
-        .runtime()
-        .broker(shop.broker.clone())
-        .relay(crate::guarantees::shop::relay())
-        .consumer(handlers![of_elsewhere]);
-    let error = must_not_start(runtime).await;
-    assert!(matches!(error, RuntimeError::Broker(_)), "{error}");
-    // Nor does the stop of a relay alone.
-    let relay = shop.bus.runtime().broker(shop.broker.clone());
-    let running = relay.start().await.unwrap();
-    let health = running.health();
-    eventually("it asks for the lease", DEADLINE, async || {
-        health
-            .report()
-            .relay
-            .is_some_and(|relay| relay.store_error.is_some())
-    })
-    .await;
-    let stopped = tokio::time::timeout(DEADLINE, running.stop()).await;
-    stopped.expect("it stops").unwrap();
+    let refused = tokio::spawn(must_not_start(runtime().consumer(handlers![of_elsewhere])));
+    let starting = runtime().start().await.unwrap();
+    assert!(!starting.health().report().ready);
+    for running in [starting, relay] {
+        let stopped = tokio::time::timeout(DEADLINE, running.stop()).await;
+        stopped.expect("it stops").unwrap();
+    }
     writer.rollback().await.unwrap();
+    let error = refused.await.unwrap();
+    assert!(matches!(error, RuntimeError::Broker(_)), "{error}");
 }
 
 /// What no wait would change is refused by its name: here an outbox that the store does not have.
@@ -296,7 +288,7 @@ async fn a_binary_log_of_statements_is_refused_by_its_name(kind: Database) {
     set("STATEMENT").await;
     let spoiled = shop.db.connection.begin().await.unwrap();
     shop.order_in(&spoiled, 2, None).await;
-    let spoil = "UPDATE outbox SET headers = 'nonsense'";
+    let spoil = "UPDATE outbox_event SET headers = 'nonsense'";
     spoiled.execute_unprepared(spoil).await.unwrap();
     spoiled.commit().await.unwrap();
     eventually("a problem that names it", DEADLINE, async || {
@@ -338,7 +330,7 @@ on_every_database! {
     async fn missing_tables_are_refused_with_what_to_run(db: TestDatabase) {
         let nats = outbox_tests::NatsServer::start().await;
         let broker = crate::guarantees::shop::connect(&nats).await;
-        let bus = Bus::new(SeaOrm::new(db.connection.clone()));
+        let bus = Bus::new("shop", SeaOrm::new(db.connection.clone()));
         let error = bus.runtime().broker(broker).start().await.unwrap_err();
         let RuntimeError::Store(error) = error else { panic!("{error}") };
         let text = format!("{error}: {:?}", std::error::Error::source(&error));
@@ -361,7 +353,7 @@ on_every_database! {
         let js = shop.nats.nats().jetstream().await;
         eventually("both settled", DEADLINE, async || {
             let Ok(stream) = js.get_stream("SHOP").await else { return false };
-            let Ok(mut durable) = stream.get_consumer::<async_nats::jetstream::consumer::pull::Config>("things").await
+            let Ok(mut durable) = stream.get_consumer::<async_nats::jetstream::consumer::pull::Config>("shop_things").await
             else {
                 return false;
             };
@@ -369,7 +361,7 @@ on_every_database! {
             info.ack_floor.stream_sequence == 2 && info.num_ack_pending == 0
         })
         .await;
-        assert_eq!(shop.count("inbox").await, 0);
+        assert_eq!(shop.count("outbox_inbox").await, 0);
         stop.cancel();
         running.await.unwrap().unwrap();
     }
@@ -463,7 +455,7 @@ async fn starts_and_stops_on_a_link_that_breaks_all_the_time_end() {
     breaking.abort();
     let (stop, running) = start(&url).await;
     shop.await_effects(1..=ROUNDS).await;
-    shop.await_empty("outbox").await;
+    shop.await_empty("outbox_event").await;
     assert!(shop.dead_letters().await.is_empty());
     stop.cancel();
     running.await.unwrap().unwrap();
@@ -508,7 +500,7 @@ async fn a_check_without_an_answer_ends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_runtime_that_is_dropped_says_that_it_stops() {
     let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new(db.connection.clone());
+    let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let running = bus.runtime().start().await.unwrap();
     let stopping = running.stopping();

@@ -77,7 +77,7 @@ fn a_program_that_ends_without_a_stop_reports_no_panic() {
             .unwrap();
         program.block_on(async {
             let db = sea_orm::Database::connect("sqlite::memory:").await.unwrap();
-            let bus = Bus::new(db);
+            let bus = Bus::new("shop", db);
             bus.migrate().await.unwrap();
             let running = bus.runtime().start().await.unwrap();
             if round % 2 == 0 {

@@ -261,7 +261,7 @@ async fn the_function_stays_a_function() {
         .await
         .unwrap();
 
-    let bus = Bus::new(Database::connect("sqlite::memory:").await.unwrap());
+    let bus = Bus::new("shop", Database::connect("sqlite::memory:").await.unwrap());
     let tx = bus.begin().await.unwrap();
     let ship = async |order_id| {
         let (event, mailer) = (OrderPlaced { order_id }, State(Mailer("no such order")));
@@ -273,7 +273,7 @@ async fn the_function_stays_a_function() {
 
 #[tokio::test]
 async fn a_start_without_the_state_of_an_argument_is_refused() {
-    let bus = Bus::new(Database::connect("sqlite::memory:").await.unwrap());
+    let bus = Bus::new("shop", Database::connect("sqlite::memory:").await.unwrap());
     bus.migrate().await.unwrap();
     let start = async |runtime: outbox::Runtime| {
         let started = runtime.consumer(handlers![with_an_extractor]).start();

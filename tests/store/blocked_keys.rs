@@ -24,7 +24,7 @@ async fn next_after_termination(
     db: &TestDatabase,
     before: impl AsyncFnOnce(&DatabaseBroker, DeadLetter, &DatabaseDelivery),
 ) -> Vec<u64> {
-    let bus = Bus::new(store(db).await);
+    let bus = Bus::new("shop", store(db).await);
     let broker = bus.broker();
     let spec = ConsumerSpec {
         name: "following".to_owned(),

@@ -241,7 +241,7 @@ async fn the_language_of_the_server_does_not_matter(kind: Database) {
         let error = db.connection.execute_unprepared(sql).await;
         told(error.expect_err(sql))
     };
-    let (kind, text) = failing("DELETE FROM outbox").await;
+    let (kind, text) = failing("DELETE FROM outbox_event").await;
     assert_eq!(kind, Some(StoreErrorKind::Schema), "{text}");
     assert!(text.contains("existiert nicht"), "{text}");
     run(

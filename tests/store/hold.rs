@@ -70,8 +70,8 @@ on_every_database! {
         store.hold(&lease, &moves, false).await.expect("hold");
         let heads = all_heads(&store).await;
         assert_eq!(heads.len(), 2);
-        store.bring_back(&lease, &heads).await.expect("bring back");
-        store.bring_back(&lease, &heads).await.expect_err("they are gone");
+        store.requeue(&lease, &heads).await.expect("bring back");
+        store.requeue(&lease, &heads).await.expect_err("they are gone");
         let mut expected = rows.clone();
         expected[0].attempts = 2;
         assert_eq!(read(&store, everything()).await, expected);
@@ -93,13 +93,13 @@ on_every_database! {
         let lease = lease(&store).await;
         store.hold(&lease, &rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect::<Vec<_>>(), false).await.expect("hold");
         run(&db.connection, match db.kind {
-            Database::Postgres => "TRUNCATE outbox RESTART IDENTITY",
-            Database::MariaDb | Database::MySql => "TRUNCATE TABLE outbox",
-            Database::Sqlite => "DELETE FROM sqlite_sequence WHERE name = 'outbox'",
+            Database::Postgres => "TRUNCATE outbox_event RESTART IDENTITY",
+            Database::MariaDb | Database::MySql => "TRUNCATE TABLE outbox_event",
+            Database::Sqlite => "DELETE FROM sqlite_sequence WHERE name = 'outbox_event'",
         }).await;
         let first = publish(&store, &[record(None)]).await;
         assert_eq!(first[0].seq, rows[0].seq);
-        store.bring_back(&lease, &all_heads(&store).await).await.expect("bring back");
+        store.requeue(&lease, &all_heads(&store).await).await.expect("bring back");
         publish(&store, &[record(None), record(None), record(None)]).await;
         let all = read_ids(&store).await;
         assert_eq!(all.len(), 7);
@@ -236,7 +236,7 @@ on_every_database! {
         assert!(!store.replay_dead(TARGET, all[0].id).await.expect("not dead any more"));
         assert!(!store.discard_dead(TARGET, all[0].id).await.expect("not dead any more"));
         let heads = store.held_due(TARGET, &[], 10).await.expect("what is due");
-        store.bring_back(&lease, &heads).await.expect("bring back");
+        store.requeue(&lease, &heads).await.expect("bring back");
         let back = read(&store, everything()).await;
         assert_eq!((back.len(), back[0].id, back[0].attempts), (1, rows[0].id, 0));
         store.hold(&lease, &[to_held(&back[0], HeldReason::Dead)], false).await.expect("hold");

@@ -209,7 +209,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         let level = sea_orm::IsolationLevel::Serializable;
         let tx = db.connection.begin_with_config(Some(level), None).await.expect("begin");
-        let snapshot = "SELECT COUNT(*) FROM inbox WHERE consumer = 'x'";
+        let snapshot = "SELECT COUNT(*) FROM outbox_inbox WHERE consumer = 'x'";
         if db.kind == Database::Postgres {
             tx.execute_unprepared(snapshot).await.expect("a snapshot");
         }
@@ -411,7 +411,7 @@ on_every_database! {
             store.prune(&consumers, 2 * MINUTE, 10, &mut pruned).await.expect("prune");
         }
         assert_eq!(pruned.rows, 4 * 13);
-        for (table, consumer, left) in [("inbox", "a", 12), ("inbox_attempt", "a", 1), ("inbox", "b", 125), ("inbox_attempt", "b", 5)] {
+        for (table, consumer, left) in [("outbox_inbox", "a", 12), ("outbox_attempt", "a", 1), ("outbox_inbox", "b", 125), ("outbox_attempt", "b", 5)] {
             let sql = format!("SELECT COUNT(*) FROM {table} WHERE consumer = '{consumer}'");
             assert_eq!(number(&db.connection, &sql).await, left, "{table} {consumer}");
         }
@@ -470,6 +470,6 @@ on_every_database! {
             pruned += count;
         }
         assert_eq!(pruned, 4000);
-        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM inbox").await, handled);
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_inbox").await, handled);
     }
 }

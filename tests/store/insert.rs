@@ -158,7 +158,7 @@ on_every_database! {
         let lease = lease(&store).await;
         let release = async || {
             let heads = store.held_due(TARGET, &[], 10).await.expect("what is due");
-            store.bring_back(&lease, &heads).await.expect("bring back");
+            store.requeue(&lease, &heads).await.expect("bring back");
             heads.len()
         };
         assert_eq!(release().await, 0);
@@ -250,7 +250,7 @@ async fn batches_fit_into_the_servers_packets(kind: Database) {
     let held = held(&store, all_held()).await;
     assert_eq!(held.len(), 600);
     let heads = all_heads(&store).await;
-    store.bring_back(&lease, &heads).await.expect("bring back");
+    store.requeue(&lease, &heads).await.expect("bring back");
     assert_eq!(read_ids(&store).await.len(), 613);
 }
 

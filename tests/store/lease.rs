@@ -91,13 +91,13 @@ on_every_database! {
         let heads = all_heads(&store).await;
         for error in [
             store.hold(&old, &[to_held(&rows[0], HeldReason::Retrying)], false).await.expect_err("hold"),
-            store.bring_back(&old, &heads).await.expect_err("bring back"),
+            store.requeue(&old, &heads).await.expect_err("bring back"),
         ] {
             assert_eq!(error.kind(), StoreErrorKind::Fenced);
         }
         assert_eq!(held(&store, all_held()).await, before);
         assert_eq!(read_ids(&store).await, [rows[0].id, rows[2].id]);
-        store.bring_back(&new, &heads).await.expect("the owner may");
+        store.requeue(&new, &heads).await.expect("the owner may");
     }
 
     /// A fenced call renews the lease.

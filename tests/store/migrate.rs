@@ -86,12 +86,37 @@ async fn a_table_further_down_the_search_path_is_not_hidden() {
     let db = Database::Postgres.fresh().await;
     run(
         &db.connection,
-        "CREATE SCHEMA app; CREATE TABLE app.outbox (id BIGINT)",
+        "CREATE SCHEMA app; CREATE TABLE app.outbox_event (id BIGINT)",
     )
     .await;
     let url = format!("{}?options=-csearch_path%3Dpublic,app", db.url);
     let db = TestDatabase::on(db.kind, url).await;
-    assert_refused(&db, "outbox", || SeaOrm::builder(db.connection.clone())).await;
+    assert_refused(&db, "outbox_event", || {
+        SeaOrm::builder(db.connection.clone())
+    })
+    .await;
+}
+
+/// With a schema per tenant, the tables in `public` are those of another installation.
+#[tokio::test]
+async fn an_installation_further_down_the_search_path_is_not_adopted() {
+    let db = Database::Postgres.fresh().await;
+    publish(&store(&db).await, &[record(None)]).await;
+    run(&db.connection, "CREATE SCHEMA tenant").await;
+    let url = format!("{}?options=-csearch_path%3Dtenant,public", db.url);
+    let tenant = connect(&url, 2).await.expect("connect");
+    let error = format!("{:?}", SeaOrm::new(tenant.clone()).migrate().await);
+    assert!(
+        error.contains("`public`") && error.contains(".schema(..)"),
+        "{error}"
+    );
+    for (schema, events) in [("tenant", 0), ("public", 1)] {
+        let store = SeaOrm::builder(tenant.clone())
+            .schema(schema)
+            .build()
+            .expect("a store");
+        assert_eq!(read_ids(&migrated(store).await).await.len(), events);
+    }
 }
 
 on_every_database! {
@@ -105,7 +130,7 @@ on_every_database! {
         let store = SeaOrm::builder(db.connection.clone()).target("more").build().expect("a store");
         let error = store.check_schema().await.expect_err("a target is missing");
         let source = std::error::Error::source(&error).expect("a cause").to_string();
-        assert!(source.contains("outbox_more") && source.contains("bus.migrate()"), "{source}");
+        assert!(source.contains("outbox_event_more") && source.contains("bus.migrate()"), "{source}");
         use_all(&migrated(store).await).await;
     }
 
@@ -126,7 +151,8 @@ on_every_database! {
         store(&alone).await;
         assert_eq!(together, schema(&alone).await);
         let migrations = number(&db.connection, "SELECT COUNT(*) FROM outbox_migration").await;
-        assert_eq!(migrations, 11, "nine versions of the shared tables, two of the outbox");
+        assert_eq!(migrations, 22, "one version of each table");
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_installation").await, 1);
         use_all(&store(&db).await).await;
     }
 
@@ -170,22 +196,58 @@ on_every_database! {
 
     async fn a_table_of_the_application_is_never_adopted(db: TestDatabase) {
         let own = [
-            ("TABLE", "outbox", "(id BIGINT PRIMARY KEY, body TEXT)"),
-            ("TABLE", "inbox", "(message_id BIGINT, consumer TEXT, processed_at BIGINT)"),
-            ("TABLE", "inbox_version", "(consumer TEXT, entity TEXT, version BIGINT)"),
+            ("TABLE", "outbox_event", "(id BIGINT PRIMARY KEY, body TEXT)"),
+            ("TABLE", "outbox_inbox", "(message_id BIGINT, consumer TEXT, processed_at BIGINT)"),
+            ("TABLE", "outbox_entity_version", "(consumer TEXT, entity TEXT, version BIGINT)"),
             ("TABLE", "outbox_migration", "(name TEXT)"),
-            ("VIEW", "queue_dead", "AS SELECT 1 AS number"),
+            ("VIEW", "outbox_dead_letter", "AS SELECT 1 AS number"),
         ];
         for (kind, name, definition) in own {
             run(&db.connection, &format!("CREATE {kind} {name} {definition}")).await;
             assert_refused(&db, name, || SeaOrm::builder(db.connection.clone())).await;
             run(&db.connection, &format!("DROP {kind} {name}")).await;
         }
-        run(&db.connection, "CREATE TABLE outbox (id BIGINT)").await;
+        run(&db.connection, "CREATE TABLE outbox (id BIGINT); CREATE TABLE inbox (id BIGINT)").await;
+        run(&db.connection, "CREATE TABLE outbox_event (id BIGINT)").await;
         let prefixed = || SeaOrm::builder(db.connection.clone()).prefix("bus_");
         use_all(&migrated(prefixed().build().expect("a store")).await).await;
-        run(&db.connection, "CREATE TABLE bus_outbox_mail (seq BIGINT)").await;
-        assert_refused(&db, "bus_outbox_mail", || prefixed().target("mail")).await;
+        run(&db.connection, "CREATE TABLE bus_outbox_event_mail (seq BIGINT)").await;
+        assert_refused(&db, "bus_outbox_event_mail", || prefixed().target("mail")).await;
+        run(&db.connection, "DROP TABLE outbox_event").await;
+        use_all(&store(&db).await).await;
+        run(&db.connection, "INSERT INTO outbox VALUES (1); INSERT INTO inbox VALUES (1)").await;
+    }
+
+    async fn tables_of_an_earlier_build_stay_untouched(db: TestDatabase) {
+        run(&db.connection, "CREATE TABLE outbox_migration (component VARCHAR(64), version INTEGER, applied_at BIGINT)").await;
+        run(&db.connection, "CREATE TABLE outbox_held (id BIGINT)").await;
+        assert_refused(&db, "outbox_migration", || SeaOrm::builder(db.connection.clone())).await;
+        let error = format!("{:?}", SeaOrm::new(db.connection.clone()).migrate().await);
+        assert!(error.contains("before version 1"), "{error}");
+    }
+
+    async fn the_script_stops_at_a_table_of_the_application(db: TestDatabase) {
+        run(&db.connection, "CREATE TABLE outbox_inbox (processed_at BIGINT)").await;
+        let script = SeaOrm::new(db.connection.clone()).migration_sql();
+        let mut failed = "";
+        for statement in script.split(";\n") {
+            if db.connection.execute_unprepared(statement).await.is_err() {
+                failed = statement;
+                break;
+            }
+        }
+        assert!(failed.contains("outbox_inbox") && failed.trim().starts_with("SELECT"), "{failed}");
+        assert!(!schema(&db).await.iter().any(|part| part.contains("outbox_inbox_processed")));
+    }
+
+    async fn a_dropped_table_and_a_deleted_id_are_reported_and_made_again(db: TestDatabase) {
+        let store = store(&db).await;
+        for (damage, table) in [("DROP TABLE", "outbox_queue_claim"), ("DELETE FROM", "outbox_installation")] {
+            run(&db.connection, &format!("{damage} {table}")).await;
+            let error = format!("{:?}", store.check_schema().await);
+            assert!(error.contains(table) && error.contains("bus.migrate()"), "{error}");
+            migrated(store.clone()).await;
+        }
     }
 
     async fn half_a_schema_is_completed(db: TestDatabase) {
@@ -277,7 +339,7 @@ on_every_database! {
         let url = db.url.replacen(own, &format!("{name}@"), 1);
         let restricted = sea_orm::Database::connect(url).await.expect("connect");
         let [found] = &hazards(build(&restricted)).await[..] else { panic!("one missing right") };
-        assert!(found.contains("no right to DELETE in `outbox`, `outbox_held`, "), "{found}");
+        assert!(found.contains("no right to DELETE in `outbox_event`, `outbox_held`, "), "{found}");
     }
 
     async fn names_can_be_chosen(db: TestDatabase) {
@@ -306,7 +368,7 @@ on_every_database! {
             return;
         }
         let store = store(&db).await;
-        run(&db.connection, "ALTER TABLE outbox ALTER COLUMN seq SET CACHE 10").await;
+        run(&db.connection, "ALTER TABLE outbox_event ALTER COLUMN seq SET CACHE 10").await;
         let error = store.check_schema().await.expect_err("cached numbers");
         assert_eq!(error.kind(), StoreErrorKind::Configuration);
         assert!(format!("{error:?}").contains("CACHE 1"), "{error:?}");

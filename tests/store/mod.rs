@@ -2,12 +2,12 @@
 
 mod blocked_keys;
 mod classify;
+mod confirmed;
 mod costs;
 mod guard;
 mod hold;
 mod inbox;
 mod insert;
-mod kept;
 mod lease;
 mod migrate;
 mod packets;

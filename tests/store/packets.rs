@@ -26,7 +26,7 @@ async fn print(_: ScanMade) -> Result<(), HandlerError> {
 async fn the_largest_accepted_event_is_delivered_and_can_die(kind: Database) {
     let (_server, db) =
         Server::start_with(kind, &[("max_allowed_packet", &PACKET.to_string())]).await;
-    let bus = Bus::new(store(&db).await);
+    let bus = Bus::new("shop", store(&db).await);
     let runtime = bus
         .runtime()
         .consumer(handlers![archive])
@@ -39,7 +39,8 @@ async fn the_largest_accepted_event_is_delivered_and_can_die(kind: Database) {
     }
     assert!(size > PACKET * 9 / 10, "{size}");
     tx.commit().await.expect("commit");
-    let done = "SELECT (SELECT COUNT(*) FROM inbox) + (SELECT COUNT(*) FROM queue_dead)";
+    let done =
+        "SELECT (SELECT COUNT(*) FROM outbox_inbox) + (SELECT COUNT(*) FROM outbox_dead_letter)";
     eventually("an effect and a dead letter", MINUTE, async || {
         number(&db.connection, done).await == 2
     })

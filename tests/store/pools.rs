@@ -49,7 +49,7 @@ on_every_database! {
         let user = sea_orm::Database::connect(options).await.expect("connect");
         let store = migrated(SeaOrm::new(user)).await;
         publish(&store, &[record(None)]).await;
-        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM app.outbox").await, 1);
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM app.outbox_event").await, 1);
     }
 
     async fn an_outage_is_unavailable(db: TestDatabase) {
@@ -147,7 +147,7 @@ on_every_database! {
         let store = builder.statement_timeout(Duration::from_secs(1)).build().expect("a store");
         let store = migrated(store).await;
         let tx = db.connection.begin().await.expect("begin");
-        run(&tx, if db.kind == Database::Postgres { "LOCK TABLE outbox" } else { "LOCK TABLES outbox WRITE" }).await;
+        run(&tx, if db.kind == Database::Postgres { "LOCK TABLE outbox_event" } else { "LOCK TABLES outbox_event WRITE" }).await;
         let error = store.read(TARGET, &everything()).await.expect_err("locked");
         assert_eq!(error.kind(), StoreErrorKind::Unavailable);
         store.next_due(TARGET).await.expect("on another connection");
@@ -171,7 +171,7 @@ on_every_database! {
         let tx = migrated(store.clone()).await.begin(Pool::Consumer).await.expect("begin");
         store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record");
         store.commit(tx).await.expect("commit");
-        assert_eq!(number(&other.connection, "SELECT COUNT(*) FROM inbox").await, 1);
+        assert_eq!(number(&other.connection, "SELECT COUNT(*) FROM outbox_inbox").await, 1);
     }
 
     /// Neither passwords nor the values of rows and parameters.
@@ -179,14 +179,14 @@ on_every_database! {
         let store = store(&db).await;
         run(&db.connection, "CREATE TABLE secrets (word VARCHAR(20) PRIMARY KEY)").await;
         run(&db.connection, "INSERT INTO secrets VALUES ('hunter2')").await;
-        run(&db.connection, "DROP TABLE inbox").await;
+        run(&db.connection, "DROP TABLE outbox_inbox").await;
         let strict = if db.kind == Database::Sqlite { "STRICT" } else { "" };
         let id = match db.kind {
             Database::Postgres => "UUID",
             Database::MariaDb | Database::MySql => "BINARY(16)",
             Database::Sqlite => "BLOB",
         };
-        run(&db.connection, &format!("CREATE TABLE inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;
+        run(&db.connection, &format!("CREATE TABLE outbox_inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;
         let tx = store.begin(Pool::User).await.expect("begin");
         let error = store.record_ids(&tx, "hunter2", &[Uuid::now_v7()]).await.expect_err("wrong columns");
         drop(tx);
@@ -295,7 +295,7 @@ async fn sqlite_in_memory_is_one_database() {
             assert_eq!((one.len(), two), (1, vec![true]));
         }
         assert_eq!(read_ids(&store).await.len(), 20);
-        assert_eq!(number(&user, "SELECT COUNT(*) FROM inbox").await, 20);
+        assert_eq!(number(&user, "SELECT COUNT(*) FROM outbox_inbox").await, 20);
     }
 }
 
@@ -371,12 +371,12 @@ async fn a_row_that_overflows_to_the_handlers_pool_is_committed(kind: outbox_tes
     record_all(&store, "a", &[key(&first)]).await;
     store.start("a", locked, false).await.expect("start");
     let lock = db.connection.begin().await.expect("begin");
-    run(&lock, "UPDATE inbox_attempt SET attempts = 1").await;
+    run(&lock, "UPDATE outbox_attempt SET attempts = 1").await;
     let recording = async {
         until_waiting(&db, "UPDATE").await;
         assert!(store.try_record("a", &[key(&second)]).await);
         assert_eq!(
-            number(&db.connection, "SELECT COUNT(*) FROM inbox").await,
+            number(&db.connection, "SELECT COUNT(*) FROM outbox_inbox").await,
             2
         );
         lock.rollback().await.expect("roll back");

@@ -44,12 +44,12 @@ async fn a_confirmed_message_survives_a_crash_of_postgres() {
     server.kill();
     server.restart().await;
     let connection = connect(&url, 1).await.expect("connect again");
-    let stored = "SELECT COUNT(*) FROM queue_message";
+    let stored = "SELECT COUNT(*) FROM outbox_stream_message";
     assert_eq!(number(&connection, stored).await, 1);
 }
 
 on_every_database! {
-    /// Consumers are added while messages are stored. Each gets all of them, once, under numbers without gaps.
+    /// Consumers are added while messages are stored. Each gets all of them, once.
     async fn a_consumer_that_is_added_meanwhile_misses_nothing(db: TestDatabase) {
         const MESSAGES: i64 = 300;
         let broker = store(&db).await.broker();
@@ -68,16 +68,26 @@ on_every_database! {
                 }
             })
         };
-        let mut consumers = 0;
-        while !publishing.is_finished() && consumers < 20 {
-            consumers += 1;
-            broker.subscribe(&spec(format!("c{consumers}"))).await.expect("subscribe");
+        let mut consumers = Vec::new();
+        while !publishing.is_finished() && consumers.len() < 8 {
+            let mut subscription = broker.subscribe(&spec(format!("c{}", consumers.len()))).await.expect("subscribe");
+            consumers.push(tokio::spawn(async move {
+                let mut sequences = Vec::new();
+                while sequences.len() < MESSAGES as usize {
+                    let pulled = timeout(MINUTE, subscription.pull(100)).await.expect("a message").expect("pull");
+                    sequences.extend(pulled.iter().map(|delivered| delivered.origin.sequence as i64));
+                    join_all(pulled.iter().map(|delivered| delivered.handle.ack())).await;
+                }
+                sequences
+            }));
         }
         publishing.await.expect("published");
-        assert!(consumers > 3, "{consumers}");
-        let complete = "SELECT COUNT(*) FROM queue_consumer AS c WHERE name LIKE 'c%' AND c.stored = 300 \
-                        AND (SELECT COUNT(DISTINCT origin_seq) FROM queue_message AS m WHERE m.consumer = c.name AND m.seq <= 300) = 300";
-        assert_eq!(number(&db.connection, complete).await, consumers);
+        assert!(consumers.len() > 3);
+        for consumer in consumers {
+            let mut sequences = consumer.await.expect("a consumer");
+            sequences.sort_unstable();
+            assert_eq!(sequences, Vec::from_iter(1..=MESSAGES));
+        }
     }
 
     async fn old_messages_are_deleted_while_nothing_is_published(db: TestDatabase) {
@@ -86,27 +96,51 @@ on_every_database! {
         let publisher = store.broker().publisher().await.expect("a publisher");
         join_all((0..3).map(|_| publisher.publish(message()))).await;
         for (seq, hours) in [(1, 25), (2, 2)] {
-            let age = Duration::from_hours(hours).as_nanos();
-            run(&db.connection, &format!("UPDATE queue_message SET stored_at = stored_at - {age} WHERE seq = {seq}")).await;
+            make_older(&db, &format!("seq = {seq}"), hours).await;
         }
         let short = SeaOrm::builder(db.connection.clone()).message_retention(Duration::from_hours(1));
         for (store, left) in [(store, 2), (short.build().expect("a store"), 1)] {
-            let running = Bus::new(store).runtime().start().await.expect("start");
-            let kept = "SELECT COUNT(*) FROM queue_message WHERE consumer = ''";
+            let running = Bus::new("shop", store).runtime().start().await.expect("start");
+            let kept = "SELECT COUNT(*) FROM outbox_stream_message";
             eventually("the deletion", MINUTE, async || number(&db.connection, kept).await == left).await;
             running.stop().await.expect("stop");
         }
-        let waiting = "SELECT COUNT(*) FROM queue_message WHERE consumer = 'c'";
+        let waiting = "SELECT COUNT(*) FROM outbox_queue_message";
         assert_eq!(number(&db.connection, waiting).await, 3);
+    }
+
+    /// The stream has many pages. No transaction copies more than one, and pruning leaves what the consumer still needs.
+    async fn a_new_consumer_copies_the_stream_page_by_page(db: TestDatabase) {
+        const MESSAGES: usize = 2200;
+        let store = store(&db).await;
+        let publisher = store.broker().publisher().await.expect("a publisher");
+        join_all((0..MESSAGES).map(|_| publisher.publish(message()))).await;
+        let mut subscription = store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
+        assert_eq!(subscription.pending().await.expect("count").waiting, MESSAGES as u64);
+        make_older(&db, "seq > 0", 25).await;
+        let mut sequences = Vec::new();
+        while sequences.len() <= MESSAGES {
+            let pulled = timeout(MINUTE, subscription.pull(200)).await.expect("a message").expect("pull");
+            if sequences.is_empty() {
+                assert!(number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_message").await <= 1000);
+                publisher.publish(message()).await.expect("stored");
+                store.prune_messages().await.expect("prune");
+            }
+            sequences.extend(pulled.iter().map(|delivered| delivered.origin.sequence));
+            join_all(pulled.iter().map(|delivered| delivered.handle.ack())).await;
+        }
+        assert_eq!(sequences, Vec::from_iter(1..=MESSAGES as u64 + 1));
+        store.prune_messages().await.expect("prune");
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_stream_message").await, 1);
     }
 
     /// Another process has settled a message in the moment in which this one claimed it.
     async fn a_claim_whose_message_is_gone_is_deleted(db: TestDatabase) {
         let mut subscription = store(&db).await.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
-        let claim = "INSERT INTO queue_claim (consumer, seq, deliveries, due_at) VALUES ('c', 1, 1, 0)";
+        let claim = "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at) SELECT name, low_seq, 'active', 1, low_due_at FROM outbox_queue";
         db.connection.execute_unprepared(claim).await.expect(claim);
         assert_eq!(subscription.pull_waiting(5).await.expect("no messages").len(), 0);
-        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM queue_claim").await, 0);
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_claim").await, 0);
     }
 
     /// R8: a process fetches ahead, and then its handler takes long. Others get what it does not need.
@@ -147,7 +181,7 @@ on_every_database! {
             let message = WireMessage { subject: subject.to_owned(), ..WireMessage::default() };
             publisher.publish(message).await.expect("stored");
         }
-        let stored = number(&db.connection, "SELECT c.stored FROM queue_consumer AS c WHERE name = 'c'").await;
+        let stored = number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_message").await;
         assert_eq!(stored, 2);
     }
 
@@ -166,7 +200,7 @@ on_every_database! {
         // What is settled while this is done is settled together.
         handle(0).ack().await.expect("settled");
         join_all([1, 3, 3].map(|index| handle(index).ack())).await;
-        let third = number(&db.connection, "SELECT COUNT(*) FROM queue_message WHERE consumer = 'c' AND seq = 3").await;
+        let third = number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_message WHERE origin_seq = 3").await;
         assert_eq!(third, 1, "it is not settled");
     }
 }
@@ -201,6 +235,16 @@ async fn processes_tell_each_other_of_messages() {
     timeout(Duration::from_secs(20), messages)
         .await
         .expect("they are told");
+}
+
+async fn make_older(db: &TestDatabase, condition: &str, hours: u64) {
+    let age = match db.kind {
+        Database::Sqlite => Duration::from_hours(hours).as_micros().to_string(),
+        _ => format!("INTERVAL '{hours}' HOUR"),
+    };
+    let sql =
+        format!("UPDATE outbox_stream_message SET stored_at = stored_at - {age} WHERE {condition}");
+    run(&db.connection, &sql).await;
 }
 
 fn message() -> WireMessage {

@@ -54,9 +54,9 @@ on_every_database! {
         let first = before[99].seq + 1;
         let next = first + 20_000;
         let skip = match db.kind {
-            Database::Postgres => format!("ALTER TABLE outbox ALTER COLUMN seq RESTART WITH {next}"),
-            Database::MariaDb | Database::MySql => format!("ALTER TABLE outbox AUTO_INCREMENT = {next}"),
-            Database::Sqlite => format!("UPDATE sqlite_sequence SET seq = {} WHERE name = 'outbox'", next - 1),
+            Database::Postgres => format!("ALTER TABLE outbox_event ALTER COLUMN seq RESTART WITH {next}"),
+            Database::MariaDb | Database::MySql => format!("ALTER TABLE outbox_event AUTO_INCREMENT = {next}"),
+            Database::Sqlite => format!("UPDATE sqlite_sequence SET seq = {} WHERE name = 'outbox_event'", next - 1),
         };
         db.connection.execute_unprepared(&skip).await.expect("skipped");
         assert_eq!(publish(&store, &records(100)).await[0].seq, next);
@@ -185,12 +185,12 @@ on_every_database! {
         let store = store(&db).await;
         let rows = publish(&store, &(0..4).map(|_| record(Some("k"))).collect::<Vec<_>>()).await;
         let seq = rows[1].seq;
-        run(&db.connection, &format!("UPDATE outbox SET event_type = '', event_version = -5, headers = 'nonsense' WHERE seq = {seq}")).await;
+        run(&db.connection, &format!("UPDATE outbox_event SET event_type = '', event_version = -5, headers = 'nonsense' WHERE seq = {seq}")).await;
         let seq = rows[2].seq;
         match db.kind {
-            Database::Postgres => run(&db.connection, &format!("UPDATE outbox SET occurred_at = 'infinity' WHERE seq = {seq}")).await,
-            Database::MariaDb | Database::MySql => run(&db.connection, &format!("UPDATE outbox SET ordering_key = X'ff00' WHERE seq = {seq}")).await,
-            Database::Sqlite => run(&db.connection, &format!("UPDATE outbox SET event_type = CAST(X'ff61' AS TEXT), occurred_at = 9000000000000000000 WHERE seq = {seq}")).await,
+            Database::Postgres => run(&db.connection, &format!("UPDATE outbox_event SET occurred_at = 'infinity' WHERE seq = {seq}")).await,
+            Database::MariaDb | Database::MySql => run(&db.connection, &format!("UPDATE outbox_event SET ordering_key = X'ff00' WHERE seq = {seq}")).await,
+            Database::Sqlite => run(&db.connection, &format!("UPDATE outbox_event SET event_type = CAST(X'ff61' AS TEXT), occurred_at = 9000000000000000000 WHERE seq = {seq}")).await,
         }
         let read = read(&store, everything()).await;
         assert_eq!(read.iter().map(|row| row.id).collect::<Vec<_>>(), rows.iter().map(|row| row.id).collect::<Vec<_>>());
@@ -248,7 +248,7 @@ on_every_database! {
         let rows = publish(&store, &[record(None), record(None)]).await;
         let level = sea_orm::IsolationLevel::RepeatableRead;
         let reader = db.connection.begin_with_config(Some(level), None).await.expect("begin");
-        reader.query_all_raw(sea_orm::Statement::from_string(reader.get_database_backend(), "SELECT * FROM outbox")).await.expect("a snapshot");
+        reader.query_all_raw(sea_orm::Statement::from_string(reader.get_database_backend(), "SELECT * FROM outbox_event")).await.expect("a snapshot");
         store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
         let probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
         assert_eq!(probe.candidate, rows[1].seq);
@@ -265,7 +265,7 @@ on_every_database! {
         // Every 32nd number is logged, and brings a transaction id with it; not the next ones.
         publish(&store, &[record(None)]).await;
         run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'").await;
-        run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
+        run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox_event FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
         for records in [1, 2] {
             let gate = store.begin(Pool::User).await.expect("begin");
             run(&gate, "SELECT pg_advisory_xact_lock(1)").await;
@@ -313,7 +313,7 @@ on_every_database! {
             store.lowest_held(TARGET, &["k"]).await.expect("lowest");
             let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
             assert_eq!(due.len(), 2);
-            store.bring_back(&lease, &due).await.expect("bring back");
+            store.requeue(&lease, &due).await.expect("bring back");
             assert_eq!(store.settle(TARGET, &[settled(&rows[2])]).await.expect("settle"), 1);
             assert_eq!(read(&store, everything()).await.len(), 2, "those that were due");
         };
@@ -354,7 +354,7 @@ on_every_database! {
             store.hold(&lease, &moves, false).await.expect("hold");
             store.lowest_held(TARGET, &["k"]).await.expect("lowest");
             let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
-            store.bring_back(&lease, &due).await.expect("bring back");
+            store.requeue(&lease, &due).await.expect("bring back");
         }
         for writer in writers {
             writer.await.expect("a writer saw an error");

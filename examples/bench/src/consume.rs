@@ -89,17 +89,26 @@ async fn insert_batches_singly(
 
 /// Removes what an earlier measurement has left.
 async fn reset(world: &World) -> Outcome {
-    for table in ["inbox", "inbox_attempt", "effects", "queue_claim"] {
+    for table in [
+        "outbox_inbox",
+        "outbox_attempt",
+        "effects",
+        "outbox_queue_claim",
+        "outbox_queue_backfill",
+    ] {
         world.empty(table).await?;
     }
     for sql in [
-        "DELETE FROM queue_message WHERE consumer NOT IN ('', 'absent')",
-        "DELETE FROM queue_consumer WHERE name NOT IN ('', '/letters', 'absent')",
+        "DELETE FROM outbox_queue_message WHERE queue <> 'shop.absent'",
+        "DELETE FROM outbox_queue WHERE name <> 'shop.absent'",
     ] {
         world.db.execute_unprepared(sql).await?;
     }
     if world.database == Database::Postgres {
-        world.db.execute_unprepared("VACUUM queue_message").await?;
+        world
+            .db
+            .execute_unprepared("VACUUM outbox_queue_message")
+            .await?;
     }
     Ok(())
 }
@@ -109,7 +118,9 @@ pub(crate) async fn ours(world: &World, consumer: Consumer, messages: usize) -> 
     reset(world).await?;
     let jetstream = world.jetstream().await;
     let stream = jetstream.get_stream(STREAM).await?;
-    let _ = stream.delete_consumer(consumer.name()).await;
+    let _ = stream
+        .delete_consumer(&format!("shop_{}", consumer.name()))
+        .await;
     let handled = Handled::default();
     // The broker that has read this consumer before would continue where it was.
     let broker = JetStream::connect(world.nats.nats().url()).await?;
@@ -122,7 +133,7 @@ pub(crate) async fn ours(world: &World, consumer: Consumer, messages: usize) -> 
     }
     let rate = messages as f64 / began.elapsed().as_secs_f64();
     running.stop().await?;
-    let recorded = world.count("inbox").await?;
+    let recorded = world.count("outbox_inbox").await?;
     if usize::try_from(recorded)? < messages {
         return Err(format!("{messages} messages were handled, and {recorded} recorded").into());
     }
@@ -147,16 +158,32 @@ pub(crate) async fn in_database_of(
 ) -> Outcome<f64> {
     reset(world).await?;
     let handled = Handled::default();
-    // A new consumer first gets its copies of all messages.
+    // The queue is filled first. Otherwise the measurement would include a backfill.
     let spec = ConsumerSpec {
         name: consumer.name().to_owned(),
-        subjects: vec![">".to_owned()],
+        subjects: vec!["bench.placed".to_owned()],
         ack_wait: Duration::from_secs(30),
-        start: StartAt::Beginning,
+        start: StartAt::Now,
         order: None,
         history: History::Unknown,
     };
     world.bus.broker().subscribe(&spec).await?;
+    let (queue, content) = (
+        format!("shop.{}", spec.name),
+        "message_id, subject, headers, payload, stored_at",
+    );
+    for sql in [
+        format!(
+            "INSERT INTO outbox_queue_message (queue, seq, {content}, origin_stream, origin_seq, replays) \
+             SELECT name, last_seq + ROW_NUMBER() OVER (ORDER BY seq), {content}, 'database', seq, 0 \
+             FROM outbox_stream_message, outbox_queue WHERE name = '{queue}'"
+        ),
+        format!(
+            "UPDATE outbox_queue SET last_seq = last_seq + (SELECT COUNT(*) FROM outbox_stream_message) WHERE name = '{queue}'"
+        ),
+    ] {
+        world.db.execute_unprepared(&sql).await?;
+    }
     let runtime = bus.runtime().without_relay().state(handled.clone());
     let began = Instant::now();
     let running = runtime.consumer(consumer).start().await?;
@@ -200,7 +227,7 @@ async fn pull_and_ack(world: &World, concurrency: usize, messages: usize) -> Out
 /// Transactions a second with the handler's insert, and before it a row in the inbox if `recorded`: what
 /// an inbox that is written by hand reaches without a broker.
 async fn bare(world: &World, concurrency: usize, messages: usize, recorded: bool) -> Outcome<f64> {
-    world.empty("inbox").await?;
+    world.empty("outbox_inbox").await?;
     by_workers(concurrency, messages, |messages| {
         let (db, bus) = (world.db.clone(), world.bus.clone());
         async move {
@@ -269,7 +296,7 @@ where
 pub(crate) async fn fill(world: &World, rows: usize, shape: Shape) -> Outcome {
     world.fill(rows, shape).await?;
     let relay = Relay::new(world.bus.clone(), world.broker.clone());
-    while world.exists("SELECT 1 FROM outbox LIMIT 1").await? {
+    while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
         relay.dispatch_batch().await?;
     }
     Ok(())
@@ -353,13 +380,14 @@ async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     let run = async || in_database(world, handlers![insert].concurrency(16), plan.rows).await;
     let message = |consumer, rows| {
         format!(
-            "INSERT INTO queue_message (consumer, seq, message_id, subject, headers, payload, origin_seq, stored_at, replays) \
-             SELECT '{consumer}', n, gen_random_uuid(), 'bench', '', repeat('x', 200)::bytea, n, 0, 0 \
+            "INSERT INTO outbox_queue_message (queue, seq, message_id, subject, headers, payload, origin_stream, origin_seq, stored_at, replays) \
+             SELECT 'shop.{consumer}', n, gen_random_uuid(), 'bench', '', repeat('x', 200)::bytea, 'database', n, now(), 0 \
              FROM generate_series(1, {rows}) AS n"
         )
     };
     let absent = [
-        "INSERT INTO queue_consumer (name, subjects, stored, delivered) VALUES ('absent', 'none', 1000000, 0)",
+        "INSERT INTO outbox_queue (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, low_due_at) \
+         VALUES ('shop.absent', 'shop', 'absent', 'none', 'live', 1000000, 0, 1, 'epoch')",
         &message("absent", 1_000_000),
     ];
     let (mut alone, mut waiting, mut dead) = (vec![], vec![], vec![]);
@@ -369,25 +397,31 @@ async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
             world.db.execute_unprepared(sql).await?;
         }
         // Otherwise the server is still busy with the new rows.
-        for sql in ["VACUUM ANALYZE queue_message", "CHECKPOINT"] {
+        for sql in ["VACUUM ANALYZE outbox_queue_message", "CHECKPOINT"] {
             world.db.execute_unprepared(sql).await?;
         }
         waiting.push(run().await?);
-        for table in ["queue_consumer WHERE name", "queue_message WHERE consumer"] {
-            let sql = format!("DELETE FROM {table} = 'absent'");
+        for table in [
+            "outbox_queue WHERE name",
+            "outbox_queue_message WHERE queue",
+        ] {
+            let sql = format!("DELETE FROM {table} = 'shop.absent'");
             world.db.execute_unprepared(&sql).await?;
         }
         let old = snapshot(world).await?;
         for sql in [
             &message("insert", 300_000),
-            "DELETE FROM queue_message WHERE consumer = 'insert'",
+            "DELETE FROM outbox_queue_message WHERE queue = 'shop.insert'",
         ] {
             world.db.execute_unprepared(sql).await?;
         }
         world.db.execute_unprepared("CHECKPOINT").await?;
         dead.push(run().await?);
         old.rollback().await?;
-        world.db.execute_unprepared("VACUUM queue_message").await?;
+        world
+            .db
+            .execute_unprepared("VACUUM outbox_queue_message")
+            .await?;
     }
     let figure = |name: &str| {
         Figure::new(
@@ -434,7 +468,7 @@ async fn peer(
 pub(crate) async fn fill_log(world: &World, rows: usize, shape: Shape) -> Outcome {
     world.fill(rows, shape).await?;
     let relay = Relay::new(world.bus.clone(), world.bus.broker());
-    while world.exists("SELECT 1 FROM outbox LIMIT 1").await? {
+    while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
         relay.dispatch_batch().await?;
     }
     Ok(())

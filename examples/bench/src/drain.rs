@@ -22,7 +22,7 @@ pub(crate) async fn relay(world: &World, rows: usize) -> Outcome<f64> {
     // the database.
     let stream = world.jetstream().await.get_stream(STREAM).await?;
     while stream.get_info().await?.state.messages < rows as u64
-        || world.exists("SELECT 1 FROM outbox LIMIT 1").await?
+        || world.exists("SELECT 1 FROM outbox_event LIMIT 1").await?
     {
         tokio::time::sleep(LOOK).await;
     }

@@ -72,7 +72,7 @@ pub(crate) async fn snapshot(world: &World) -> Outcome<DatabaseTransaction> {
     };
     tx.query_one_raw(sea_orm::Statement::from_string(
         tx.get_database_backend(),
-        "SELECT COUNT(*) FROM outbox",
+        "SELECT COUNT(*) FROM outbox_event",
     ))
     .await?;
     Ok(tx)
@@ -132,7 +132,7 @@ async fn vacuumed(world: &World) -> Outcome<bool> {
         return Ok(false);
     }
     let end = Instant::now() + Duration::from_secs(180);
-    let dead = "SELECT 1 FROM pg_stat_user_tables WHERE relname = 'outbox' AND n_dead_tup > 10000 \
+    let dead = "SELECT 1 FROM pg_stat_user_tables WHERE relname = 'outbox_event' AND n_dead_tup > 10000 \
                 UNION ALL SELECT 1 FROM pg_stat_progress_vacuum";
     while world.exists(dead).await? {
         if Instant::now() > end {

@@ -15,7 +15,9 @@ use crate::{
     world::World,
 };
 
-const WHILE: Duration = Duration::from_secs(20);
+const WHILE: Duration = Duration::from_secs(60);
+/// Recurring statements are prepared at their first use, and PostgreSQL counts those of an idle connection up to 10 s late.
+const WARM_UP: Duration = Duration::from_secs(35);
 
 #[handler(consumer = "idle")]
 async fn nothing(_: Placed) -> Result<(), HandlerError> {
@@ -51,6 +53,7 @@ pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
         let runtime = bus.runtime().broker(world.broker.clone());
         let running = runtime.start().await?;
         replication::open(world).await?;
+        tokio::time::sleep(WARM_UP).await;
         let before = transactions(world).await?;
         tokio::time::sleep(WHILE).await;
         let each = (transactions(world).await? - before) / WHILE.as_secs_f64();
@@ -66,10 +69,10 @@ async fn standby(world: &World, report: &mut Report) -> Outcome {
     let mut transactions = Vec::new();
     let mut running = Vec::new();
     for _ in 0..2 {
-        let bus = Bus::new(connect(&world.url, 10).await?);
+        let bus = Bus::new("shop", connect(&world.url, 10).await?);
         let runtime = bus.runtime().broker(world.broker.clone());
         running.push(runtime.start().await?);
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(WARM_UP).await;
         let before = self::transactions(world).await?;
         tokio::time::sleep(WHILE).await;
         transactions.push((self::transactions(world).await? - before) / WHILE.as_secs_f64());
@@ -92,7 +95,7 @@ async fn with<B: Broker>(world: &World, report: &mut Report, name: &str, broker:
         .consumer(handlers![nothing].start_at(StartAt::Now))
         .start()
         .await?;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::time::sleep(WARM_UP).await;
     let (before, transactions) = (CpuTime::now(), transactions(world).await?);
     tokio::time::sleep(WHILE).await;
     let after = CpuTime::now();

@@ -72,11 +72,11 @@ pub(crate) async fn between_processes(world: &World, plan: &Plan, report: &mut R
     let with_hints = SeaOrm::new(connect(&world.url, 10).await?);
     let without = SeaOrm::builder(connect(&world.url, 20).await?);
     let mut readers = vec![
-        ("with hints", Bus::new(with_hints)),
+        ("with hints", Bus::new("shop", with_hints)),
         // Such a store does not listen.
         (
             "without hints",
-            Bus::new(without.share_connections().build()?),
+            Bus::new("shop", without.share_connections().build()?),
         ),
     ];
     if world.database == Database::Postgres {
@@ -112,7 +112,7 @@ async fn through<B: Broker>(
     let mut quantiles = [(0.5, vec![]), (0.99, vec![]), (0.999, vec![])];
     for _ in 0..plan.rounds {
         world.fill(0, PLAIN).await?;
-        world.empty("inbox").await?;
+        world.empty("outbox_inbox").await?;
         let effects = Effects::default();
         let runtime = reader.runtime().broker(broker.clone());
         let running = runtime

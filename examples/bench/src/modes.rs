@@ -66,7 +66,7 @@ async fn behind_a_delay(world: &World, plan: &Plan, report: &mut Report) -> Outc
     let proxy = Proxy::start(&world.url).await;
     proxy.delay(DELAY);
     let db = connect(&proxy.through(&world.url), 10).await?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     let rate = async |(_, consumer, _): Mode| {
         in_database_of(&bus, world, consumer().concurrency(16), plan.rows / 32).await
     };

@@ -12,8 +12,8 @@ use outbox::{
     dashboard::{Access, Operator, Role, dashboard},
 };
 use outbox_core::{
-    broker::{DeadLetter, DeadReason, WireMessage},
-    store::OutboxRow,
+    broker::{DeadLetter, DeadLetterBroker, DeadReason, WireMessage},
+    store::{OrderedStore, OutboxRow},
     wire,
 };
 use outbox_tests::Database;
@@ -114,17 +114,19 @@ async fn with<B: Broker>(
 ) -> Outcome {
     let rows = i64::try_from(plan.rows)?;
     world.fill(1000, PLAIN).await?;
-    let message = "message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at, attempts, first_error";
-    multiply(world, "outbox", message, message, rows).await?;
+    let message = "message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at, service, attempts, first_error";
+    multiply(world, "outbox_event", message, message, rows).await?;
     let in_nats = place == "in NATS";
     let letters = if in_nats {
         (plan.rows / 10).min(MOST_IN_NATS)
     } else {
         SEED
     };
+    // With the names of the service.
+    let owned = world.bus.store().ordered(broker.clone());
     let mut writing = tokio::task::JoinSet::new();
     for number in 0..letters {
-        let (broker, letter) = (broker.clone(), letter(number)?);
+        let (broker, letter) = (owned.clone(), letter(number)?);
         writing.spawn(async move { broker.dead_letter(&letter).await.map(drop) });
         while writing.len() > 32 {
             writing.join_next().await.transpose()?.transpose()?;
@@ -134,15 +136,11 @@ async fn with<B: Broker>(
         written??;
     }
     if !in_nats {
-        let others = "consumer, message_id, subject, headers, payload, origin_seq, stored_at, replays, reason, error, first_error, \
+        let others = "service, consumer, message_id, subject, headers, payload, stored_at, replays, reason, error, first_error, \
                       attempts, deliveries, first_failed_at, dead_at, origin_stream";
-        let columns = format!("number, {others}");
-        let copied = format!("number + {{there}}, {others}");
-        multiply(world, "queue_dead", &columns, &copied, rows / 10).await?;
-        world
-            .db
-            .execute_unprepared("UPDATE queue_consumer SET stored = (SELECT MAX(number) FROM queue_dead) WHERE name = '/letters'")
-            .await?;
+        let columns = format!("origin_seq, {others}");
+        let copied = format!("origin_seq + {{there}}, {others}");
+        multiply(world, "outbox_dead_letter", &columns, &copied, rows / 10).await?;
     }
     world.settle_down().await?;
     let access = Access::by(|_| {
@@ -166,6 +164,6 @@ async fn with<B: Broker>(
         report.add(figure(&format!("{name}, time"), "ms").of(times));
         report.add(figure(&format!("{name}, size"), "KiB").of(vec![size as f64 / 1024.0]));
     }
-    world.empty("outbox").await?;
-    world.empty("queue_dead").await
+    world.empty("outbox_event").await?;
+    world.empty("outbox_dead_letter").await
 }

@@ -31,7 +31,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         }
         report.add(figure("JetStream").of(ordered).against("unordered", &plain));
         let (mut ordered, mut plain) = (vec![], vec![]);
-        world.empty("queue_message").await?;
+        world.empty("outbox_stream_message").await?;
         fill_log(world, rows, shape).await?;
         for _ in 0..plan.rounds {
             ordered.push(in_database(world, consumer().ordered(), rows).await?);

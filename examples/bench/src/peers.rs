@@ -196,7 +196,7 @@ pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
     // With ids of their own: the stream would take the relay's messages for repetitions.
     db.execute_unprepared(&format!(
         "INSERT INTO hand_outbox SELECT seq, {new_id}, event_type, subject, ordering_key, payload, occurred_at, \
-         FALSE FROM outbox"
+         FALSE FROM outbox_event"
     ))
     .await?;
     db.execute_unprepared(index).await?;

@@ -96,7 +96,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
     for writers in [1, 8] {
         let mut times = ALL.map(|_| Vec::new());
         for _ in 0..plan.rounds {
-            world.empty("outbox").await?;
+            world.empty("outbox_event").await?;
             for ((how, _), times) in ALL.iter().zip(&mut times) {
                 times.push(time(world, writers, *how).await?);
             }

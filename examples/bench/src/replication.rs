@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// A bus whose relay receives events.
 pub(crate) async fn receiving(world: &World) -> Outcome<Bus> {
     let store = SeaOrm::builder(connect(&world.url, 10).await?);
-    Ok(Bus::new(store.replication(&world.url).build()?))
+    Ok(Bus::new("shop", store.replication(&world.url).build()?))
 }
 
 /// Waits until the relay has a stream and has caught up.
@@ -45,7 +45,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
             let bus = if receives {
                 receiving(world).await?
             } else {
-                Bus::new(connect(&world.url, 10).await?)
+                Bus::new("shop", connect(&world.url, 10).await?)
             };
             measured.round(world, plan, &bus, receives).await?;
         }
@@ -101,7 +101,7 @@ impl Measured {
         }
         let events = (each * WRITERS) as f64;
         self.commits.push(events / began.elapsed().as_secs_f64());
-        while world.exists("SELECT 1 FROM outbox LIMIT 1").await? {
+        while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
             tokio::time::sleep(LOOK).await;
         }
         self.published.push(events / began.elapsed().as_secs_f64());

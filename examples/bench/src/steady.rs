@@ -31,13 +31,13 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
 /// One runtime relays and handles so many messages; its memory is read at each quarter.
 async fn memory_while_much_passes(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     world.fill(plan.rows, PLAIN).await?;
-    world.empty("inbox").await?;
+    world.empty("outbox_inbox").await?;
     world.empty("effects").await?;
     let runtime = world.bus.runtime().broker(world.broker.clone());
     let running = runtime.consumer(handlers![insert]).start().await?;
     let scenario = format!("memory while {} messages pass", plan.rows);
     for quarter in 1..=4 {
-        while usize::try_from(world.count("inbox").await?)? < plan.rows * quarter / 4 {
+        while usize::try_from(world.count("outbox_inbox").await?)? < plan.rows * quarter / 4 {
             tokio::time::sleep(LOOK).await;
         }
         let name = format!("resident after {} %", quarter * 25);

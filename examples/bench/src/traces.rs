@@ -31,7 +31,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
     for _ in 0..plan.rounds {
         for (index, filter) in FILTERS.iter().enumerate() {
             switch.reload(EnvFilter::new(filter))?;
-            world.empty("outbox").await?;
+            world.empty("outbox_event").await?;
             times[index].push(publish::time(world, 8, How::Begin).await?);
             let consumer = handlers![consume::insert].concurrency(16);
             rates[index].push(consume::ours(world, consumer, plan.rows).await?);

@@ -74,7 +74,7 @@ impl World {
             db.execute_unprepared(&format!("CREATE TABLE {table}"))
                 .await?;
         }
-        let bus = Bus::new(db.clone());
+        let bus = Bus::new("shop", db.clone());
         bus.migrate().await?;
         let nats = NatsServer::start().await;
         let broker = JetStream::builder()
@@ -117,7 +117,7 @@ impl World {
 
     /// An empty stream, and an outbox with so many rows in a settled database.
     pub(crate) async fn fill(&self, rows: usize, shape: Shape) -> Outcome {
-        self.empty("outbox").await?;
+        self.empty("outbox_event").await?;
         self.add(rows, shape).await?;
         self.settle_down().await?;
         self.purge().await
@@ -142,8 +142,8 @@ impl World {
     /// Lets the database do now what it would do meanwhile.
     pub(crate) async fn settle_down(&self) -> Outcome {
         let statements: &[&str] = match self.database {
-            Database::Postgres => &["VACUUM ANALYZE outbox", "CHECKPOINT"],
-            Database::MariaDb | Database::MySql => &["ANALYZE TABLE outbox"],
+            Database::Postgres => &["VACUUM ANALYZE outbox_event", "CHECKPOINT"],
+            Database::MariaDb | Database::MySql => &["ANALYZE TABLE outbox_event"],
             Database::Sqlite => &["PRAGMA wal_checkpoint(TRUNCATE)"],
         };
         for statement in statements {

@@ -103,7 +103,7 @@ async fn events_arrive_in_order_although_the_server_dies() {
         .target("billing")
         .build()
         .unwrap();
-    let bus = Bus::builder(store).target("billing").build();
+    let bus = Bus::builder("shop", store).target("billing").build();
     bus.migrate().await.unwrap();
     let place = async |numbers: std::ops::RangeInclusive<u64>| {
         for number in numbers {

@@ -41,7 +41,7 @@ async fn main() -> anyhow::Result<()> {
         let quoted = format!("'{url}'");
         anyhow!(error.to_string().replace(&quoted, "in DATABASE_URL"))
     })?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     if env::args().nth(1).as_deref() == Some("migrate") {
         bus.migrate().await?;
         migrations::Migrator::up(&db, None).await?;

@@ -25,7 +25,7 @@ async fn main() -> anyhow::Result<()> {
         .init();
 
     let db = shop::connect(&setting("DATABASE_URL")?).await?;
-    let bus = Bus::new(db.clone());
+    let bus = Bus::new("shop", db.clone());
     bus.migrate().await?;
     entities::create_tables(&db).await?;
 

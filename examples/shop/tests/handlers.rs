@@ -22,7 +22,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 #[tokio::test]
 async fn a_shipment_is_published_with_its_tracking_number() -> Result {
-    let bus = Bus::new(database().await?);
+    let bus = Bus::new("shop", database().await?);
     let tx = bus.begin().await?;
     let cx = Context::test();
 

@@ -14,7 +14,7 @@ use crate::{
     broker::{Broker, DeadLetter, DeadLetterBroker, Origin, Wanted},
     bus::Bus,
     headers::Headers,
-    store::{AdminStore, HeldFilter, HeldReason, HeldRow, OrderedStore, in_source},
+    store::{AdminStore, HeldFilter, HeldReason, HeldRow, MessageKey, OrderedStore, in_source},
     telemetry::one_line,
     wire,
 };
@@ -25,7 +25,7 @@ pub(super) const LISTING_BYTES: usize = 16 * 1024 * 1024;
 /// How many dead letters are read at once where all are read.
 const PAGE: usize = 1000;
 
-/// The dead letters of an outbox and of the consumers of a broker.
+/// The dead letters of one service: its events in an outbox, and the messages of its consumers in a broker.
 pub struct DeadLetters<S: AdminStore + OrderedStore, B: Broker> {
     bus: Bus<S>,
     /// Ordered consumers have letters of their own.
@@ -339,7 +339,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
         };
         let is_json = |body: &[u8]| serde_json::from_slice::<IgnoredAny>(body).is_ok();
         if is_json(&old.payload) && !is_json(&payload) {
-            return Err(AdminError::Refused("the new body is not JSON"));
+            return Err(AdminError::Refused("the new body is not JSON".to_owned()));
         }
         match id {
             DeadLetterId::Outbox(row) => {
@@ -351,7 +351,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
                 if self.broker.blocks_its_key(number).await? {
                     return Err(AdminError::Refused(
                         "later messages of its key wait for this dead letter, so its body cannot be changed: discard it, \
-                         and publish a corrected event",
+                         and publish a corrected event".to_owned(),
                     ));
                 }
                 let Some(mut letter) = self.broker.dead_letter_by_number(number).await? else {
@@ -378,7 +378,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
         match id {
             DeadLetterId::Outbox(id) => {
                 let row = self.bus.store().held_row(self.bus.target(), id).await?;
-                Ok(row.is_some_and(|row| row.reason == HeldReason::Dead && row.row.seq > 0))
+                Ok(row.is_some_and(|row| row.reason == HeldReason::Dead && row.blocks_key))
             }
             DeadLetterId::Consumer(number) => Ok(self.broker.blocks_its_key(number).await?),
         }
@@ -403,6 +403,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
 
     /// Deletes a dead letter. Returns `false` if it does not exist, or no longer.
     ///
+    /// The consumer's inbox records the message. If the broker delivers it again, it has no effect.
+    ///
     /// # Errors
     ///
     /// [`AdminError`].
@@ -413,7 +415,21 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
                 self.bus.notify_relay();
                 Ok(discarded)
             }
-            DeadLetterId::Consumer(number) => Ok(self.broker.discard(number).await?),
+            DeadLetterId::Consumer(number) => {
+                let Some(letter) = self.broker.dead_letter_by_number(number).await? else {
+                    return Ok(false);
+                };
+                // In this order: the inbox row would drop a replay that has won against this discard.
+                let discarded = self.broker.discard(number).await?;
+                if discarded
+                    && let Ok(message) = wire::incoming(&letter.message, letter.origin.stored_at)
+                {
+                    self.store()
+                        .record_discarded(&letter.consumer, MessageKey::of(&message))
+                        .await?;
+                }
+                Ok(discarded)
+            }
         }
     }
 }

@@ -15,5 +15,5 @@ pub enum AdminError {
     Broker(#[from] BrokerError),
     /// The request cannot be carried out. The text says why.
     #[error("{0}")]
-    Refused(&'static str),
+    Refused(String),
 }

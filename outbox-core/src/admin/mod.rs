@@ -3,6 +3,7 @@
 mod causes;
 mod changes;
 mod dead_letters;
+mod deployment;
 mod error;
 mod id;
 mod overview;
@@ -11,12 +12,12 @@ mod replays;
 mod search;
 mod trace;
 
+pub use crate::store::part::Part;
 pub use causes::DeadLetterCause;
 pub use dead_letters::{DeadLetterDetail, DeadLetterFilter, DeadLetterSummary, DeadLetters};
 pub use error::AdminError;
 pub use id::{DeadLetterId, InvalidDeadLetterId};
 pub use overview::{Overview, Problem};
-pub use pause::Part;
 pub use replays::{ReplayOptions, ReplayOutcome};
 pub use search::KeyedMessage;
 pub use trace::{Trace, TraceStep};

@@ -5,7 +5,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{error::AdminError, pause::Part};
+use super::error::AdminError;
+use crate::store::part::Part;
 use crate::{
     broker::{Broker, ConsumerProgress, DeadLetter, ServerInfo},
     bus::Bus,
@@ -46,8 +47,8 @@ pub struct Overview {
     pub backlog: Option<Backlog>,
     /// What operators have paused.
     pub paused: Vec<JournalEntry>,
-    /// The consumers of the broker. `None` if the broker does not answer, or if its user has no right to list
-    /// consumers.
+    /// The service's consumers. `None` if the database or the broker does not answer, or if the broker's user has no right
+    /// to list consumers.
     pub consumers: Option<Vec<ConsumerProgress>>,
     /// The number of messages that consumers could not handle. `None` if the broker does not answer.
     pub dead_messages: Option<u64>,
@@ -86,9 +87,8 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
         match self.read_database(&mut overview).await {
             Ok(()) => {
                 // Ordered consumers have queues and dead letters in the database.
-                let all_ours = broker.keeps_order();
                 let broker = self.store().ordered(broker.clone());
-                self.read_broker(&broker, all_ours, &mut overview).await;
+                self.read_broker(&broker, &mut overview).await;
             }
             Err(error) => {
                 let (code, remedy) = match error.kind() {
@@ -99,9 +99,6 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
                     ),
                 };
                 overview.add(code, Chain(&error).to_string(), None, remedy);
-                if !broker.keeps_order() {
-                    self.read_broker(broker, false, &mut overview).await;
-                }
             }
         }
         overview.find_dead();
@@ -142,8 +139,7 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
         Ok(self.store().missing_rights().await?)
     }
 
-    /// `all_ours` says that no other service uses this broker.
-    async fn read_broker(&self, broker: &impl Broker, all_ours: bool, overview: &mut Overview) {
+    async fn read_broker(&self, broker: &impl Broker, overview: &mut Overview) {
         match broker.dead_letter_count().await {
             Ok(count) => overview.dead_messages = Some(count),
             Err(error) => {
@@ -152,11 +148,18 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
             }
         }
         overview.consumers = broker.consumers().await.ok();
+        if let Ok(processes) = self.own_processes().await {
+            for consumer in overview.consumers.iter_mut().flatten() {
+                let mut live = processes.iter().filter(|process| process.is_live());
+                if !live.any(|process| process.consumer(&consumer.name).is_some()) {
+                    consumer.read = Some(false);
+                }
+            }
+        }
         if overview.dead_messages > Some(0)
             && let Ok(latest) = broker.latest_dead_letters(LATEST).await
         {
-            self.find_those_that_give_up(&latest, all_ours, overview)
-                .await;
+            self.find_those_that_give_up(&latest, overview).await;
         }
     }
 
@@ -164,7 +167,7 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
         let store = self.store();
         store.check_schema().await?;
         overview.backlog = Some(store.backlog(self.target()).await?);
-        overview.paused = store.paused().await?;
+        overview.paused = self.paused().await?;
         let refused = HeldFilter {
             reasons: vec![HeldReason::Retrying],
             limit: 1,
@@ -189,9 +192,9 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
                 max_bytes: 1,
                 after_id: None,
             };
-            // Only a dead event that blocks its key has a number.
+            // Those that block their keys are listed first.
             let first = store.held(self.target(), &dead).await?;
-            overview.dead_blocks = first.iter().any(|row| row.row.seq > 0);
+            overview.dead_blocks = first.iter().any(|row| row.blocks_key);
         }
         for target in store.targets() {
             let checked =
@@ -208,12 +211,7 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
         Ok(())
     }
 
-    async fn find_those_that_give_up(
-        &self,
-        latest: &[(u64, DeadLetter)],
-        all_ours: bool,
-        overview: &mut Overview,
-    ) {
+    async fn find_those_that_give_up(&self, latest: &[(u64, DeadLetter)], overview: &mut Overview) {
         let mut consumers = BTreeMap::<&str, (Vec<SystemTime>, &str)>::new();
         for (_, letter) in latest {
             if letter.dead_at.elapsed().unwrap_or_default() < RECENT {
@@ -228,8 +226,7 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
             };
             let since = first.elapsed().unwrap_or_default();
             let last = self.store().last_handled(consumer).await;
-            // A consumer that this database does not know can be another service's.
-            if last.is_ok_and(|last| last.map_or(all_ours, |ago| ago > since)) {
+            if last.is_ok_and(|last| last.is_none_or(|ago| ago > since)) {
                 overview.add(
                     "gives-up-everything",
                     format!("consumer `{consumer}` gives up every message"),
@@ -247,7 +244,12 @@ impl<S: AdminStore + OrderedStore> Bus<S> {
 /// Such as "1 event", or "2 events".
 fn counted(count: u64, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{plural}")
+    let more = if count == Backlog::COUNT_LIMIT {
+        " or more"
+    } else {
+        ""
+    };
+    format!("{count}{more} {what}{plural}")
 }
 
 impl Backlog {
@@ -361,7 +363,7 @@ impl Overview {
                     "unread-consumer",
                     format!("{left} messages wait for consumer `{name}`, and no process reads them"),
                     since,
-                    "Start a process with this consumer. If its handlers were removed from the code, delete it.",
+                    "Start a process with this consumer. If it was removed from the code, run `outbox remove-consumer`.",
                 );
             } else {
                 self.add(

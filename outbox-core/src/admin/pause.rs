@@ -1,33 +1,12 @@
 //! Pausing consumers and relays, and the journal of what operators have done.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use crate::{
     bus::Bus,
     error::StoreError,
-    store::{AdminStore, JournalEntry},
+    store::{AdminStore, JournalEntry, part::Part},
 };
-
-/// A part of a service that can be paused.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Part {
-    /// A consumer, by its name. While it is paused, its messages wait in the broker.
-    Consumer(String),
-    /// The relay of a target, by the target's name. While it is paused, events wait in the outbox.
-    Relay(String),
-}
-
-impl fmt::Display for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Consumer(name) => write!(f, "consumer {name}"),
-            Self::Relay(target) => write!(f, "relay {target}"),
-        }
-    }
-}
 
 impl<S: AdminStore> Bus<S> {
     /// Pauses a consumer or a relay in all processes, until somebody [resumes](Self::resume) it. Processes notice it within
@@ -40,8 +19,11 @@ impl<S: AdminStore> Bus<S> {
     ///
     /// [`StoreError`].
     pub async fn pause(&self, part: &Part, operator: &str, reason: &str) -> Result<(), StoreError> {
-        self.record(operator, "pause", &part.to_string(), reason)
-            .await
+        let store = self.store();
+        let entry = store
+            .write_journal(operator, "pause", &part.to_string(), reason)
+            .await?;
+        store.set_pause(part, Some(entry)).await
     }
 
     /// Ends a [pause](Self::pause).
@@ -56,7 +38,8 @@ impl<S: AdminStore> Bus<S> {
         reason: &str,
     ) -> Result<(), StoreError> {
         self.record(operator, "resume", &part.to_string(), reason)
-            .await
+            .await?;
+        self.store().set_pause(part, None).await
     }
 
     /// What is paused now, by whom and why.
@@ -65,7 +48,9 @@ impl<S: AdminStore> Bus<S> {
     ///
     /// [`StoreError`].
     pub async fn paused(&self) -> Result<Vec<JournalEntry>, StoreError> {
-        self.store().paused().await
+        let mut entries = self.store().in_effect().await?;
+        entries.retain(JournalEntry::is_pause);
+        Ok(entries)
     }
 
     /// Writes what an operator does to the journal. The command `outbox` and the dashboard do so for each change.

@@ -77,7 +77,8 @@ pub trait DeadLetterBroker: SubscribingBroker {
         }
     }
 
-    /// How many dead letters there are.
+    /// How many dead letters there are. A broker that has to read them can stop at
+    /// [`Backlog::COUNT_LIMIT`](crate::store::Backlog::COUNT_LIMIT).
     ///
     /// # Errors
     ///

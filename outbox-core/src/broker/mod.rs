@@ -3,6 +3,7 @@
 mod dead_letters;
 mod error;
 mod finding;
+mod identity;
 mod message;
 mod publishing;
 mod subscribing;
@@ -12,6 +13,7 @@ pub use {
     dead_letters::{DeadLetter, DeadLetterBroker, DeadReason, FIRST_OF_ORDERED},
     error::{BrokerError, BrokerErrorKind},
     finding::{FoundMessage, ServerInfo, Wanted},
+    identity::{BrokerInfo, Owner},
     message::{Origin, WireMessage},
     publishing::{Confirmed, FailureKind, PublishFailure, Publisher, PublishingBroker, Receipt},
     subscribing::{

@@ -4,7 +4,7 @@ use std::{fmt, future::Future, sync::Arc};
 
 use uuid::Uuid;
 
-use super::{error::BrokerError, message::WireMessage};
+use super::{error::BrokerError, identity::BrokerInfo, message::WireMessage};
 
 /// A broker that a relay can publish to. Cheap to clone.
 pub trait PublishingBroker: Clone + Send + Sync + 'static {
@@ -18,6 +18,12 @@ pub trait PublishingBroker: Clone + Send + Sync + 'static {
     ///
     /// [`BrokerError`] if the configuration is wrong; a broker that is away is no error.
     fn publisher(&self) -> impl Future<Output = Result<Self::Publisher, BrokerError>> + Send;
+
+    /// Identifies the broker, so that services with different brokers for one outbox are refused. Does not ask the server.
+    /// The default has only the name of the type.
+    fn describe(&self) -> BrokerInfo {
+        BrokerInfo::new(std::any::type_name::<Self>())
+    }
 }
 
 /// The publishing side of a broker.

@@ -5,6 +5,7 @@ use std::{future::Future, time::Duration};
 use super::{
     error::BrokerError,
     finding::{FoundMessage, ServerInfo, Wanted},
+    identity::Owner,
     message::{Origin, WireMessage},
 };
 use crate::policy::DeadKeyPolicy;
@@ -13,6 +14,23 @@ use crate::policy::DeadKeyPolicy;
 pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     /// The messages of one consumer.
     type Subscription: Subscription;
+
+    /// Returns a broker whose consumers and dead letters are those of `owner`. Does not ask the server.
+    ///
+    /// Two services can have consumers of the same name, and each gets every message. The result refuses consumers and dead
+    /// letters that belong to the same service in another [installation](Owner::installation).
+    #[must_use]
+    fn owned_by(&self, owner: &Owner) -> Self;
+
+    /// Records the [owner](Self::owned_by)'s installation in its service's consumers and dead letters. Returns the names of
+    /// those that had another one, or none. The default suits brokers that record no installation.
+    ///
+    /// # Errors
+    ///
+    /// A process of another installation reads one of the consumers, or the broker is unavailable.
+    fn take_over(&self) -> impl Future<Output = Result<Vec<String>, BrokerError>> + Send {
+        async { Ok(Vec::new()) }
+    }
 
     /// Opens the consumer that `spec` describes, creating or verifying its durable.
     ///
@@ -26,6 +44,33 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
         &self,
         spec: &ConsumerSpec,
     ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send;
+
+    /// Stops the delivery of a removed handler's messages. `spec.subjects` are all subjects that any build of the consumer
+    /// still needs, and `subject` is that of a delivered message.
+    ///
+    /// If the message is of a needed subject, or if the broker may not be changed, returns `false`, which is the default.
+    /// Otherwise removes all subjects from the consumer that are not needed, and returns `true`. The caller then
+    /// acknowledges the message without handling it.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or refuses the change.
+    fn unsubscribe(
+        &self,
+        spec: &ConsumerSpec,
+        subject: &str,
+    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
+        let _ = (spec, subject);
+        async { Ok(false) }
+    }
+
+    /// Deletes a consumer with its position and its waiting replays. Its dead letters stay. `false` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// The consumer belongs to another installation, or the broker is unavailable or refuses the change.
+    fn remove_consumer(&self, name: &str)
+    -> impl Future<Output = Result<bool, BrokerError>> + Send;
 
     /// Whether this broker can deliver the messages of each ordering key [one after the other](ConsumerSpec::order): the next
     /// one when the one before is settled, in the order of the stream. The default is `false`.
@@ -59,7 +104,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
         spec: &ConsumerSpec,
     ) -> impl Future<Output = Result<Option<Duration>, BrokerError>> + Send;
 
-    /// Lists the consumers of all processes that the broker's user has the right to see. The default is an empty list.
+    /// Lists the [owner](Self::owned_by)'s consumers, whichever processes run them. The default is an empty list.
     ///
     /// # Errors
     ///
@@ -103,16 +148,6 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
         reads: &[(String, String)],
     ) -> impl Future<Output = Result<Vec<String>, BrokerError>> + Send {
         let _ = (publishes, reads);
-        async { Ok(Vec::new()) }
-    }
-
-    /// Consumers for which messages wait and which no process reads, in the streams that this process reads. Each is
-    /// described by a sentence for the log. The default is an empty list.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`].
-    fn unread(&self) -> impl Future<Output = Result<Vec<String>, BrokerError>> + Send {
         async { Ok(Vec::new()) }
     }
 }
@@ -228,6 +263,26 @@ pub trait Subscription: Send + 'static {
         self.pull_within(demand, Duration::from_millis(1))
     }
 
+    /// Returns up to `max` messages that the consumer had passed before their subject was added to it, in the order of the
+    /// stream. Call it while [`Pending::needs_backfill`] is set.
+    ///
+    /// The next call confirms these messages, so store them first. After [`close`](Self::close), unconfirmed messages are
+    /// returned again. An empty result ends the backfill, and is the default.
+    ///
+    /// With `in_order`, the result also has the unsettled messages of the consumer's other subjects that lie between them.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or the right to read the stream is missing.
+    fn backfill(
+        &mut self,
+        max: usize,
+        in_order: bool,
+    ) -> impl Future<Output = Result<Vec<(WireMessage, Origin)>, BrokerError>> + Send {
+        let _ = (max, in_order);
+        async { Ok(Vec::new()) }
+    }
+
     /// Stops asking for messages and returns those that have already arrived, to be handed back. A later
     /// [`pull`](Self::pull) asks again.
     fn close(&mut self) -> impl Future<Output = Vec<Delivered<Self::Handle>>> + Send;
@@ -253,6 +308,8 @@ pub struct Pending {
     pub blocked_keys: u64,
     /// For how long the consumer is still paused at the broker; `None` if it is not paused.
     pub paused_for: Option<Duration>,
+    /// Whether older messages of an added subject are still to be [copied](Subscription::backfill) for the consumer.
+    pub needs_backfill: bool,
 }
 
 /// How far a consumer is, whichever processes it runs in.

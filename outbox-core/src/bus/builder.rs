@@ -10,25 +10,34 @@ use super::{
 };
 use crate::{
     envelope::TraceContext,
+    name,
     store::{DEFAULT_TARGET, Store},
 };
 
 impl<S: Store> Bus<S> {
-    /// Creates a bus with default settings.
+    /// Creates the bus of a service, with default settings.
+    ///
+    /// `service` is the source of the events, and the owner of the consumers and dead letters. Use the same name in all
+    /// processes of the service, and do not change it: under another name, its consumers are new.
+    ///
+    /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With another name, `migrate`, `publish` and the start of a
+    /// runtime return an error.
     #[must_use]
-    pub fn new(store: impl Into<S>) -> Self {
-        Self::builder(store).build()
+    pub fn new(service: impl Into<String>, store: impl Into<S>) -> Self {
+        Self::builder(service, store).build()
     }
 
-    /// Creates a builder, to change the settings of the bus.
-    pub fn builder(store: impl Into<S>) -> BusBuilder<S> {
-        BusBuilder::new(store.into())
+    /// Creates a builder, to change the settings of the bus. [`new`](Self::new) describes `service`.
+    pub fn builder(service: impl Into<String>, store: impl Into<S>) -> BusBuilder<S> {
+        BusBuilder::new(service.into(), &store.into())
     }
 }
 
 /// Builds a [`Bus`].
 #[must_use = "a builder does nothing until it is built"]
 pub struct BusBuilder<S: Store> {
+    service: String,
+    version: Option<String>,
     store: S,
     target: Arc<str>,
     routes: Vec<(String, Vec<Arc<str>>)>,
@@ -39,21 +48,29 @@ pub struct BusBuilder<S: Store> {
 }
 
 impl<S: Store> BusBuilder<S> {
-    pub(super) fn new(store: S) -> Self {
+    fn new(service: String, store: &S) -> Self {
         Self {
-            store,
+            store: store.for_service(&service),
             target: Arc::from(DEFAULT_TARGET),
             routes: Vec::new(),
-            source: program_name(),
+            source: service.clone(),
+            service,
+            version: None,
             limit: DEFAULT_MAX_MESSAGE_BYTES,
             verify: true,
             trace: None,
         }
     }
 
-    /// The CloudEvents `source` of published events. Default: the program's name.
+    /// The CloudEvents `source` of published events. Default: the service's name.
     pub fn source(mut self, source: impl Into<String>) -> Self {
         self.source = source.into();
+        self
+    }
+
+    /// The version of the service, which operators see for each [process](crate::store::Process). Default: none.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.version = Some(version.into());
         self
     }
 
@@ -73,7 +90,7 @@ impl<S: Store> BusBuilder<S> {
     /// ```
     /// # use outbox_core::{Bus, Store};
     /// # fn example<S: Store>(store: S) -> Bus<S> {
-    /// Bus::builder(store).route("shop.orders.>", ["default", "analytics"]).build()
+    /// Bus::builder("shop", store).route("shop.orders.>", ["default", "analytics"]).build()
     /// # }
     /// ```
     pub fn route<T: Into<Arc<str>>>(
@@ -119,6 +136,9 @@ impl<S: Store> BusBuilder<S> {
             own: signals.outlet(self.target),
             routes: Arc::new(Routes::new(self.routes, &signals, &self.store.targets())),
             inner: Arc::new(Inner {
+                name_error: name::check(&self.service).err(),
+                service: self.service.into(),
+                version: self.version,
                 store: self.store,
                 prepare: Arc::new(prepare),
                 signals,
@@ -136,16 +156,4 @@ impl<S: Store> fmt::Debug for BusBuilder<S> {
             .field("source", &self.source)
             .finish_non_exhaustive()
     }
-}
-
-fn program_name() -> String {
-    std::env::current_exe()
-        .ok()
-        .and_then(|path| {
-            path.file_stem()
-                .map(|stem| stem.to_string_lossy().into_owned())
-        })
-        // Linux appends this to the path when the program's file has been replaced.
-        .map(|name| name.trim_end_matches(" (deleted)").to_owned())
-        .unwrap_or_else(|| "outbox".to_owned())
 }

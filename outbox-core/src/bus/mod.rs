@@ -23,7 +23,7 @@ use wake_relay::{Outlet, Signals};
 pub(crate) use wake_relay::{Seen, Signal, Written};
 
 use crate::{
-    error::{PublishError, StoreError},
+    error::{PublishError, StoreError, StoreErrorKind},
     event::IntegrationEvent,
     store::{ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, UnitOfWork},
 };
@@ -59,6 +59,10 @@ pub struct Bus<S: Store> {
 }
 
 struct Inner<S> {
+    service: Arc<str>,
+    /// Why the name of the service is not allowed.
+    name_error: Option<String>,
+    version: Option<String>,
     store: S,
     prepare: Arc<Prepare>,
     signals: Signals,
@@ -86,7 +90,32 @@ impl<S: Store> Bus<S> {
         &self.own.target
     }
 
-    /// The store.
+    /// The name of the service.
+    #[must_use]
+    pub fn service(&self) -> &str {
+        &self.inner.service
+    }
+
+    pub(crate) fn shared_service(&self) -> &Arc<str> {
+        &self.inner.service
+    }
+
+    pub(crate) fn version(&self) -> Option<&str> {
+        self.inner.version.as_deref()
+    }
+
+    pub(crate) fn check_service(&self) -> Result<(), StoreError> {
+        match &self.inner.name_error {
+            Some(why) => Err(StoreError::new(
+                StoreErrorKind::Configuration,
+                "use the bus",
+                format!("the service {why}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The store. It sees only what belongs to this service.
     #[must_use]
     pub fn store(&self) -> &S {
         &self.inner.store
@@ -138,6 +167,7 @@ impl<S: Store> Bus<S> {
     ///
     /// [`StoreError`]: the database cannot be reached, or refuses a statement.
     pub async fn migrate(&self) -> Result<(), StoreError> {
+        self.check_service()?;
         self.store().migrate().await
     }
 
@@ -148,6 +178,7 @@ impl<S: Store> Bus<S> {
     ///
     /// [`StoreError`] with what to run or to change.
     pub async fn check_schema(&self) -> Result<(), StoreError> {
+        self.check_service()?;
         self.store().check_schema().await
     }
 
@@ -240,6 +271,7 @@ impl<S: Store> Bus<S> {
             return Ok(());
         };
         let failed = |error| PublishError::store(&first.event_type, error);
+        self.check_service().map_err(failed)?;
         let tx = tx.map_err(failed)?;
         let routed = self.routes.of(&first.subject).map_err(failed)?;
         for outlet in routed.unwrap_or(std::slice::from_ref(&self.own)) {
@@ -304,7 +336,7 @@ impl<S: Store> Bus<S> {
     pub fn notify_relay(&self) {
         let others = self.outlets().filter(|outlet| outlet.signal.committed());
         if others.count() > 0 {
-            self.store().tell_others();
+            self.store().notify();
         }
     }
 }
@@ -322,6 +354,7 @@ impl<S: Store> Clone for Bus<S> {
 impl<S: Store> fmt::Debug for Bus<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bus")
+            .field("service", &self.service())
             .field("target", &self.own.target)
             .finish_non_exhaustive()
     }

@@ -62,6 +62,7 @@ impl Prepare {
         verify: bool,
         trace: Option<TraceSource>,
     ) -> Self {
+        // CloudEvents does not allow an empty source.
         let source = if source.is_empty() { "outbox" } else { source };
         let mut source_line = String::new();
         headers::push_line(&mut source_line, wire::SOURCE, &wire::encode(source));

@@ -42,7 +42,7 @@ impl<B: Broker> Setup<B> {
 }
 
 fn letter<H>(consumer: &str, delivered: &Delivered<H>) -> DeadLetter {
-    let at = SystemTime::UNIX_EPOCH + Duration::from_nanos(1_700_000_000_123_456_789);
+    let at = SystemTime::UNIX_EPOCH + Duration::from_nanos(1_700_000_000_123_456_000);
     DeadLetter {
         consumer: consumer.to_owned(),
         origin: delivered.origin.clone(),

@@ -6,8 +6,7 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::{
-    classify::Failure,
-    decide::{FailureClass, exhausted, is_isolated},
+    decide::{exhausted, is_isolated},
     in_flight::{Attempt, InFlight, OpenStart},
     settings::{HandlerSettings, Settings},
     shared::Shared,
@@ -19,7 +18,6 @@ use crate::{
     middleware::InboxMode,
     policy::Backoff,
     store::{AttemptLog, AttemptStart, InboxStore},
-    telemetry::one_line,
     wire,
 };
 
@@ -90,17 +88,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         attempt.log = log;
         let (log, event_type) = (&attempt.log, &attempt.message.envelope.event_type);
         let Some(handler) = self.settings.handler(event_type) else {
-            // Builds share the durable, so a newer build may have the handler.
-            let failure = Failure {
-                class: FailureClass::Unsupported(DeadReason::UnknownType),
-                text: format!(
-                    "no handler of consumer `{}` takes events of type `{}`; it takes {:?}",
-                    self.settings.name,
-                    one_line(event_type, 200),
-                    self.settings.handlers.keys().collect::<Vec<_>>()
-                ),
-            };
-            self.fail(attempt, &failure, Duration::ZERO).await;
+            Box::pin(self.settle_unhandled(attempt)).await;
             return None;
         };
         let Some(reason) = exhausted(log, &handler.options) else {

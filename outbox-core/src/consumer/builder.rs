@@ -13,6 +13,7 @@ use crate::{
         BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack, TransactionLayer,
         TransactionService, call_handler, inboxes_of, without_inbox,
     },
+    name,
     policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
 };
@@ -56,6 +57,7 @@ type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 /// messages, with their transaction. [`stack`](Self::stack) composes all of this in one `ServiceBuilder`.
 #[must_use = "a consumer does nothing until a runtime runs it"]
 pub struct Consumer {
+    name: Option<String>,
     handlers: Vec<Mounted>,
     change_options: Vec<ChangeOptions>,
     concurrency: Option<u32>,
@@ -85,6 +87,7 @@ impl Consumer {
     /// For `handlers!`, which adds handlers.
     pub(crate) fn empty() -> Self {
         Self {
+            name: None,
             handlers: Vec::new(),
             change_options: Vec::new(),
             concurrency: None,
@@ -130,12 +133,20 @@ impl Consumer {
         self
     }
 
-    /// The consumer's name, from the attributes of its handlers.
+    /// The consumer's name: that of [`named`](Self::named), or the one in the attributes of its handlers.
     #[must_use]
-    pub fn name(&self) -> &'static str {
-        self.handlers
-            .first()
-            .map_or("", |handler| handler.info.consumer)
+    pub fn name(&self) -> &str {
+        let declared = self.handlers.first().map(|handler| handler.info.consumer);
+        self.name.as_deref().or(declared).unwrap_or_default()
+    }
+
+    /// Replaces the name in the attributes of the handlers, for example with one from the configuration.
+    ///
+    /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1 to
+    /// 64 ASCII letters, digits, `-` and `_`.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
     }
 
     /// Overrides the options that the handlers' attributes set, for example in tests. `change` is called for each
@@ -203,15 +214,15 @@ impl Consumer {
         self
     }
 
-    /// The delay before a message is retried if this build has no handler for its type or does not know its version
-    /// yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message becomes a dead letter.
+    /// The delay before a message is retried if no running process has a handler for its type, or if this build does not
+    /// know its version yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message becomes a dead letter.
     /// These tries do not count as attempts.
     pub const fn unsupported_retry_delay(mut self, delay: Duration) -> Self {
         self.unsupported_retry_delay = delay;
         self
     }
 
-    /// Which messages a new consumer starts with. Default: the oldest message that the stream still has.
+    /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that the stream still has.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = start;
         self
@@ -316,6 +327,8 @@ impl Consumer {
                 mounted.options = change(mounted.options);
             }
         }
+        name::check(self.name())
+            .map_err(|why| ConsumerError::new(self.name(), format!("its {why}")))?;
         let checked = self
             .handlers
             .iter()

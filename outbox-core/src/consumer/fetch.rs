@@ -157,6 +157,10 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
                 () = permits.released(), if available == 0 || grouping.size == 1 => {}
             }
         };
+        drop(backlog);
+        if self.kind == Kind::Messages {
+            shared.status.update(|status| status.broker_error = None);
+        }
         let mut rest = collector.into_rest();
         let closing = async {
             rest.extend(subscription.close().await);
@@ -254,6 +258,11 @@ impl BacklogReport {
             let pending = pending.await;
             let is_empty = pending.as_ref().is_ok_and(|pending| pending.unsettled == 0);
             status.retries().expire(is_empty.then_some(asked_at));
+            let error = pending
+                .as_ref()
+                .err()
+                .map(|error| telemetry::Chain(error).to_string());
+            status.update(|status| status.broker_error = error);
             if let Ok(pending) = pending {
                 telemetry::consumer_pending(&consumer, pending);
                 status.update(|status| status.pending = Some(pending));

@@ -8,6 +8,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use uuid::Uuid;
 
 use super::{
     builder::Built,
@@ -21,6 +22,7 @@ use super::{
 use crate::{
     admin::Part,
     broker::{BrokerError, BrokerErrorKind, DeadLetterBroker},
+    bus::Bus,
     pauses::Pauses,
     store::InboxStore,
     telemetry::Chain,
@@ -44,12 +46,14 @@ impl Group {
     ///
     /// A configuration that is wrong is an error; a broker that is away is waited for.
     pub(crate) async fn start<S: InboxStore, B: DeadLetterBroker>(
-        store: &S,
+        bus: &Bus<S>,
+        process: Uuid,
         broker: &B,
         consumers: Vec<(Built, SharedConsumerStatus)>,
         database: &DatabaseWatch,
         pauses: &Pauses,
     ) -> Result<Self, BrokerError> {
+        let store = bus.store();
         let mut group = Self {
             stop: CancellationToken::new(),
             abandon: CancellationToken::new(),
@@ -77,6 +81,8 @@ impl Group {
             let shared = Arc::new(Shared {
                 store: store.clone(),
                 broker: broker.clone(),
+                service_name: Arc::clone(bus.shared_service()),
+                process,
                 part: Part::Consumer(built.settings.name.to_string()).to_string(),
                 pauses: pauses.clone(),
                 settings: built.settings,

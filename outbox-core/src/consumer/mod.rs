@@ -25,6 +25,7 @@ mod settings;
 mod settle;
 mod shared;
 mod status;
+mod unhandled;
 
 pub use builder::Consumer;
 pub(crate) use database_watch::DatabaseWatch;

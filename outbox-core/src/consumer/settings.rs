@@ -8,28 +8,29 @@ use crate::{
     handler::{HandlerInfo, HandlerOptions},
     middleware::InboxMode,
     policy::DeadKeyPolicy,
+    store::{ConsumerDescription, HandlerDescription},
 };
 
 /// A consumer is not valid. The text says why, and what to change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("consumer `{consumer}`: {why}")]
 pub struct ConsumerError {
-    consumer: &'static str,
+    consumer: String,
     why: String,
 }
 
 impl ConsumerError {
-    pub(crate) fn new(consumer: &'static str, why: impl Into<String>) -> Self {
+    pub(crate) fn new(consumer: &str, why: impl Into<String>) -> Self {
         Self {
-            consumer,
+            consumer: consumer.chars().take(80).collect(),
             why: why.into(),
         }
     }
 
     /// The consumer.
     #[must_use]
-    pub const fn consumer(&self) -> &'static str {
-        self.consumer
+    pub fn consumer(&self) -> &str {
+        &self.consumer
     }
 }
 
@@ -117,6 +118,24 @@ impl Settings {
             .values()
             .map(|handler| handler.options.timeout);
         timeouts.max().unwrap_or_default()
+    }
+
+    pub(crate) fn describe(&self) -> ConsumerDescription {
+        let handler = |(event_type, handler): (&&str, &HandlerSettings)| HandlerDescription {
+            event_type: (*event_type).to_owned(),
+            max_attempts: handler.options.max_attempts,
+            timeout: handler.options.timeout,
+        };
+        let mut handlers: Vec<_> = self.handlers.iter().map(handler).collect();
+        handlers.sort_by(|a, b| a.event_type.cmp(&b.event_type));
+        ConsumerDescription {
+            name: self.name.to_string(),
+            subjects: self.subjects.clone(),
+            handlers,
+            ordered: self.order.is_some(),
+            concurrency: self.concurrency,
+            ack_wait: self.ack_wait,
+        }
     }
 
     pub(crate) fn spec(&self) -> ConsumerSpec {

@@ -1,10 +1,11 @@
 //! The state that all deliveries of one consumer share.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use super::{
     database_watch::DatabaseWatch, decide::AFTER_OUTAGE, in_flight::ExclusiveStarts,
@@ -25,6 +26,9 @@ const SUSPENSION: Duration = Duration::from_secs(10);
 pub(super) struct Shared<S, B> {
     pub(super) store: S,
     pub(super) broker: B,
+    pub(super) service_name: Arc<str>,
+    /// The id of the runtime in the table of processes.
+    pub(super) process: Uuid,
     pub(super) settings: Settings,
     /// The mutex is there because layers need not be `Sync`.
     pub(super) service: Mutex<DeliveryService>,

@@ -25,6 +25,8 @@ pub struct ConsumerStatus {
     /// Why the consumer cannot write to its database, for example because the database is read-only or full. Its
     /// messages wait meanwhile. `None` if there is no problem.
     pub store_error: Option<String>,
+    /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
+    pub broker_error: Option<String>,
     /// Describes messages that fail again and again, with the latest error. `None` if this process has seen none.
     pub failures: Option<String>,
     /// The ids of messages that may have crashed a process. All other handlers of the runtime wait for them.
@@ -65,6 +67,7 @@ impl SharedConsumerStatus {
                 paused: false,
                 paused_by: None,
                 store_error: None,
+                broker_error: None,
                 replay_error: None,
                 pending: None,
                 failures: None,

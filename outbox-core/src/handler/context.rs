@@ -68,6 +68,7 @@ pub(crate) enum Publisher {
     /// A `Bus<S>`. Its type is hidden, so that a context has no type parameter.
     Bus {
         bus: Arc<dyn Any + Send + Sync>,
+        service: Arc<str>,
         prepare: Arc<Prepare>,
         /// Whether the handler has published something, so that the relay is notified after the commit.
         used: Arc<AtomicBool>,
@@ -79,6 +80,7 @@ pub(crate) enum Publisher {
 impl Publisher {
     pub(crate) fn new<S: Store>(bus: Arc<Bus<S>>) -> Self {
         Self::Bus {
+            service: Arc::clone(bus.shared_service()),
             prepare: Arc::clone(bus.prepare()),
             bus,
             used: Arc::default(),
@@ -337,13 +339,17 @@ impl Context {
     }
 
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of
-    /// this message to this consumer, including replays. It consists of the consumer's name and an id that is derived
+    /// this message to this consumer, including replays. Its form is `service.consumer:id`, with an id that is derived
     /// from the message's source and id.
     #[must_use]
     pub fn idempotency_key(&self) -> String {
         let message = &self.inner.message;
         let id = store::in_source(&message.source, message.id);
-        format!("{}:{id}", self.inner.consumer)
+        let service = match &self.inner.publisher {
+            Publisher::Bus { service, .. } => service,
+            Publisher::Test(_) => "test",
+        };
+        format!("{service}.{}:{id}", self.inner.consumer)
     }
 
     /// The consumer's store. `None` in unit tests.
@@ -390,7 +396,9 @@ impl Context {
             trace: self.inner.message.trace.clone(),
         };
         match &self.inner.publisher {
-            Publisher::Bus { bus, prepare, used } => {
+            Publisher::Bus {
+                bus, prepare, used, ..
+            } => {
                 let record = prepare.record(event, options, &provenance);
                 used.store(true, Ordering::Relaxed);
                 match bus.downcast_ref::<Bus<S>>() {

@@ -350,7 +350,7 @@ async fn active<S: RelayStore, B: PublishingBroker>(
         let span = tracing::info_span!("relay", target_name = %lease.target);
         let end = tokio::select! {
             end = engine.run(stop).instrument(span) => end,
-            never = store.hear_others(|| signal.wake()) => match never {},
+            never = store.listen(|| signal.wake()) => match never {},
         };
         let undeleted = engine.into_undeleted();
         if matches!(end, End::LeaseLost | End::BrokerAway) {

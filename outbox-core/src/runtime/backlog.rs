@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Health;
 use crate::{
@@ -14,6 +14,8 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(5);
 /// A process whose relay is active measures at each tick, the others at each sixth, since there can be many of them.
 const OTHERS: u32 = 6;
+/// Behind an old snapshot, the query passes over deleted rows. It then runs less often, and takes a twentieth of the time.
+const TIME_SHARE: u32 = 20;
 
 /// Measures the bus's outbox, and at each sixth tick those of the store's other targets, which may have no relay.
 pub(super) async fn observe<S: AdminStore>(bus: Bus<S>, health: Health) {
@@ -28,10 +30,12 @@ pub(super) async fn observe<S: AdminStore>(bus: Bus<S>, health: Health) {
             turn = (turn + 1) % OTHERS;
             continue;
         }
+        let began = Instant::now();
         let Some(backlog) = measure(&bus, bus.target()).await else {
             turn = 0;
             continue;
         };
+        ticks.reset_after((began.elapsed() * TIME_SHARE).clamp(EVERY, EVERY * OTHERS));
         health.backlog(backlog);
         if turn == 0 {
             for target in &others {

@@ -42,6 +42,8 @@ struct State {
     /// What the runtime has found about its settings.
     settings: Vec<String>,
     connection_limit: Option<String>,
+    /// Problems that the table of processes shows.
+    deployment: Vec<String>,
 }
 
 /// A backlog, and when it was measured.
@@ -143,6 +145,7 @@ impl Health {
             problems.extend(problems_of_consumer(consumer));
         }
         problems.extend(state.connection_limit.clone());
+        problems.extend(state.deployment.iter().cloned());
         problems.extend(state.settings.iter().cloned());
         let live = state.running;
         match &state.failure {
@@ -222,6 +225,16 @@ impl Health {
         }
     }
 
+    pub(super) fn deployment_problems(&self, problems: Vec<String>) {
+        let mut state = self.lock();
+        if state.deployment.len() < problems.len() {
+            problems
+                .iter()
+                .for_each(|problem| tracing::warn!("{problem}"));
+        }
+        state.deployment = problems;
+    }
+
     pub(super) fn wrong_setting(&self, problem: String) {
         self.lock().settings.push(problem);
     }
@@ -236,6 +249,11 @@ fn problems_of_consumer(consumer: &ConsumerStatus) -> Vec<String> {
     let mut problems = Vec::new();
     if let ConsumerState::Failing(error) = &consumer.state {
         problems.push(format!("consumer `{name}`: {error}"));
+    }
+    if let Some(error) = &consumer.broker_error {
+        problems.push(format!(
+            "consumer `{name}` cannot reach its broker: {error}"
+        ));
     }
     if let Some(time) = pending.paused_for {
         problems.push(format!(

@@ -1,8 +1,10 @@
 //! The runtime: starts and stops the relay and the consumers of one process.
 
 mod backlog;
+mod conflict;
 mod health;
 mod operators;
+mod registration;
 mod run;
 mod running;
 mod upkeep;
@@ -12,12 +14,13 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio_util::sync::CancellationToken;
 
+pub use conflict::BrokerConflict;
 pub use health::{Health, HealthReport};
 pub use run::Stopped;
 pub use running::Running;
 
 use crate::{
-    broker::{Broker, BrokerError, PublishingBroker},
+    broker::{Broker, BrokerError, BrokerInfo, PublishingBroker},
     bus::Bus,
     consumer::{Consumer, ConsumerError, SharedConsumerStatus},
     error::StoreError,
@@ -77,6 +80,7 @@ pub struct Runtime<S: Store, B = <S as Store>::Broker> {
 /// A target besides that of the runtime's bus.
 struct OtherTarget<S: Store> {
     bus: Bus<S>,
+    broker: BrokerInfo,
     /// Runs its relay. The type of its broker is hidden.
     relay:
         Box<dyn FnOnce(RelayOptions, Pauses, CancellationToken) -> BoxFuture<'static, bool> + Send>,
@@ -130,10 +134,13 @@ pub enum RuntimeError {
         "the target `{0}` has two brokers: `.target(..)` is for each target besides that of the bus, once"
     )]
     TargetTwice(String),
+    /// Another service of the database has another broker for the same target.
+    #[error(transparent)]
+    BrokerConflict(#[from] BrokerConflict),
     /// The tables are missing or have another version, or a setting is wrong.
     #[error("the runtime cannot use its database")]
     Store(#[from] StoreError),
-    /// A stream, a durable consumer or a right is missing, or has wrong settings.
+    /// A stream, a durable consumer or a right is missing, has wrong settings, or belongs to another database.
     #[error("the runtime cannot use its broker")]
     Broker(#[from] BrokerError),
     /// The runtime's task ended unexpectedly. This is a bug in outbox.
@@ -183,6 +190,7 @@ impl<S: Store, B> Runtime<S, B> {
         S: RelayStore,
     {
         let bus = self.bus.with_target(name);
+        let info = broker.describe();
         let relay = Relay::new(bus.clone(), broker);
         self.health
             .add_target(bus.target(), relay.shared_status().clone());
@@ -197,6 +205,7 @@ impl<S: Store, B> Runtime<S, B> {
         };
         self.targets.push(OtherTarget {
             bus,
+            broker: info,
             relay: Box::new(relay),
         });
         self

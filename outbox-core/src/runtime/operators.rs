@@ -1,8 +1,11 @@
 //! What operators ask of all processes: pauses, and replays of many dead letters.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::{
+    sync::Notify,
+    time::{MissedTickBehavior, interval, sleep},
+};
 
 use crate::{
     admin::DeadLetters,
@@ -13,64 +16,74 @@ use crate::{
     telemetry::OutageLog,
 };
 
-const PAUSES_EVERY: Duration = Duration::from_secs(5);
-const REPLAYS_EVERY: Duration = Duration::from_secs(10);
-/// The journal is pruned at the start, and then each time after so many looks for replays: every hour.
-const PRUNE_TURNS: u32 = 360;
+const POLL: Duration = Duration::from_secs(5);
+const PRUNE_EVERY: Duration = Duration::from_hours(1);
 /// How long the journal is kept.
 const JOURNAL: Duration = Duration::from_secs(366 * 86_400);
 const PRUNE_ROWS: u32 = 1000;
 
-/// Finds out every few seconds what operators have paused.
-pub(super) async fn watch_pauses<S: AdminStore>(store: S, pauses: Pauses) {
-    let mut ticks = interval(PAUSES_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first one is at once, and this was done before the start.
-    ticks.tick().await;
-    let mut outage = OutageLog::new("looking for what is paused");
-    loop {
+/// What operators have requested, as this process knows it.
+#[derive(Clone, Default)]
+pub(super) struct Requests {
+    pub(super) pauses: Pauses,
+    /// Notified while a replay runs.
+    replay: Arc<Notify>,
+}
+
+impl Requests {
+    pub(super) async fn read(&self, store: &impl AdminStore) -> Result<(), StoreError> {
+        let entries = store.in_effect().await?.into_iter();
+        let (paused, replays): (Vec<_>, Vec<_>) = entries.partition(JournalEntry::is_pause);
+        let by = |entry: JournalEntry| {
+            (
+                entry.subject,
+                format!("{}: {}", entry.operator, entry.reason),
+            )
+        };
+        self.pauses.replace(paused.into_iter().map(by).collect());
+        if !replays.is_empty() {
+            self.replay.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Reads the requests every few seconds.
+    pub(super) async fn watch(self, store: impl AdminStore) {
+        let mut ticks = interval(POLL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first one is at once, and this was done before the start.
         ticks.tick().await;
-        // During an outage, what was known before still counts.
-        match look_for_pauses(&store, &pauses).await {
-            Ok(()) => outage.worked("runtime"),
-            Err(error) => outage.failed("runtime", &error),
+        let mut outage = OutageLog::new("looking for what is paused");
+        loop {
+            ticks.tick().await;
+            // During an outage, what was known before still counts.
+            match self.read(&store).await {
+                Ok(()) => outage.worked("runtime"),
+                Err(error) => outage.failed("runtime", &error),
+            }
+        }
+    }
+
+    /// Continues replays that no other process runs.
+    pub(super) async fn run_replays<S: AdminStore + OrderedStore, B: Broker>(
+        self,
+        letters: DeadLetters<S, B>,
+    ) {
+        let mut outage = OutageLog::new("replaying dead letters");
+        loop {
+            self.replay.notified().await;
+            match letters.run_replays().await {
+                Ok(()) => outage.worked("runtime"),
+                Err(error) => outage.failed("runtime", &error),
+            }
         }
     }
 }
 
-pub(super) async fn look_for_pauses(
-    store: &impl AdminStore,
-    pauses: &Pauses,
-) -> Result<(), StoreError> {
-    let by = |entry: JournalEntry| {
-        (
-            entry.subject,
-            format!("{}: {}", entry.operator, entry.reason),
-        )
-    };
-    let paused = store.paused().await?;
-    pauses.replace(paused.into_iter().map(by).collect());
-    Ok(())
-}
-
-/// Continues replays whose process has ended, and prunes the journal.
-pub(super) async fn run_replays<S: AdminStore + OrderedStore, B: Broker>(
-    letters: DeadLetters<S, B>,
-) {
-    let mut ticks = interval(REPLAYS_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut outage = OutageLog::new("replaying dead letters");
-    let mut turn = 0;
+pub(super) async fn prune_journal(store: impl AdminStore) {
     loop {
-        ticks.tick().await;
-        match letters.run_replays().await {
-            Ok(()) => outage.worked("runtime"),
-            Err(error) => outage.failed("runtime", &error),
-        }
-        if turn == 0 {
-            // If it fails, the next turn is soon enough.
-            let _ = letters.store().prune_journal(JOURNAL, PRUNE_ROWS).await;
-        }
-        turn = (turn + 1) % PRUNE_TURNS;
+        // If it fails, the next turn is soon enough.
+        let _ = store.prune_journal(JOURNAL, PRUNE_ROWS).await;
+        sleep(PRUNE_EVERY).await;
     }
 }

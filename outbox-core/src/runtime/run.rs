@@ -9,15 +9,19 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Runtime, RuntimeError, backlog, operators, upkeep};
+use super::{
+    Runtime, RuntimeError, backlog,
+    operators::{self, Requests},
+    registration::Registration,
+    upkeep,
+};
 use crate::{
     broker::Broker,
     consumer::{ConsumerError, DatabaseWatch, Group},
-    error::{StoreError, StoreErrorKind},
-    pauses::Pauses,
+    error::StoreErrorKind,
     policy::Backoff,
     relay::Relay,
-    store::{AdminStore, InboxStore, RelayStore},
+    store::{AdminStore, InboxStore, ProcessDescription, RelayStore, TargetDescription, this_host},
     telemetry::OutageLog,
 };
 
@@ -55,6 +59,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         signals: &Signals,
         started: oneshot::Sender<()>,
     ) -> Result<Stopped, RuntimeError> {
+        self.bus.check_service()?;
         if let Some(name) = self.given_twice.first() {
             return Err(RuntimeError::StateTwice(name));
         }
@@ -67,7 +72,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             .count();
         for (consumer, status) in self.consumers {
             let name = consumer.name();
-            if !names.insert(name) {
+            if !names.insert(name.to_owned()) {
                 let why = "it was added twice; put all its functions into one `handlers![..]`";
                 return Err(ConsumerError::new(name, why).into());
             }
@@ -88,8 +93,32 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         self.health.running(true);
         let shutdown = &signals.stop;
         let store = self.bus.store();
-        let pauses = Pauses::default();
-        if !wait_for_database(store, &pauses, self.health.database(), shutdown).await? {
+        let target = |name: &str, broker| TargetDescription {
+            name: name.to_owned(),
+            broker,
+            relay: self.relay.is_some(),
+        };
+        let mut targets = vec![target(self.bus.target(), self.broker.describe())];
+        targets.extend(
+            self.targets
+                .iter()
+                .map(|other| target(other.bus.target(), other.broker.clone())),
+        );
+        let description = ProcessDescription {
+            host: this_host().to_owned(),
+            version: self.bus.version().map(str::to_owned),
+            outbox_version: env!("CARGO_PKG_VERSION").to_owned(),
+            targets,
+            consumers: built
+                .iter()
+                .map(|(built, _)| built.settings.describe())
+                .collect(),
+        };
+        let registration = Registration::new(&self.bus, description);
+        let requests = Requests::default();
+        let pauses = requests.pauses.clone();
+        let database = self.health.database();
+        if !wait_for_database(store, &requests, &registration, database, shutdown).await? {
             return Ok(Stopped {
                 abandoned: 0,
                 relay_released: true,
@@ -99,7 +128,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let _stop_relay_when_dropped = relay_stop.clone().drop_guard();
         let mut background = JoinSet::new();
         let mut relays = JoinSet::new();
-        if let Some(options) = self.relay {
+        if let Some(options) = &self.relay {
             for other in self.targets {
                 relays.spawn((other.relay)(
                     options.clone(),
@@ -107,10 +136,6 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                     relay_stop.clone(),
                 ));
             }
-            let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);
-            self.health.set_relay(relay.shared_status().clone());
-            let (pauses, stop) = (pauses.clone(), relay_stop.clone());
-            relays.spawn(async move { relay.run_unless_paused(&pauses, &stop).await });
         }
         let specs: Vec<_> = built
             .iter()
@@ -122,7 +147,19 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             .map(|(built, _)| built.settings.spec())
             .collect();
         let broker = store.ordered(self.broker.clone());
-        let starting = Group::start(store, &broker, built, self.health.database(), &pauses);
+        background.spawn(
+            registration
+                .clone()
+                .maintain(broker.clone(), self.health.clone()),
+        );
+        let starting = Group::start(
+            &self.bus,
+            registration.id,
+            &broker,
+            built,
+            database,
+            &pauses,
+        );
         let group = tokio::select! {
             group = starting => match group {
                 Ok(group) => Some(group),
@@ -131,21 +168,30 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                     relay_stop.cancel();
                     // The relay may wait for a database that does not answer; dropping it loses nothing.
                     let relays_done = async { while relays.join_next().await.is_some() {} };
-                    let _ = timeout(REFUSED_STOP, relays_done).await;
+                    background.shutdown().await;
+                    let _ = tokio::join!(timeout(REFUSED_STOP, relays_done), registration.withdraw());
                     return Err(error.into());
                 }
             },
             () = shutdown.cancelled() => None,
         };
+        // After the consumers have subscribed, so that they get the events that wait in the outbox.
+        if let Some(options) = self.relay {
+            let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);
+            self.health.set_relay(relay.shared_status().clone());
+            let stop = relay_stop.clone();
+            relays.spawn(async move { relay.run_unless_paused(&pauses, &stop).await });
+        }
         background.spawn(upkeep::check_retention(
             broker.clone(),
             specs,
             self.inbox_retention,
             self.health.clone(),
         ));
-        background.spawn(operators::watch_pauses(store.clone(), pauses.clone()));
+        background.spawn(requests.clone().watch(store.clone()));
         let letters = self.bus.dead_letters(self.broker.clone());
-        background.spawn(operators::run_replays(letters));
+        background.spawn(requests.run_replays(letters));
+        background.spawn(operators::prune_journal(store.clone()));
         background.spawn(upkeep::observe(broker.clone(), self.health.clone()));
         background.spawn(backlog::observe(self.bus.clone(), self.health.clone()));
         background.spawn(upkeep::check_connection_limit(
@@ -199,11 +245,16 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             }
             released
         };
-        let relay_released = tokio::select! {
-            biased;
-            released = relays_done => released,
-            () = within(self.stop_timeout) => false,
+        let mut relay_released = false;
+        let last_steps = async {
+            let releasing = async { relay_released = relays_done.await };
+            tokio::join!(releasing, registration.mark_stopped());
         };
+        tokio::select! {
+            biased;
+            () = last_steps => {}
+            () = within(self.stop_timeout) => {}
+        }
         if !relay_released {
             tracing::warn!(
                 "the relay did not release its lease in time; the next relay takes over when the lease expires"
@@ -220,13 +271,14 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
     }
 }
 
-/// Waits for a database that is away. `false` if the runtime is to stop meanwhile.
-async fn wait_for_database(
-    store: &impl AdminStore,
-    pauses: &Pauses,
+/// Checks the tables and registers the runtime. Waits for an unavailable database. `false` if the runtime is to stop meanwhile.
+async fn wait_for_database<S: AdminStore>(
+    store: &S,
+    requests: &Requests,
+    registration: &Registration<S>,
     database: &DatabaseWatch,
     shutdown: &CancellationToken,
-) -> Result<bool, StoreError> {
+) -> Result<bool, RuntimeError> {
     let mut outage = OutageLog::new("checking the schema");
     // The service is not ready before the database has answered.
     database.down();
@@ -234,7 +286,8 @@ async fn wait_for_database(
         let checking = async {
             store.check_schema().await?;
             // Before anything starts that may be paused.
-            operators::look_for_pauses(store, pauses).await
+            requests.read(store).await?;
+            registration.register().await
         };
         let checked = tokio::select! {
             checked = checking => checked,
@@ -242,10 +295,14 @@ async fn wait_for_database(
             () = shutdown.cancelled() => return Ok(false),
         };
         match checked {
-            Ok(()) => {
+            Ok(conflict) => {
                 outage.worked("start");
                 database.up();
-                return Ok(true);
+                let Some(conflict) = conflict else {
+                    return Ok(true);
+                };
+                registration.withdraw().await;
+                return Err(conflict.into());
             }
             Err(error)
                 if matches!(
@@ -261,7 +318,7 @@ async fn wait_for_database(
             }
             Err(error) => {
                 database.up();
-                return Err(error);
+                return Err(error.into());
             }
         }
     }

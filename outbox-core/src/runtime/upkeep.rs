@@ -19,8 +19,6 @@ const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// others.
 const PRUNE_ROWS: u32 = 1000;
 const PRUNE_PAUSE: Duration = Duration::from_millis(100);
-/// How long after the start the runtime looks for consumers that no process reads.
-const UNREAD_AFTER: Duration = Duration::from_secs(60);
 /// How much the clocks of broker and database may differ.
 const CLOCKS: Duration = Duration::from_secs(600);
 
@@ -108,7 +106,8 @@ async fn prune_tombstones<S: InboxStore, B: Broker>(
     specs: &[ConsumerSpec],
     age: Duration,
 ) -> Result<(), BoxError> {
-    let consumers = store.consumers_with_tombstones(age).await?;
+    let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
+    let consumers = store.consumers_with_tombstones(&consumers, age).await?;
     for spec in specs.iter().filter(|spec| consumers.contains(&spec.name)) {
         let letters = timeout(OBSERVE_EVERY, broker.dead_letters(Some(&spec.name), 0, 1));
         // In this order: a replay moves a dead letter to the unsettled messages.
@@ -156,8 +155,8 @@ async fn needed_for<B: Broker>(
     Some(needed)
 }
 
-/// Warns of each consumer whose inbox forgets a message before its stream does, and later of consumers that no process
-/// reads. A broker that is away is asked again, since the warning must not depend on the moment of the start.
+/// Warns of each consumer whose inbox forgets a message before its stream does. An unavailable broker is asked again,
+/// since the warning must not depend on the moment of the start.
 pub(super) async fn check_retention<B: Broker>(
     broker: B,
     mut specs: Vec<ConsumerSpec>,
@@ -178,12 +177,6 @@ pub(super) async fn check_retention<B: Broker>(
         }
         specs = unknown;
         sleep(OBSERVE_EVERY).await;
-    }
-    // Other services may start at the same time.
-    sleep(UNREAD_AFTER).await;
-    match broker.unread().await {
-        Ok(unread) => unread.iter().for_each(|text| tracing::warn!("{text}")),
-        Err(error) => tracing::debug!(error = %Chain(&error), "unread consumers are unknown"),
     }
 }
 

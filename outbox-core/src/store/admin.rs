@@ -10,6 +10,8 @@ use uuid::Uuid;
 use super::{
     held::{HeldFilter, HeldReason, HeldRow},
     journal::JournalEntry,
+    message_key::MessageKey,
+    processes::ProcessStore,
     replays::ReplayStore,
 };
 use crate::{broker::ServerInfo, error::StoreError};
@@ -109,7 +111,28 @@ impl Handled {
 }
 
 /// Shows the events that wait and those that are held, and replays or discards dead ones.
-pub trait AdminStore: ReplayStore {
+pub trait AdminStore: ReplayStore + ProcessStore {
+    /// Records in the inbox that an operator has discarded a message, so that a copy of it has no effect.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn record_discarded(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Deletes a consumer's inbox rows, attempt log, tombstones and entity versions. `false` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses a statement. Some rows can be deleted already.
+    fn forget_consumer(
+        &self,
+        consumer: &str,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
     /// What waits.
     ///
     /// # Errors

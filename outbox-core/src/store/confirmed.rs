@@ -79,7 +79,7 @@ pub trait ConfirmedStore: Store {
     }
 
     /// Moves up to `limit` kept events of a stream back to the outbox, from a sequence on, in the order of their
-    /// sequences. They get their old numbers, as in [`bring_back`](super::RelayStore::bring_back). Fenced. Returns how many.
+    /// sequences. They get their old numbers, as in [`requeue`](super::RelayStore::requeue). Fenced. Returns how many.
     ///
     /// # Errors
     ///

@@ -50,12 +50,6 @@ impl FromStr for HeldReason {
     type Err = UnknownHeldReason;
 
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        // Names that builds before the first release have written.
-        let name = match name {
-            "failing" => "retrying",
-            "parked" | "waiting" => "blocked",
-            name => name,
-        };
         Self::ALL
             .into_iter()
             .find(|reason| reason.as_str() == name)
@@ -74,8 +68,10 @@ pub struct UnknownHeldReason(String);
 pub struct HeldRow {
     /// The held table's own id.
     pub id: i64,
-    /// The row with its number. 0 if it has none: a scheduled row, and a dead one for which later rows do not wait.
+    /// The event. Its number is valid only if it [blocks its key](Self::blocks_key).
     pub row: OutboxRow,
+    /// Whether later events of its key wait for it. Never for a scheduled event.
+    pub blocks_key: bool,
     /// Why it is held.
     pub reason: HeldReason,
     /// Counted failures.

@@ -12,6 +12,7 @@ use super::{
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
     ordering::OrderedStore,
+    processes::ProcessStore,
     shared_transaction::SharedTransactionStore,
     tombstones::TombstoneStore,
 };
@@ -48,7 +49,7 @@ pub enum CallFailure {
 /// Methods without a transaction run on connections outside the handlers' pool, so that hung
 /// handlers cannot starve them.
 pub trait InboxStore:
-    AttemptStore + SharedTransactionStore + TombstoneStore + OrderedStore
+    AttemptStore + SharedTransactionStore + TombstoneStore + OrderedStore + ProcessStore
 {
     /// Records that a consumer handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
     /// `messages` twice, the second is [`Duplicate`](Recorded::Duplicate).

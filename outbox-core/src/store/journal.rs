@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::Store;
+use super::{Store, part::Part};
 use crate::{admin::DeadLetterId, error::StoreError};
 
 /// A change that an operator made.
@@ -27,6 +27,12 @@ pub struct JournalEntry {
     pub subject: String,
     /// Why.
     pub reason: String,
+}
+
+impl JournalEntry {
+    pub(crate) fn is_pause(&self) -> bool {
+        self.action == "pause"
+    }
 }
 
 /// A dead letter that an operator has changed or opened.
@@ -54,7 +60,7 @@ impl std::fmt::Debug for ChangedLetter {
     }
 }
 
-/// Keeps the journal of operators. It also says what is paused.
+/// Keeps the journal of operators, and their pauses.
 pub trait JournalStore: Store {
     /// Adds an entry to the journal, and returns its number.
     ///
@@ -112,14 +118,25 @@ pub trait JournalStore: Store {
         limit: u32,
     ) -> impl Future<Output = Result<Vec<JournalEntry>, StoreError>> + Send;
 
-    /// For each paused consumer or relay, the entry of its pause.
+    /// Pauses a consumer or a relay because of this entry of the journal. `None` resumes it.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
-    fn paused(&self) -> impl Future<Output = Result<Vec<JournalEntry>, StoreError>> + Send;
+    /// The database is unavailable or refuses the statement.
+    fn set_pause(
+        &self,
+        part: &Part,
+        entry: Option<i64>,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Deletes up to `limit` entries that are older than `age`, except those that say what is paused. Returns how many.
+    /// The entries of the current pauses and of the running replays. Each runtime asks every few seconds.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn in_effect(&self) -> impl Future<Output = Result<Vec<JournalEntry>, StoreError>> + Send;
+
+    /// Deletes up to `limit` entries that are older than `age`, except those of current pauses. Returns how many.
     ///
     /// # Errors
     ///

@@ -60,14 +60,13 @@ impl MessageKey {
         Uuid::from_bytes(bytes)
     }
 
-    /// Compares the message with one that is recorded under the same id, by that one's fingerprint. Rows of older
-    /// builds have none; their messages count as the same.
+    /// Compares the message with one that is recorded under the same id, by that one's fingerprint.
     #[must_use]
-    pub fn compare(&self, recorded: Option<Uuid>) -> Identity {
+    pub fn compare(&self, recorded: Uuid) -> Identity {
         let own = self.fingerprint();
         match recorded {
-            Some(other) if other.as_bytes()[..8] != own.as_bytes()[..8] => Identity::OtherSource,
-            Some(other) if other != own => Identity::OtherContent,
+            other if other.as_bytes()[..8] != own.as_bytes()[..8] => Identity::OtherSource,
+            other if other != own => Identity::OtherContent,
             _ => Identity::Same,
         }
     }

@@ -3,11 +3,12 @@
 //! | to | implement |
 //! |---|---|
 //! | publish events | [`Store`] |
+//! | start a runtime | [`ProcessStore`] |
 //! | run a relay | [`LeaseStore`], [`RelayStore`] |
 //! | run consumers | [`InboxStore`], [`AttemptStore`], [`SharedTransactionStore`], [`TombstoneStore`] |
 //! | show what waits, replay dead events, and remember what operators do | [`AdminStore`], [`JournalStore`], [`ReplayStore`] |
 //! | resend events that a stream has lost | [`ConfirmedStore`], optional |
-//! | handle the messages of a key in their order | [`OrderedStore`], which can return the broker as it is |
+//! | handle the messages of a key in their order | [`OrderedStore`] |
 //! | apply the versions of an entity in their order | [`VersionStore`], if handlers need it |
 //!
 //! [`ConfirmedStore`] has defaults: for a store that cannot do this, write an empty `impl`.
@@ -25,6 +26,8 @@ mod journal;
 mod lease;
 mod message_key;
 mod ordering;
+pub(crate) mod part;
+mod processes;
 mod publishing;
 mod relay;
 mod replays;
@@ -49,6 +52,10 @@ pub use {
     lease::{Lease, LeaseStore},
     message_key::{Identity, MessageKey, Recorded},
     ordering::OrderedStore,
+    processes::{
+        ConsumerDescription, HandlerDescription, Process, ProcessDescription, ProcessStore,
+        TargetDescription, this_host,
+    },
     publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     replays::{Replay, ReplayState, ReplayStore, ReplayedLetter},

@@ -6,7 +6,8 @@ use crate::broker::Broker;
 /// Keeps the order of keys for brokers that cannot do so themselves, for consumers that are
 /// [`ordered`](crate::Consumer::ordered).
 ///
-/// For a store that cannot do this, write `type Ordered<B: Broker> = B`, and return the broker as it is.
+/// The result also has to give the broker its [owner](crate::broker::SubscribingBroker::owned_by), since only the store knows
+/// the installation.
 pub trait OrderedStore: Store {
     /// The broker with this ability.
     type Ordered<B: Broker>: Broker;

@@ -26,6 +26,11 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The broker that a runtime uses unless it is given another one. [`NoBroker`](crate::NoBroker) if there is none.
     type Broker: Clone + Send + Sync + 'static;
 
+    /// Returns a store that sees only the consumers, dead letters and journal of this service. A bus calls it when it is
+    /// built. The result shares the connections, and the outboxes with their relays.
+    #[must_use]
+    fn for_service(&self, service: &str) -> Self;
+
     /// The broker that a runtime uses unless it is given another one.
     fn broker(&self) -> Self::Broker;
 
@@ -100,13 +105,10 @@ pub trait Store: Clone + Send + Sync + 'static {
     }
 
     /// Tells other processes that events were committed, if the store can. They may miss it.
-    fn tell_others(&self) {}
+    fn notify(&self) {}
 
-    /// Calls `wake` whenever another process [tells](Self::tell_others) of events. By default never.
-    fn hear_others(
-        &self,
-        wake: impl Fn() + Send + Sync,
-    ) -> impl Future<Output = Infallible> + Send {
+    /// Calls `wake` whenever another process [tells](Self::notify) of events. By default never.
+    fn listen(&self, wake: impl Fn() + Send + Sync) -> impl Future<Output = Infallible> + Send {
         let _ = wake;
         std::future::pending()
     }
@@ -206,7 +208,7 @@ impl<S: Store> UnitOfWork<S> {
         let store = self.tx.store.clone();
         self.tx.end(|tx| store.commit(tx)).await?;
         if self.written.committed() {
-            store.tell_others();
+            store.notify();
         }
         Ok(())
     }

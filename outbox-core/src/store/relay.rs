@@ -145,7 +145,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// Fenced; or a row was gone, and nothing was moved.
-    fn bring_back(
+    fn requeue(
         &self,
         lease: &Lease,
         rows: &[HeldHead],

@@ -30,6 +30,7 @@ pub trait TombstoneStore: Store {
     /// The database is unavailable or refuses the statement.
     fn consumers_with_tombstones(
         &self,
+        consumers: &[String],
         age: Duration,
     ) -> impl Future<Output = Result<Vec<String>, StoreError>> + Send;
 

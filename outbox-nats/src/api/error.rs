@@ -69,7 +69,7 @@ impl ApiError {
         matches!(self, Self::Refused(refusal) if refusal.err_code == code)
     }
 
-    /// The right to ask is missing, as far as the server says so.
+    /// The permission to ask is missing, as far as the server says so.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(
             self,
@@ -125,7 +125,7 @@ impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Call { error: CallError::Denied(text), subject, .. } => {
-                write!(f, "the right to publish on `{subject}` or to read the reply is missing: {text}")
+                write!(f, "the permission to publish on `{subject}` or to read the reply is missing: {text}")
             }
             Self::Call { error: CallError::NoResponders, jetstream: false, .. } => f.write_str(
                 "JetStream is not available: the server runs without it (start it with `jetstream` enabled)",

@@ -4,6 +4,7 @@
 //! never answered, and leaves settings alone that this version knows nothing about.
 
 mod error;
+pub(crate) mod metadata;
 mod stored;
 
 use std::time::Duration;
@@ -15,17 +16,17 @@ use serde_json::{Map, Value, json};
 
 pub(crate) use self::{
     error::{ApiError, Refusal, code},
-    stored::{Stored, readable},
+    stored::{Stored, origin, readable},
 };
-use crate::connection::{CallError, Link};
+use crate::connection::{CallError, Client};
 
 /// The settings of a stream or a consumer, as JSON.
 pub(crate) type Settings = Map<String, Value>;
 
-/// The JetStream API over a link.
+/// The JetStream API over a client.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
-    pub(crate) link: Link,
+    pub(crate) client: Client,
     /// What its subjects begin with: `$JS.API`, or `$JS.<domain>.API`.
     prefix: String,
     pub(crate) timeout: Duration,
@@ -102,22 +103,22 @@ pub(crate) struct Position {
 }
 
 impl Api {
-    pub(crate) fn new(link: Link, domain: Option<&str>, timeout: Duration) -> Self {
+    pub(crate) fn new(client: Client, domain: Option<&str>, timeout: Duration) -> Self {
         let prefix = domain.map_or_else(
             || "$JS.API".to_owned(),
             |domain| format!("$JS.{domain}.API"),
         );
         Self {
-            link,
+            client,
             prefix,
             timeout,
         }
     }
 
-    /// The same API over another link.
-    pub(crate) fn over(&self, link: Link) -> Self {
+    /// The same API over another client.
+    pub(crate) fn over(&self, client: Client) -> Self {
         Self {
-            link,
+            client,
             ..self.clone()
         }
     }
@@ -134,8 +135,8 @@ impl Api {
     ) -> Result<T, ApiError> {
         let subject = self.subject(suffix);
         // A refused subject is not used again for a while, since the server logs an error each time.
-        let life = self.link.current();
-        if let Some(text) = life.and_then(|life| life.refused(&subject)) {
+        let connection = self.client.current();
+        if let Some(text) = connection.and_then(|connection| connection.refused(&subject)) {
             return Err(ApiError::Call {
                 error: CallError::Denied(text),
                 subject,
@@ -148,7 +149,7 @@ impl Api {
             Bytes::from(body.to_string())
         };
         let reply = self
-            .link
+            .client
             .call(
                 &Subject::from(subject.as_str()),
                 None,
@@ -170,9 +171,9 @@ impl Api {
             }
             Err(error) => {
                 let jetstream = self
-                    .link
+                    .client
                     .current()
-                    .is_none_or(|life| life.client.server_info().jetstream);
+                    .is_none_or(|connection| connection.nats.server_info().jetstream);
                 Err(ApiError::Call {
                     error,
                     subject,
@@ -247,19 +248,24 @@ impl Api {
             .map(drop)
     }
 
-    /// How many subjects of a stream match a filter.
-    pub(crate) async fn count_subjects(&self, stream: &str, filter: &str) -> Result<u64, ApiError> {
+    /// How many subjects of a stream match a filter, and the stream's settings.
+    pub(crate) async fn count_subjects(
+        &self,
+        stream: &str,
+        filter: &str,
+    ) -> Result<(u64, Settings), ApiError> {
         #[derive(Deserialize)]
         struct Page {
             #[serde(default)]
             total: u64,
+            config: Settings,
         }
         // An offset beyond the end: the total without the subjects themselves.
         let body = json!({ "subjects_filter": filter, "offset": i32::MAX });
         let page: Page = self
             .request(&format!("STREAM.INFO.{stream}"), &body)
             .await?;
-        Ok(page.total)
+        Ok((page.total, page.config))
     }
 
     pub(crate) async fn consumer(
@@ -409,7 +415,7 @@ impl Api {
             seq: u64,
         }
         let reply = self
-            .link
+            .client
             .call(
                 &Subject::from(subject),
                 Some(headers),
@@ -437,7 +443,7 @@ impl Api {
 
     /// Settles a delivery: a request, so that it is known to have arrived.
     pub(crate) async fn settle(&self, reply: &Subject, payload: Bytes) -> Result<(), CallError> {
-        self.link
+        self.client
             .call(reply, None, &payload, self.timeout)
             .await
             .map(drop)

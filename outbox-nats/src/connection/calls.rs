@@ -2,7 +2,7 @@
 //!
 //! All requests of a connection share one inbox subscription; the last token of the reply subject
 //! says whose reply it is. An entry lives until its reply, its time-out, the end of the connection,
-//! a refusal of its subject, or the drop of its [`Ticket`], whichever comes first.
+//! a refusal of its subject, or the drop of its [`PendingRequest`], whichever comes first.
 
 use std::{
     fmt,
@@ -78,12 +78,12 @@ struct Call {
 }
 
 impl Calls {
-    /// Registers a call; returns the ticket to wait with and the token of the reply subject.
+    /// Registers a call; returns the request to wait with and the token of the reply subject.
     pub(crate) fn register(
         self: &Arc<Self>,
         subject: Subject,
         timeout: Duration,
-    ) -> Result<(Ticket, u64), CallError> {
+    ) -> Result<(PendingRequest, u64), CallError> {
         let mut slots = self.lock();
         if let Some(error) = &slots.closed {
             return Err(error.clone());
@@ -107,13 +107,13 @@ impl Calls {
             None => 0,
         };
         drop(slots);
-        let ticket = Ticket {
+        let request = PendingRequest {
             calls: self.clone(),
             index,
             round,
             waiting: Waiting::For(receiver),
         };
-        Ok((ticket, token(index, round)))
+        Ok((request, token(index, round)))
     }
 
     /// Hands a reply to whoever waits for it.
@@ -176,7 +176,7 @@ impl Calls {
 
 /// Waits for the reply of one call; dropping it forgets the call.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct PendingRequest {
     calls: Arc<Calls>,
     index: usize,
     round: u32,
@@ -191,7 +191,7 @@ enum Waiting {
     Over,
 }
 
-impl Ticket {
+impl PendingRequest {
     /// The reply. Not to be awaited again after it resolved.
     pub(crate) async fn reply(&mut self) -> Result<Reply, CallError> {
         let reply = match &mut self.waiting {
@@ -213,7 +213,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         if matches!(self.waiting, Waiting::For(_)) {
             drop(self.calls.take(self.index, self.round));

@@ -8,7 +8,7 @@ use async_nats::{
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use tokio::sync::mpsc;
 
-use super::life::Life;
+use super::single::Connection;
 use crate::{credentials::Credentials, servers::Servers, version::Version};
 
 /// Nothing listens there: see [`Dialer::dial`].
@@ -78,7 +78,7 @@ impl Error for Refused {
 
 /// A connection that has just been made.
 pub(super) struct Connected {
-    pub(super) life: Life,
+    pub(super) connection: Connection,
     pub(super) replies: Subscriber,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
 }
@@ -114,12 +114,12 @@ impl Dialer {
     pub(super) async fn dial(&mut self) -> Result<Connected, DialError> {
         let mut addresses = self.settings.servers.addresses.clone();
         addresses.extend(self.discovered.iter().cloned());
-        let patience = self
+        let timeout = self
             .settings
             .connect_timeout
             .saturating_mul(u32::try_from(addresses.len()).unwrap_or(u32::MAX));
         match tokio::time::timeout(
-            patience + Duration::from_millis(500),
+            timeout + Duration::from_millis(500),
             self.connect(addresses),
         )
         .await
@@ -175,7 +175,7 @@ impl Dialer {
         let replies = client.subscribe(format!("{inbox}*")).await.map_err(lost)?;
         self.made += 1;
         Ok(Connected {
-            life: Life::new(self.made, client, inbox),
+            connection: Connection::new(self.made, client, inbox),
             replies,
             events,
         })

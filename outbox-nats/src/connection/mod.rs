@@ -1,10 +1,10 @@
-//! A link to NATS: connections, one after the other, each of which lives once.
+//! A NATS client that replaces its connection when the connection is lost.
 
 mod calls;
 mod connect;
-mod life;
-mod missing_rights;
 mod reconnect;
+mod single;
+mod violation;
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,8 +16,8 @@ use tokio::{sync::watch, time::Instant};
 pub(crate) use self::{
     calls::{CallError, Reply},
     connect::{ConnectSettings, DialError},
-    life::Life,
-    missing_rights::subject as violated_subject,
+    single::Connection,
+    violation::subject as violated_subject,
 };
 use self::{
     connect::Dialer,
@@ -26,11 +26,11 @@ use self::{
 
 /// A handle on a supervised connection; when the last one is dropped, the connection closes.
 #[derive(Debug, Clone)]
-pub(crate) struct Link {
+pub(crate) struct Client {
     state: watch::Receiver<State>,
 }
 
-impl Link {
+impl Client {
     /// Starts connecting.
     pub(crate) fn open(settings: Arc<ConnectSettings>) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
@@ -39,21 +39,21 @@ impl Link {
     }
 
     /// The connection, if it is up.
-    pub(crate) fn current(&self) -> Option<Arc<Life>> {
+    pub(crate) fn current(&self) -> Option<Arc<Connection>> {
         match &*self.state.borrow() {
-            State::Up(life) => Some(life.clone()),
+            State::Up(connection) => Some(connection.clone()),
             State::Connecting | State::Down(_) => None,
         }
     }
 
     /// Waits for the connection or for the first failure to make it.
-    pub(crate) async fn first_outcome(&self) -> Result<Arc<Life>, Arc<DialError>> {
+    pub(crate) async fn first_outcome(&self) -> Result<Arc<Connection>, Arc<DialError>> {
         let mut state = self.state.clone();
         let outcome = state
             .wait_for(|state| !matches!(state, State::Connecting))
             .await;
         match outcome.as_deref() {
-            Ok(State::Up(life)) => Ok(life.clone()),
+            Ok(State::Up(connection)) => Ok(connection.clone()),
             Ok(State::Down(error)) => Err(error.clone()),
             Ok(State::Connecting) | Err(_) => Err(Arc::new(DialError {
                 kind: BrokerErrorKind::Unavailable,
@@ -64,11 +64,11 @@ impl Link {
     }
 
     /// Waits for a connection, however long it takes.
-    pub(crate) async fn up(&self) -> Result<Arc<Life>, BrokerError> {
+    pub(crate) async fn up(&self) -> Result<Arc<Connection>, BrokerError> {
         let mut state = self.state.clone();
         let up = state.wait_for(|state| matches!(state, State::Up(_))).await;
         match up.as_deref() {
-            Ok(State::Up(life)) => Ok(life.clone()),
+            Ok(State::Up(connection)) => Ok(connection.clone()),
             _ => Err(BrokerError::new(
                 BrokerErrorKind::Other,
                 "the tokio runtime of the NATS connection has ended",
@@ -86,11 +86,11 @@ impl Link {
     ) -> Result<Reply, CallError> {
         let deadline = Instant::now() + timeout;
         loop {
-            let Ok(Ok(life)) = tokio::time::timeout_at(deadline, self.up()).await else {
+            let Ok(Ok(connection)) = tokio::time::timeout_at(deadline, self.up()).await else {
                 return Err(CallError::Disconnected);
             };
             let left = deadline.saturating_duration_since(Instant::now());
-            match life
+            match connection
                 .call(subject.clone(), headers.cloned(), payload.clone(), left)
                 .await
             {
@@ -103,7 +103,7 @@ impl Link {
         }
     }
 
-    /// Why the last attempt to connect failed, if the link is down for that.
+    /// Why the last attempt to connect failed, if the client is down for that.
     pub(crate) fn why_down(&self) -> Option<Arc<DialError>> {
         match &*self.state.borrow() {
             State::Down(error) => Some(error.clone()),

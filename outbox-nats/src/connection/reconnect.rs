@@ -1,4 +1,4 @@
-//! Keeps a link connected: one connection after the other.
+//! Keeps a client connected: one connection after the other.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,8 +13,8 @@ use tokio::{
 use super::{
     calls::{CallError, Reply},
     connect::{Connected, DialError, Dialer},
-    life::Life,
-    missing_rights,
+    single::Connection,
+    violation,
 };
 use crate::text::chain;
 
@@ -29,12 +29,12 @@ const LOG_EVERY: Duration = Duration::from_secs(30);
 pub(super) enum State {
     /// The first attempt, or the first after a loss, is under way.
     Connecting,
-    Up(Arc<Life>),
+    Up(Arc<Connection>),
     /// The last attempt failed.
     Down(Arc<DialError>),
 }
 
-/// Runs until the last [`Link`](super::Link) is gone.
+/// Runs until the last [`Client`](super::Client) is gone.
 pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
     let mut pause = FIRST_PAUSE;
     let mut logged: Option<(String, Instant)> = None;
@@ -46,7 +46,7 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
         };
         match dialed {
             Ok(connected) => {
-                let server = connected.life.client.server_info();
+                let server = connected.connection.nats.server_info();
                 tracing::info!(server = %server.server_name, version = %server.version, "connected to NATS");
                 logged = None;
                 let since = Instant::now();
@@ -98,15 +98,15 @@ fn log(error: &DialError, logged: &mut Option<(String, Instant)>) {
     }
 }
 
-/// Serves one connection until its end; `true` if nobody needs the link any more.
+/// Serves one connection until its end; `true` if nobody needs the client any more.
 async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
     let Connected {
-        life,
+        connection,
         mut replies,
         mut events,
     } = connected;
-    let life = Arc::new(life);
-    state.send_replace(State::Up(life.clone()));
+    let connection = Arc::new(connection);
+    state.send_replace(State::Up(connection.clone()));
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let closed = state.closed();
@@ -116,26 +116,26 @@ async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
             biased;
             message = replies.next() => match message {
                 Some(message) => {
-                    answer(&life, &message);
-                    answer_ready(&life, &mut replies);
+                    answer(&connection, &message);
+                    answer_ready(&connection, &mut replies);
                 }
                 None => break false,
             },
-            Some(event) = events.recv() => if !note(&life, &event) {
+            Some(event) = events.recv() => if !note(&connection, &event) {
                 break false;
             },
-            _ = tick.tick() => life.calls.expire(std::time::Instant::now()),
+            _ = tick.tick() => connection.calls.expire(std::time::Instant::now()),
             () = &mut closed => break true,
         }
     };
-    life.calls.close(&CallError::Disconnected);
+    connection.calls.close(&CallError::Disconnected);
     // Whoever still holds the client: its connection ends now, since it knows no other server.
-    let _ = life.client.force_reconnect().now_or_never();
+    let _ = connection.nats.force_reconnect().now_or_never();
     over
 }
 
-fn answer(life: &Life, message: &Message) {
-    let Some(token) = message.subject.strip_prefix(life.inbox.as_str()) else {
+fn answer(connection: &Connection, message: &Message) {
+    let Some(token) = message.subject.strip_prefix(connection.inbox.as_str()) else {
         return;
     };
     let reply = if message.status == Some(StatusCode::NO_RESPONDERS) {
@@ -145,26 +145,26 @@ fn answer(life: &Life, message: &Message) {
             payload: message.payload.clone(),
         })
     };
-    life.calls.resolve(token, reply);
+    connection.calls.resolve(token, reply);
 }
 
 /// Answers what has arrived besides, without a round through `select!` for each.
-fn answer_ready(life: &Life, replies: &mut Subscriber) {
+fn answer_ready(connection: &Connection, replies: &mut Subscriber) {
     for _ in 0..256 {
         match replies.next().now_or_never() {
-            Some(Some(message)) => answer(life, &message),
+            Some(Some(message)) => answer(connection, &message),
             _ => return,
         }
     }
 }
 
 /// Takes note of an event; `false` if the connection is over.
-fn note(life: &Life, event: &Event) -> bool {
+fn note(connection: &Connection, event: &Event) -> bool {
     match event {
         Event::Disconnected | Event::Closed => return false,
-        Event::ServerError(ServerError::Other(text)) => match missing_rights::subject(text) {
+        Event::ServerError(ServerError::Other(text)) => match violation::subject(text) {
             Some(subject) => {
-                if life.refuse(subject, &Arc::from(text.as_str())) {
+                if connection.refuse(subject, &Arc::from(text.as_str())) {
                     tracing::error!("NATS refused a subject: {text}");
                 }
             }

@@ -1,4 +1,4 @@
-//! The dead-letter queue: a stream of its own.
+//! The dead-letter queue: one stream per service. `<prefix>` has the namespace and the service.
 //!
 //! | subject | holds |
 //! |---|---|
@@ -10,6 +10,7 @@
 //! crash or a lost answer is recognised.
 
 mod letter;
+mod owner;
 mod place;
 mod read;
 mod replay;
@@ -24,6 +25,7 @@ use self::place::{Place, Subjects};
 pub(crate) use self::replay_copy::ReplayCopy;
 use crate::{
     api::{Api, ApiError},
+    scope::Scope,
     topology::{Topology, consumer::Durable, stream::StreamSpec},
 };
 
@@ -37,10 +39,23 @@ pub(crate) fn parse(place: &str, headers: &outbox_core::Headers) {
     letter::place(headers);
 }
 
+/// The durable of a consumer's replays has the name of the consumer's durable, and this after it.
+pub(crate) const REPLAY_SUFFIX: &str = "-replay";
+
+/// The builder's settings for dead-letter streams.
+#[derive(Debug, Clone)]
+pub(crate) struct DeadLetterOptions {
+    pub(crate) stream: String,
+    pub(crate) prefix: String,
+    pub(crate) replicas: Option<u8>,
+    pub(crate) max_bytes: Option<u64>,
+}
+
 /// The dead-letter queue.
 #[derive(Debug, Clone)]
 pub(crate) struct DeadLetters {
     api: Api,
+    scope: Scope,
     pub(crate) stream: String,
     subjects: Subjects,
     spec: StreamSpec,
@@ -50,41 +65,44 @@ pub(crate) struct DeadLetters {
 impl DeadLetters {
     pub(crate) fn new(
         api: Api,
-        stream: &str,
-        prefix: &str,
-        replicas: Option<u8>,
-        max_bytes: Option<u64>,
+        scope: &Scope,
+        options: &DeadLetterOptions,
         topology: Topology,
     ) -> Self {
-        let subjects = Subjects(prefix.to_owned());
-        let mut spec = StreamSpec::new(stream, [subjects.all()])
+        let DeadLetterOptions { stream, prefix, .. } = options;
+        let (stream, prefix) = match scope.service() {
+            Some(service) => (format!("{stream}_{service}"), format!("{prefix}.{service}")),
+            None => (stream.clone(), prefix.clone()),
+        };
+        let subjects = Subjects(scope.namespace.subject(&prefix));
+        let mut spec = StreamSpec::new(stream, [Subjects(prefix).all()])
             .setting("max_msgs_per_subject", json!(1))
             .setting("discard", json!("new"))
-            .setting("discard_new_per_subject", json!(true));
-        if let Some(replicas) = replicas {
+            .setting("discard_new_per_subject", json!(true))
+            .within(scope);
+        if let Some(replicas) = options.replicas {
             spec = spec.replicas(replicas);
         }
-        if let Some(bytes) = max_bytes {
+        if let Some(bytes) = options.max_bytes {
             spec = spec.max_bytes(bytes);
         }
         Self {
             api,
-            stream: stream.to_owned(),
+            scope: scope.clone(),
+            stream: spec.name.clone(),
             subjects,
             spec,
             topology,
         }
     }
 
-    pub(crate) async fn ensure(&self) -> Result<(), BrokerError> {
-        self.spec.ensure(&self.api, self.topology).await
-    }
-
     /// The durable that reads a consumer's replays.
     pub(crate) fn replays(&self, consumer: &str, ack_wait: std::time::Duration) -> Durable {
         Durable {
             stream: self.stream.clone(),
-            name: format!("{consumer}-replay"),
+            name: self.scope.durable(consumer) + REPLAY_SUFFIX,
+            consumer: consumer.to_owned(),
+            scope: self.scope.clone(),
             subjects: Vec::new(),
             filters: vec![self.subjects.replays(consumer)],
             ack_wait,
@@ -95,7 +113,7 @@ impl DeadLetters {
         }
     }
 
-    /// A subject to which the consumer must have the right to publish, if it reads this stream. No letter has it.
+    /// A subject to which the consumer must have the permission to publish, if it reads this stream. No letter has it.
     pub(crate) fn example(&self, consumer: &str, stream: &str) -> String {
         let (consumer, stream) = (consumer.to_owned(), stream.to_owned());
         let stored_at = time::OffsetDateTime::UNIX_EPOCH;

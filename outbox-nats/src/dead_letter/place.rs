@@ -5,6 +5,8 @@ use std::fmt;
 use outbox_core::broker::Origin;
 use time::OffsetDateTime;
 
+use crate::api::origin;
+
 /// What identifies a dead letter: who gave up which stored message. The time is part of it because
 /// sequences are used again after a server lost the end of a stream, or a stream was made anew.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,11 +28,7 @@ impl Place {
     }
 
     pub(super) fn origin(&self) -> Origin {
-        Origin {
-            stream: self.stream.clone(),
-            sequence: self.sequence,
-            stored_at: self.stored_at.into(),
-        }
+        origin(self.stream.clone(), self.sequence, self.stored_at)
     }
 
     /// Reads the four tokens after the prefix.

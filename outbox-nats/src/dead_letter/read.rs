@@ -64,7 +64,7 @@ impl DeadLetters {
             .count_subjects(&self.stream, &self.subjects.letters(None))
             .await
         {
-            Ok(count) => Ok(count),
+            Ok((count, settings)) => self.check(&settings, self.requires_owner()).map(|_| count),
             Err(error) if error.is(code::STREAM_NOT_FOUND) => Ok(0),
             Err(error) => Err(self.failed("count the dead letters", &error)),
         }

@@ -5,7 +5,7 @@ use outbox_core::broker::{Delivered, WireMessage};
 
 use super::{DeadLetters, letter, replay_copy::ReplayCopy};
 use crate::{
-    api::ApiError,
+    api::{ApiError, origin},
     subscription::{Delivery, JetStreamDelivery},
     wire,
 };
@@ -53,11 +53,7 @@ impl DeadLetters {
         Some(Delivered {
             message: original,
             origin: place.map_or_else(
-                || outbox_core::broker::Origin {
-                    stream: delivery.stream,
-                    sequence: delivery.sequence,
-                    stored_at: delivery.stored_at.into(),
-                },
+                || origin(delivery.stream, delivery.sequence, delivery.stored_at),
                 |place| place.origin(),
             ),
             deliveries: delivery.deliveries,

@@ -17,12 +17,12 @@ use crate::wire;
 /// So many sets of names are kept.
 const KEPT: usize = 4;
 
-/// The forms of the latest messages.
+/// The templates of the latest messages.
 #[derive(Default)]
-pub(super) struct Forms(Mutex<VecDeque<Form>>);
+pub(super) struct HeaderCache(Mutex<VecDeque<Template>>);
 
 /// The headers of messages that have the same names.
-struct Form {
+struct Template {
     fields: Vec<Field>,
     with_id: bool,
     /// What does not vary; what does is empty.
@@ -36,7 +36,7 @@ struct Field {
     value: Option<String>,
 }
 
-impl Forms {
+impl HeaderCache {
     /// The headers as async-nats takes them, with `Nats-Msg-Id`. The stream drops a second message with the same value,
     /// so it contains source and type too: two services may use the same id, and so may two events of an order.
     ///
@@ -56,22 +56,25 @@ impl Forms {
     }
 
     fn headers(&self, headers: Headers, with_id: bool) -> Result<HeaderMap, String> {
-        let mut forms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(form) = forms.iter_mut().find(|form| form.fits(&headers, with_id)) {
-            return form.fill(headers);
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(template) = cache
+            .iter_mut()
+            .find(|template| template.fits(&headers, with_id))
+        {
+            return template.fill(headers);
         }
         if wire::may_repeat(&headers) {
             return wire::to_nats(headers);
         }
-        let mut form = Form::of(&headers, with_id)?;
-        let map = form.fill(headers)?;
-        forms.truncate(KEPT - 1);
-        forms.push_front(form);
+        let mut template = Template::of(&headers, with_id)?;
+        let map = template.fill(headers)?;
+        cache.truncate(KEPT - 1);
+        cache.push_front(template);
         Ok(map)
     }
 }
 
-impl Form {
+impl Template {
     fn of(headers: &Headers, with_id: bool) -> Result<Self, String> {
         let mut map = HeaderMap::new();
         let mut fields = Vec::with_capacity(headers.len());
@@ -134,10 +137,10 @@ mod tests {
         all.collect()
     }
 
-    /// Whatever was filled before: the same as without forms.
+    /// Whatever was filled before: the same as without templates.
     #[test]
-    fn a_form_changes_nothing() {
-        let forms = Forms::default();
+    fn a_template_changes_nothing() {
+        let cache = HeaderCache::default();
         let names = ["a", "b", "c", "Nats-Expected-Stream", "d"];
         let values = ["", "1", "2"];
         for round in 0..2_000 {
@@ -151,7 +154,7 @@ mod tests {
                 })
                 .collect();
             let id = fastrand::bool().then(Uuid::now_v7);
-            let map = forms.fill(headers(&all), id).unwrap();
+            let map = cache.fill(headers(&all), id).unwrap();
             let mut expected = wire::to_nats(headers(&all)).unwrap();
             if let Some(id) = id {
                 expected.insert(NATS_MESSAGE_ID, id.to_string().as_str());
@@ -162,21 +165,21 @@ mod tests {
 
     #[test]
     fn values_are_checked_in_a_known_form_as_well() {
-        let forms = Forms::default();
-        forms.fill(headers(&[("a", "1")]), None).unwrap();
+        let cache = HeaderCache::default();
+        cache.fill(headers(&[("a", "1")]), None).unwrap();
         for bad in ["x\ny", "x\ry"] {
-            let error = forms.fill(headers(&[("a", bad)]), None).unwrap_err();
+            let error = cache.fill(headers(&[("a", bad)]), None).unwrap_err();
             assert!(error.contains("\"a\"") && !error.contains('x'), "{error}");
         }
-        let map = forms.fill(headers(&[("a", "2")]), None).unwrap();
+        let map = cache.fill(headers(&[("a", "2")]), None).unwrap();
         assert_eq!(map.get("a").map(HeaderValue::as_str), Some("2"));
     }
 
     #[test]
     fn repeated_names_keep_all_their_values() {
-        let forms = Forms::default();
+        let cache = HeaderCache::default();
         for _ in 0..2 {
-            let map = forms
+            let map = cache
                 .fill(headers(&[("a", "1"), ("a", "2")]), None)
                 .unwrap();
             assert_eq!(map.get_all("a").count(), 2);

@@ -25,11 +25,12 @@ use serde::Deserialize;
 
 use self::{
     failure::{disconnected, failed, refused},
-    header_cache::Forms,
+    header_cache::HeaderCache,
 };
 use crate::{
     api::{Api, Refusal},
     connection::{CallError, Reply},
+    namespace::{self, Namespace},
     provision::Provision,
 };
 
@@ -43,9 +44,10 @@ pub struct JetStreamPublisher {
     /// The API over the publisher's own connection.
     api: Api,
     provision: Arc<Provision>,
+    namespace: Namespace,
     ack_timeout: Duration,
     names: Arc<Names>,
-    forms: Forms,
+    cache: HeaderCache,
 }
 
 /// The confirmation as the server writes it.
@@ -61,13 +63,19 @@ struct PubAck<'a> {
 }
 
 impl JetStreamPublisher {
-    pub(crate) fn new(api: Api, provision: Arc<Provision>, ack_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        api: Api,
+        provision: Arc<Provision>,
+        namespace: Namespace,
+        ack_timeout: Duration,
+    ) -> Self {
         Self {
             api,
             provision,
+            namespace,
             ack_timeout,
             names: Arc::default(),
-            forms: Forms::default(),
+            cache: HeaderCache::default(),
         }
     }
 }
@@ -78,28 +86,28 @@ impl Publisher for JetStreamPublisher {
         message: WireMessage,
     ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static {
         // Weak: neither this future nor its wait keeps the connection open.
-        let life = self.api.link.current().as_ref().map(Arc::downgrade);
+        let connection = self.api.client.current().as_ref().map(Arc::downgrade);
         let names = self.names.clone();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
-        let prepared = prepare(message, &self.forms);
+        let prepared = prepare(message, &self.cache, &self.namespace);
         async move {
             let Prepared {
                 subject,
                 headers,
                 payload,
             } = prepared?;
-            let Some(life) = life.and_then(|life| life.upgrade()) else {
+            let Some(connection) = connection.and_then(|connection| connection.upgrade()) else {
                 return Err(disconnected(&subject));
             };
             let point = Failpoint::after(|| format!("message to {subject}: answered"));
-            let sent = match life.send(subject.clone(), Some(headers), payload, timeout) {
+            let sent = match connection.send(subject.clone(), Some(headers), payload, timeout) {
                 Ok(sending) => sending.await,
                 Err(error) => Err(error),
             };
-            drop(life);
+            drop(connection);
             let reply = match sent {
-                Ok(mut ticket) => ticket.reply().await,
+                Ok(mut request) => request.reply().await,
                 Err(error) => Err(error),
             };
             match reply {
@@ -120,7 +128,10 @@ impl Publisher for JetStreamPublisher {
     }
 
     fn connection(&self) -> Option<u64> {
-        self.api.link.current().map(|life| life.number)
+        self.api
+            .client
+            .current()
+            .map(|connection| connection.number)
     }
 
     async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
@@ -128,7 +139,11 @@ impl Publisher for JetStreamPublisher {
     }
 
     async fn stream_of(&self, subject: &str) -> Option<String> {
-        self.api.streams_of(subject).await.ok()?.pop()
+        self.api
+            .streams_of(&self.namespace.subject(subject))
+            .await
+            .ok()?
+            .pop()
     }
 }
 
@@ -140,10 +155,18 @@ struct Prepared {
 }
 
 /// Checks what the server or the client would stumble over, and makes the headers.
-fn prepare(message: WireMessage, forms: &Forms) -> Result<Prepared, PublishFailure> {
+fn prepare(
+    mut message: WireMessage,
+    cache: &HeaderCache,
+    namespace: &Namespace,
+) -> Result<Prepared, PublishFailure> {
     let reject = |why: String| PublishFailure::new(FailureKind::Rejected, why);
     subject::validate(&message.subject).map_err(|error| reject(error.to_string()))?;
-    let headers = forms
+    if let Some(name) = namespace.get() {
+        message.subject = namespace.subject(&message.subject);
+        message.headers.append(namespace::HEADER, name.to_owned());
+    }
+    let headers = cache
         .fill(message.headers, message.id)
         .map_err(|why| reject(format!("subject `{}`: {why}", message.subject)))?;
     Ok(Prepared {
@@ -244,7 +267,7 @@ mod tests {
                 ..WireMessage::default()
             };
             message.headers.append(name, value);
-            prepare(message, &Forms::default()).map(drop)
+            prepare(message, &HeaderCache::default(), &Namespace::default()).map(drop)
         };
         assert!(message("a.b", "x", "y").is_ok());
         for (subject, name, value) in [

@@ -8,7 +8,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle};
 
 use crate::{
     api::Api,
-    connection::{CallError, Life},
+    connection::{CallError, Connection},
     dead_letter::ReplayCopy,
     text::one_line,
 };
@@ -73,16 +73,16 @@ impl DeliveryHandle for JetStreamDelivery {
 
     async fn in_progress(&self) -> Result<(), BrokerError> {
         let failed = |error: &CallError| self.error("keep", error);
-        let life = self
+        let connection = self
             .api
-            .link
+            .client
             .current()
             .ok_or_else(|| failed(&CallError::Disconnected))?;
-        let refused = |life: &Life| life.refused(&self.reply);
-        if let Some(text) = refused(&life) {
+        let refused = |connection: &Connection| connection.refused(&self.reply);
+        if let Some(text) = refused(&connection) {
             return Err(failed(&CallError::Denied(text)));
         }
-        let sent = life.publish(
+        let sent = connection.publish(
             self.reply.clone(),
             None,
             Bytes::from_static(b"+WPI"),

@@ -2,10 +2,15 @@
 
 use async_nats::Message;
 use bytes::Bytes;
-use outbox_core::broker::{Delivered, Origin, WireMessage};
+use outbox_core::broker::Delivered;
 
 use super::{Delivery, JetStreamDelivery, JetStreamSubscription};
-use crate::{api::Api, text::one_line, wire};
+use crate::{
+    api::{Api, origin},
+    namespace::Namespace,
+    text::one_line,
+    wire,
+};
 
 impl JetStreamSubscription {
     /// Makes deliveries of what arrived.
@@ -22,7 +27,7 @@ impl JetStreamSubscription {
                 continue;
             }
             let delivered = match &self.letters {
-                None => delivered(&self.api, message),
+                None => delivered(&self.api, &self.durable.scope.namespace, message),
                 Some(letters) => letters.delivered(message).await,
             };
             if let Some(place) = message.reply.as_deref().and_then(Delivery::parse) {
@@ -36,15 +41,18 @@ impl JetStreamSubscription {
     }
 }
 
-/// Whether the server stored this itself, in place of the last message of a subject (the stream's
-/// `subject_delete_marker_ttl`).
+/// Whether the server stored this itself, in place of the last message of a subject.
 fn is_marker(message: &Message) -> bool {
     let headers = message.headers.as_ref();
-    headers.is_some_and(|headers| headers.get("Nats-Marker-Reason").is_some())
+    headers.is_some_and(|headers| headers.get(wire::MARKER).is_some())
 }
 
 /// Makes a delivery of a message; `None` if it is none.
-fn delivered(api: &Api, message: &Message) -> Option<Delivered<JetStreamDelivery>> {
+fn delivered(
+    api: &Api,
+    namespace: &Namespace,
+    message: &Message,
+) -> Option<Delivered<JetStreamDelivery>> {
     let reply = message.reply.clone()?;
     let Some(delivery) = Delivery::parse(&reply) else {
         tracing::warn!(
@@ -59,19 +67,13 @@ fn delivered(api: &Api, message: &Message) -> Option<Delivered<JetStreamDelivery
         .map(wire::from_nats)
         .unwrap_or_default();
     Some(Delivered {
-        message: WireMessage {
-            id: headers
-                .get("Nats-Msg-Id")
-                .and_then(|id| id.rsplit('/').next()?.parse().ok()),
-            subject: message.subject.to_string(),
+        message: wire::received(
+            &message.subject,
             headers,
-            payload: message.payload.clone(),
-        },
-        origin: Origin {
-            stream: delivery.stream,
-            sequence: delivery.sequence,
-            stored_at: delivery.stored_at.into(),
-        },
+            message.payload.clone(),
+            namespace,
+        ),
+        origin: origin(delivery.stream, delivery.sequence, delivery.stored_at),
         deliveries: delivery.deliveries,
         replay: None,
         handle: JetStreamDelivery::new(api.clone(), reply, None),

@@ -12,14 +12,13 @@
 //! | the stream has lost its last messages, and the durable is ahead of it | both are compared after each new connection or leader; [`pull`](Subscription::pull) returns an error, and subscribing again creates the durable again |
 //! | the subjects have moved to another stream | what is left in this one is delivered; then [`pull`](Subscription::pull) returns an error, and subscribing again reads the other |
 //! | the durable or its stream is gone | [`pull`](Subscription::pull) returns an error; subscribing again creates it, unless the topology is only verified |
+//! | the durable has another owner, or lacks a filter | [`pending`](Subscription::pending) notices it, and [`pull`](Subscription::pull) returns an error; subscribing again is refused, or adds the filter |
 //! | messages waited unread here for half of the ack wait | they are dropped: others have them by now |
 //! | a stored message has headers that end our connection | see the source of `unreadable` |
 
 mod acknowledge;
-mod compare;
 mod deliver;
 mod demand;
-mod follow;
 mod pull_requests;
 mod reply;
 mod status;
@@ -29,25 +28,30 @@ mod unreadable;
 use std::{
     collections::VecDeque,
     fmt,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use async_nats::{Message, Subject};
-use outbox_core::broker::{BrokerError, Delivered, Pending, Subscription};
+use outbox_core::broker::{
+    BrokerError, BrokerErrorKind, Delivered, Origin, Pending, Subscription, WireMessage,
+};
 use serde_json::Value;
-use tokio::task::JoinSet;
 
 pub use self::acknowledge::JetStreamDelivery;
 pub(crate) use self::reply::Delivery;
 use self::{
-    follow::Follow,
     pull_requests::{Arrival, Inbox, Timing},
     unreadable::Losses,
 };
 use crate::{
     api::{Api, ConsumerInfo},
     dead_letter::DeadLetters,
-    topology::{consumer::Durable, position::Position},
+    recovery::{
+        backfill::Backfill, backfill_state::BackfillState, compare::Comparison, follow::Follow,
+        position::Position,
+    },
+    topology::consumer::Durable,
 };
 
 /// Short, since a request that outlives its silent network swallows a message until the ack wait.
@@ -82,8 +86,10 @@ pub struct JetStreamSubscription {
     follow: Follow,
     /// There was a connection before.
     connected: bool,
-    /// The task that compares durable and stream: `true` if the durable is ahead.
-    comparing: JoinSet<bool>,
+    comparison: Comparison,
+    backfill: Backfill,
+    /// Set when [`pending`](Subscription::pending) finds that the durable has another owner or lacks a filter.
+    changed: Arc<OnceLock<(BrokerErrorKind, String)>>,
     /// The durable is to be looked up before it is asked again.
     doubtful: bool,
 }
@@ -134,7 +140,9 @@ impl JetStreamSubscription {
             paused_until: None,
             follow: Follow::default(),
             connected: false,
-            comparing: JoinSet::new(),
+            comparison: Comparison::default(),
+            backfill: Backfill::default(),
+            changed: Arc::default(),
             doubtful: false,
         }
     }
@@ -147,7 +155,8 @@ impl JetStreamSubscription {
         demand: usize,
     ) -> Result<Vec<Delivered<JetStreamDelivery>>, BrokerError> {
         loop {
-            self.compared()?;
+            self.check_unchanged()?;
+            self.comparison.check(&self.durable)?;
             self.drop_stale()?;
             self.listen().await?;
             self.gather()?;
@@ -220,6 +229,7 @@ impl Subscription for JetStreamSubscription {
         &mut self,
         demand: usize,
     ) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
+        self.check_unchanged()?;
         let missing = demand.saturating_sub(self.arrived.len() + self.ready.len());
         if missing > 0 {
             self.timing.no_wait = true;
@@ -232,6 +242,7 @@ impl Subscription for JetStreamSubscription {
     }
 
     async fn close(&mut self) -> Vec<Delivered<Self::Handle>> {
+        self.backfill = Backfill::default();
         let mut inbox = self.inbox.take();
         let rest = async {
             let inbox = inbox.as_mut()?;
@@ -254,18 +265,37 @@ impl Subscription for JetStreamSubscription {
         self.deliver(usize::MAX).await
     }
 
+    async fn backfill(
+        &mut self,
+        max: usize,
+        in_order: bool,
+    ) -> Result<Vec<(WireMessage, Origin)>, BrokerError> {
+        self.backfill
+            .next_page(&self.api, &self.durable, max, in_order)
+            .await
+    }
+
     fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
         let (api, durable) = (self.api.clone(), self.durable.clone());
-        let position = self.position.clone();
+        let (position, changed) = (self.position.clone(), self.changed.clone());
         async move {
             let Durable { stream, name, .. } = &durable;
             match api.consumer(stream, name).await {
                 Ok(info) => {
+                    if let Err(error) = durable.check_owner(&info, true) {
+                        changed.get_or_init(|| (error.kind(), error.to_string()));
+                        return Err(error);
+                    }
+                    if let Some(filter) = durable.missing_filter(&info) {
+                        let message = format!("{durable} no longer has the filter `{filter}`");
+                        changed.get_or_init(|| (BrokerErrorKind::Other, message));
+                    }
                     position.update(&info);
                     Ok(Pending {
                         waiting: info.num_pending,
                         unsettled: info.num_ack_pending,
                         blocked_keys: 0,
+                        needs_backfill: BackfillState::read(&info.config).is_pending(),
                         paused_for: info
                             .paused
                             .then(|| Duration::from_nanos(info.pause_remaining)),

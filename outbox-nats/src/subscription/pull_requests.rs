@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use serde_json::json;
 
 use super::{demand::Demand, reply::Delivery, status::Status};
-use crate::connection::{CallError, Life};
+use crate::connection::{CallError, Connection};
 
 /// The shortest life of a pull request: with a life of zero, the server would never end it.
 const SHORTEST: Duration = Duration::from_millis(5);
@@ -42,7 +42,7 @@ impl Timing {
     }
 
     /// Silence for so long means that nobody works on the requests any more.
-    fn patience(&self) -> Duration {
+    fn silence_timeout(&self) -> Duration {
         self.heartbeat * 2 + Duration::from_secs(1)
     }
 }
@@ -58,7 +58,7 @@ pub(super) enum Arrival {
 
 #[derive(Debug)]
 pub(super) struct Inbox {
-    pub(super) life: Arc<Life>,
+    pub(super) connection: Arc<Connection>,
     subscriber: Subscriber,
     /// What the reply subjects of requests begin with, dot included.
     prefix: String,
@@ -69,16 +69,16 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    pub(super) async fn open(life: Arc<Life>) -> Result<Self, CallError> {
-        let prefix = format!("{}.", life.client.new_inbox());
-        let subscribing = life.client.subscribe(format!("{prefix}*"));
+    pub(super) async fn open(connection: Arc<Connection>) -> Result<Self, CallError> {
+        let prefix = format!("{}.", connection.nats.new_inbox());
+        let subscribing = connection.nats.subscribe(format!("{prefix}*"));
         let subscriber = match tokio::time::timeout(Duration::from_secs(5), subscribing).await {
             Ok(Ok(subscriber)) => subscriber,
             Ok(Err(_)) => return Err(CallError::Disconnected),
             Err(_) => return Err(CallError::TimedOut),
         };
         Ok(Self {
-            life,
+            connection,
             subscriber,
             prefix,
             demand: Demand::default(),
@@ -110,7 +110,7 @@ impl Inbox {
         if self.demand.outstanding() == 0 {
             self.heard = Instant::now();
         }
-        self.life
+        self.connection
             .publish(
                 subject.clone(),
                 Some(reply),
@@ -175,12 +175,12 @@ impl Inbox {
 
     /// Whether requests are open and the server has been silent about them for too long.
     pub(super) fn is_silent(&self, timing: &Timing) -> bool {
-        self.demand.outstanding() > 0 && self.heard.elapsed() > timing.patience()
+        self.demand.outstanding() > 0 && self.heard.elapsed() > timing.silence_timeout()
     }
 
     /// Why the server refuses this inbox, if it does.
     pub(super) fn refused(&self) -> Option<Arc<str>> {
-        self.life.refused(&format!("{}*", self.prefix))
+        self.connection.refused(&format!("{}*", self.prefix))
     }
 
     /// Ends the subscription. What is under way still arrives, and then [`Arrival::Over`].
@@ -200,7 +200,7 @@ impl Inbox {
         ended.map_err(|_| CallError::Disconnected)?;
         for _ in 0..more {
             let (reply, unreadable) = (format!("{}0", self.prefix), Bytes::from_static(b"{"));
-            self.life
+            self.connection
                 .publish(
                     subject.clone(),
                     Some(reply),

@@ -52,6 +52,19 @@ impl JetStreamSubscription {
         Ok(())
     }
 
+    fn compare(&mut self) {
+        self.comparison
+            .start(&self.api, &self.durable, &self.position);
+    }
+
+    /// Fails if the durable was changed, so that the caller subscribes again.
+    pub(super) fn check_unchanged(&self) -> Result<(), BrokerError> {
+        match self.changed.get() {
+            Some((kind, message)) => Err(BrokerError::new(*kind, message.as_str())),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn gather(&mut self) -> Result<(), BrokerError> {
         while let Some(arrival) = self.inbox.as_mut().and_then(Inbox::ready) {
             self.take(arrival)?;
@@ -81,12 +94,12 @@ impl JetStreamSubscription {
         if self.inbox.is_some() {
             return Ok(());
         }
-        let life = self.api.link.up().await?;
+        let connection = self.api.client.up().await?;
         if self.losses.are_suspicious() {
             let found = self.losses.look_into(&self.api, &self.durable).await;
             self.ready.extend(found);
         }
-        match Inbox::open(life).await {
+        match Inbox::open(connection).await {
             Ok(inbox) => {
                 self.inbox = Some(inbox);
                 if std::mem::replace(&mut self.connected, true) {
@@ -141,7 +154,7 @@ impl JetStreamSubscription {
         };
         if let Some(text) = inbox
             .refused()
-            .or_else(|| inbox.life.refused(&self.pull_subject))
+            .or_else(|| inbox.connection.refused(&self.pull_subject))
         {
             return Err(self.error(
                 BrokerErrorKind::Configuration,

@@ -1,33 +1,26 @@
 //! Stored messages whose headers end the connection that they are delivered over.
 //!
-//! Any client with the right to publish can store a header block that async-nats does not read:
+//! Any client with the permission to publish can store a header block that async-nats does not read:
 //! bytes that are no UTF-8, a line without a colon, a carriage return inside a value. The server
 //! delivers it, the client's parser gives up, and the connection is gone; after the ack wait the
 //! same happens again, for ever, and takes what was delivered together with it along.
 //!
 //! So when a connection breaks while messages are expected, the end of what was delivered is searched
 //! for such messages, by requests whose answers carry headers in base64, and all of it if connections
-//! break again. What is found is handed out as a delivery that has only [`RAW_HEADERS`], so that it
+//! break again. What is found is handed out as a delivery that has only [`wire::RAW_HEADERS`], so that it
 //! ends up in the dead-letter queue before it is delivered a second time.
 
 use std::time::{Duration, Instant};
 
 use async_nats::Subject;
-use base64::{Engine, engine::general_purpose::STANDARD};
-use outbox_core::{
-    Headers,
-    broker::{Delivered, Origin, WireMessage},
-};
+use outbox_core::broker::Delivered;
 
 use super::JetStreamDelivery;
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, Stored, readable},
+    api::{Api, ApiError, ConsumerInfo, Stored, origin},
     topology::consumer::Durable,
-    wire::RAW_HEADERS,
+    wire,
 };
-
-/// At most so much of an unreadable header block is kept.
-const MAX_RAW: usize = 16 * 1024;
 
 /// At most so many sequences are looked at in one search.
 const MAX_SEARCHED: u64 = 1_000;
@@ -46,7 +39,7 @@ pub(super) struct Losses {
     from: u64,
     suspicion: Option<Reach>,
     searched: Option<Instant>,
-    /// The right to search is missing, which each try would put into the server's log and ours.
+    /// The permission to search is missing, which each try would put into the server's log and ours.
     denied: bool,
 }
 
@@ -172,9 +165,7 @@ async fn between(
                 break;
             }
             sequence = stored.sequence + 1;
-            // The answer is JSON, in which bytes of a subject that are no UTF-8 look like this.
-            let strange_subject = stored.subject.contains(char::REPLACEMENT_CHARACTER);
-            if strange_subject || readable(&stored.raw_headers).is_none() {
+            if wire::is_unreadable(&stored) {
                 tracing::error!(
                     "message {} of stream `{}` has headers or a subject that cannot be read and break the connection",
                     stored.sequence,
@@ -193,12 +184,6 @@ fn delivery(
     stored: Stored,
     last_delivery: u64,
 ) -> Delivered<JetStreamDelivery> {
-    let mut headers = Headers::new();
-    let raw = stored
-        .raw_headers
-        .get(..MAX_RAW)
-        .unwrap_or(&stored.raw_headers);
-    headers.append(RAW_HEADERS, STANDARD.encode(raw));
     // The server finds the delivery by the message's sequence; of the delivery's own it only wants
     // to know that it is not an old one.
     let reply = format!(
@@ -209,17 +194,8 @@ fn delivery(
         stored.stored_at.unix_timestamp_nanos()
     );
     Delivered {
-        message: WireMessage {
-            id: None,
-            subject: stored.subject,
-            headers,
-            payload: stored.payload,
-        },
-        origin: Origin {
-            stream: durable.stream.clone(),
-            sequence: stored.sequence,
-            stored_at: stored.stored_at.into(),
-        },
+        origin: origin(durable.stream.clone(), stored.sequence, stored.stored_at),
+        message: wire::from_stored(stored, &durable.scope.namespace),
         deliveries: 2,
         replay: None,
         handle: JetStreamDelivery::new(api.clone(), Subject::from(reply), None),

@@ -8,14 +8,17 @@ use time::OffsetDateTime;
 
 use super::{
     Topology,
-    consumer_settings::filters,
+    consumer_settings::{filters, mark},
     diff::{self, Difference, differences},
-    filter::{covers, union},
-    position::Position,
+    filter::{covers, overlap, union},
     start::Start,
     stream::nanos,
 };
-use crate::api::{Api, ApiError, ConsumerInfo, Settings, StreamInfo, code};
+use crate::{
+    api::{Api, ApiError, ConsumerInfo, Settings, StreamInfo, code},
+    recovery::{backfill_state::BackfillState, position::Position},
+    scope::{Ownership, Scope},
+};
 
 /// After how long the server deletes the stand-in of a durable (see `remove`).
 const STAND_IN: Duration = Duration::from_secs(60);
@@ -24,7 +27,11 @@ const STAND_IN: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
     pub(crate) stream: String,
+    /// The name on the server.
     pub(crate) name: String,
+    /// The name of the consumer in the application.
+    pub(crate) consumer: String,
+    pub(crate) scope: Scope,
     /// The subjects that its events are published to.
     pub(crate) subjects: Vec<String>,
     /// The subjects that they are stored under.
@@ -75,8 +82,90 @@ impl Durable {
             "filter_subjects".to_owned(),
             json!(union(self.filters.iter().map(String::as_str))),
         );
-        settings.insert("metadata".to_owned(), json!({ "outbox": "1" }));
+        self.stamp(&mut settings);
         settings
+    }
+
+    fn stamp(&self, settings: &mut Settings) {
+        mark(settings);
+        self.scope.stamp(settings, Some(&self.consumer));
+    }
+
+    /// Refuses a durable that has another owner, or none although an owner is `required`.
+    pub(crate) fn check_owner(
+        &self,
+        info: &ConsumerInfo,
+        required: bool,
+    ) -> Result<Ownership, BrokerError> {
+        self.scope
+            .check(self, &info.config, Some(&self.consumer), required)
+    }
+
+    /// A filter that the code needs and the durable on the server does not have.
+    pub(crate) fn missing_filter(&self, info: &ConsumerInfo) -> Option<&String> {
+        let theirs = filters(&info.config);
+        let mut ours = self.filters.iter();
+        ours.find(|filter| !theirs.iter().any(|other| covers(other, filter)))
+    }
+
+    /// Reads the durable from the server, and checks its owner.
+    pub(crate) async fn info(&self, api: &Api) -> Result<ConsumerInfo, BrokerError> {
+        let info = api.consumer(&self.stream, &self.name).await;
+        let info = info.map_err(|error| self.refused(&error, "read the settings of"))?;
+        self.check_owner(&info, false)?;
+        Ok(info)
+    }
+
+    pub(crate) async fn update(
+        &self,
+        api: &Api,
+        settings: &Settings,
+    ) -> Result<ConsumerInfo, BrokerError> {
+        let updated = api
+            .put_consumer(&self.stream, &self.name, settings, "update")
+            .await;
+        updated.map_err(|error| self.refused(&error, "change"))
+    }
+
+    /// Writes `new` filters into `settings`, with the backfill that they need. One update stores both, so a crash cannot
+    /// separate them.
+    fn set_filters(&self, settings: &mut Settings, old: &Settings, new: &[String]) {
+        let backfills = self.start == StartAt::Beginning && !self.replays;
+        BackfillState::read(old)
+            .with_filters(&filters(old), new, backfills)
+            .write(settings);
+        settings.remove("filter_subject");
+        settings.insert("filter_subjects".to_owned(), json!(new));
+    }
+
+    /// Removes the filters that the code does not need, and narrows those that are too wide.
+    pub(crate) async fn remove_extra_filters(&self, api: &Api) -> Result<(), BrokerError> {
+        let info = self.info(api).await?;
+        let theirs = filters(&info.config);
+        let shared = theirs.iter().flat_map(|filter| {
+            let ours = self.filters.iter().filter(|own| overlap(own, filter));
+            ours.map(move |own| {
+                if covers(filter, own) {
+                    own.as_str()
+                } else {
+                    filter.as_str()
+                }
+            })
+        });
+        let mut needed = union(shared);
+        // A durable without filters would receive all subjects.
+        if needed.is_empty() {
+            needed = union(self.filters.iter().map(String::as_str));
+        }
+        let removed = theirs.iter().filter(|filter| !needed.contains(filter));
+        let removed: Vec<&str> = removed.map(String::as_str).collect();
+        if !removed.is_empty() {
+            let mut settings = info.config.clone();
+            self.set_filters(&mut settings, &info.config, &needed);
+            self.update(api, &settings).await?;
+            tracing::info!("{self} is unsubscribed from `{}`", removed.join("`, `"));
+        }
+        Ok(())
     }
 
     /// Creates, compares or changes the durable.
@@ -92,21 +181,23 @@ impl Durable {
         let on = on.as_ref();
         // Tries again if another process creates it in between.
         for _ in 0..3 {
-            let start = match api.consumer(stream, name).await {
+            let (start, old) = match api.consumer(stream, name).await {
                 Ok(info) => {
+                    self.check_owner(&info, topology == Topology::Verify)?;
                     let Some(start) = self.new_start(api, position, history, &info).await? else {
                         if limit_of_inactivity(on).is_some() {
                             self.check_limits(on, &info)?;
                         }
                         let info = self.compare(api, topology, info).await?;
                         self.check_limits(on, &info)?;
+                        let info = self.skip_empty_backfill(api, topology, info).await;
                         position.opened(on, &info);
                         return Ok(info);
                     };
                     if !self.remove(api, topology, on, &info, start).await? {
                         continue;
                     }
-                    start
+                    (start, Some(info.config))
                 }
                 Err(error) if error.is(code::CONSUMER_NOT_FOUND) => {
                     if topology == Topology::Verify {
@@ -118,7 +209,10 @@ impl Durable {
                     if limit_of_inactivity(on).is_some() {
                         return Err(self.expires(on, None));
                     }
-                    self.first_start(api, on, position, history).await?
+                    (
+                        self.first_start(api, on, position, history).await?,
+                        position.settings(),
+                    )
                 }
                 Err(error) => {
                     return Err(error.while_doing(format_args!(
@@ -126,7 +220,13 @@ impl Durable {
                     )));
                 }
             };
-            let settings = self.for_creation(start);
+            let mut settings = self.for_creation(start);
+            // The durable replaces another one, and starts after messages that still need a backfill.
+            if let Some(mut old) = old.filter(|_| start != Start::All) {
+                BackfillState::read(&old).restarted().write(&mut old);
+                let new = filters(&settings);
+                self.set_filters(&mut settings, &old, &new);
+            }
             match api.put_consumer(stream, name, &settings, "create").await {
                 Ok(info) => {
                     tracing::info!(
@@ -150,7 +250,7 @@ impl Durable {
         ))
     }
 
-    /// Its stream's settings and state; `None` without the right to read them.
+    /// Its stream's settings and state; `None` without the permission to read them.
     async fn stream_info(&self, api: &Api) -> Result<Option<StreamInfo>, BrokerError> {
         match api.stream(&self.stream).await {
             Ok(info) => Ok(Some(info)),
@@ -254,12 +354,10 @@ impl Durable {
         // One filter and several are different fields.
         let filters = filters(&theirs);
         theirs.insert("filter_subjects".to_owned(), json!(filters));
+        let wanted = self.wanted_filters(topology, &filters);
         let mut ours = Self::vital();
         ours.insert("ack_wait".to_owned(), nanos(self.ack_wait));
-        ours.insert(
-            "filter_subjects".to_owned(),
-            json!(self.wanted_filters(topology, &filters)),
-        );
+        ours.insert("filter_subjects".to_owned(), json!(wanted));
         let found = differences(&theirs, &ours);
         let limit = theirs
             .get("max_ack_pending")
@@ -271,7 +369,8 @@ impl Durable {
                  count against it and may stop the others"
             );
         }
-        if found.is_empty() {
+        let unrecorded = self.check_owner(&info, false)? == Ownership::Unrecorded;
+        if found.is_empty() && !unrecorded {
             return Ok(info);
         }
         if topology == Topology::Verify {
@@ -280,12 +379,18 @@ impl Durable {
                 diff::list(&found)
             )));
         }
-        tracing::warn!(
-            "consumer `{name}` of stream `{stream}` differs and is changed: {}",
-            diff::list(&found)
-        );
+        if !found.is_empty() {
+            tracing::warn!(
+                "consumer `{name}` of stream `{stream}` differs and is changed: {}",
+                diff::list(&found)
+            );
+        }
         let mut settings = theirs;
-        settings.remove("filter_subject");
+        if unrecorded {
+            tracing::info!("{self} records no owner, and is assigned to this installation");
+            self.stamp(&mut settings);
+        }
+        self.set_filters(&mut settings, &info.config, &wanted);
         for Difference { field, ours, .. } in found {
             if field == "priority_policy" {
                 settings.remove("priority_groups");
@@ -293,33 +398,24 @@ impl Durable {
             }
             settings.insert(field, ours);
         }
-        api.put_consumer(stream, name, &settings, "update")
-            .await
-            .map_err(|error| self.refused(&error, "change"))
+        self.update(api, &settings).await
     }
 
-    /// The filters that it is to have: existing ones are only removed when that is asked for, since
-    /// messages that no filter matches are skipped for good.
+    /// The filters that the durable is to have. It keeps existing ones, because another build may handle them.
     fn wanted_filters(&self, topology: Topology, theirs: &[String]) -> Vec<String> {
         let ours = union(self.filters.iter().map(String::as_str));
-        if topology != Topology::Ensure {
+        if topology == Topology::Verify {
             return ours;
         }
-        let extra: Vec<&String> = theirs
+        let extra = theirs
             .iter()
-            .filter(|filter| !ours.iter().any(|own| covers(own, filter)))
-            .collect();
+            .filter(|filter| !ours.iter().any(|own| covers(own, filter)));
+        let extra: Vec<&str> = extra.map(String::as_str).collect();
         if !extra.is_empty() {
-            tracing::warn!(
-                "consumer `{}` of stream `{}` also receives {}, for which this build has no handler; \
-                 `Topology::Apply` would stop that",
-                self.name,
-                self.stream,
-                extra
-                    .iter()
-                    .map(|filter| format!("`{filter}`"))
-                    .collect::<Vec<_>>()
-                    .join(", ")
+            tracing::info!(
+                "{self} also receives `{}`, for which this build has no handler. That is normal during a deploy. The \
+                 subjects are unsubscribed when no running process has a handler for them",
+                extra.join("`, `")
             );
         }
         union(ours.iter().chain(theirs).map(String::as_str))
@@ -362,7 +458,7 @@ impl Durable {
         }
     }
 
-    fn refused(&self, error: &ApiError, what: &str) -> BrokerError {
+    pub(crate) fn refused(&self, error: &ApiError, what: &str) -> BrokerError {
         let Self { stream, name, .. } = self;
         let hint = match error {
             ApiError::Refused(refusal) => match refusal.err_code {

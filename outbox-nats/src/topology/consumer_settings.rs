@@ -1,16 +1,21 @@
-//! Reads the settings of a consumer at the server.
+//! Reads and marks the settings of a consumer at the server.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::api::Settings;
+use crate::api::{Settings, metadata};
 
 /// Whether the framework has made a consumer with these settings.
-pub(super) fn is_ours(settings: &Settings) -> bool {
-    settings.get("metadata").and_then(|data| data.get("outbox")) == Some(&json!("1"))
+pub(crate) fn is_ours(settings: &Settings) -> bool {
+    metadata::get(settings, "outbox") == Some("1")
+}
+
+/// Marks a consumer as a durable of the framework.
+pub(crate) fn mark(settings: &mut Settings) {
+    metadata::set(settings, "outbox", Some("1"));
 }
 
 /// The filters in a consumer's settings; none means everything.
-pub(super) fn filters(settings: &Settings) -> Vec<String> {
+pub(crate) fn filters(settings: &Settings) -> Vec<String> {
     let several = settings
         .get("filter_subjects")
         .and_then(Value::as_array)

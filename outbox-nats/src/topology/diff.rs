@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::api::Settings;
+use crate::api::{Settings, metadata};
 
 /// One setting that differs.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,16 +40,16 @@ fn same(theirs: &Value, ours: &Value) -> bool {
         (Value::Object(theirs), Value::Object(ours)) => {
             theirs.keys().chain(ours.keys()).all(|name| {
                 let value = |settings: &Settings| settings.get(name).cloned().unwrap_or_default();
-                is_the_servers(name) || same(&value(theirs), &value(ours))
+                is_added(name) || same(&value(theirs), &value(ours))
             })
         }
         _ => theirs == ours,
     }
 }
 
-/// Whether this is one of the entries that servers from 2.11 on add to the metadata.
-fn is_the_servers(name: &str) -> bool {
-    name.starts_with("_nats.")
+/// Whether this is one of the entries that outbox, or a server from 2.11 on, adds to the metadata.
+fn is_added(name: &str) -> bool {
+    name.starts_with("_nats.") || name.starts_with(metadata::PREFIX)
 }
 
 fn is_zero(value: &Value) -> bool {

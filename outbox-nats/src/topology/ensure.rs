@@ -9,7 +9,7 @@ use super::{
     filter::{covers, union},
     stream::StreamSpec,
 };
-use crate::api::{Api, ApiError, Settings, code};
+use crate::api::{Api, ApiError, Settings, code, metadata};
 
 impl StreamSpec {
     /// Creates, compares or changes the stream.
@@ -119,6 +119,11 @@ impl StreamSpec {
         theirs: Settings,
     ) -> Result<(), BrokerError> {
         let name = &self.name;
+        if let Some(other) = self.namespace.other(&theirs) {
+            return Err(configuration(format!(
+                "stream `{name}` belongs to namespace `{other}`; choose another name for the stream or the namespace"
+            )));
+        }
         let mut ours = self.settings.clone();
         // As the server does when it creates a stream: ids are not remembered for longer than messages.
         if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
@@ -174,12 +179,13 @@ impl StreamSpec {
             "stream `{name}` differs and is changed: {}",
             diff::list(&apply)
         );
-        let mut settings = theirs;
+        let mut settings = theirs.clone();
         settings.extend(
             apply
                 .into_iter()
                 .map(|difference| (difference.field, difference.ours)),
         );
+        metadata::copy(&theirs, &mut settings);
         api.update_stream(name, settings)
             .await
             .map_err(|error| self.refused("change", &error))

@@ -39,7 +39,7 @@ pub(crate) async fn stream_of(
                     Some(spec) => spec.name.clone(),
                     None => {
                         return Err(configuration(format!(
-                            "no configured stream carries subject `{subject}`, and there is no right to ask the server"
+                            "no configured stream carries subject `{subject}`, and there is no permission to ask the server"
                         ))
                         .with_source(error));
                     }

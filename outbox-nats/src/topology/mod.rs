@@ -1,19 +1,14 @@
 //! Streams and durables: created, compared, changed, or only verified.
 
 pub(crate) mod consumer;
-mod consumer_settings;
+pub(crate) mod consumer_settings;
 pub(crate) mod diff;
-mod ensure;
+pub(crate) mod ensure;
 pub(crate) mod filter;
-pub(crate) mod hazards;
 pub(crate) mod locate;
-pub(crate) mod moved;
-pub(crate) mod position;
-mod restart;
-pub(crate) mod search;
-mod start;
+pub(crate) mod ownership;
+pub(crate) mod start;
 pub(crate) mod stream;
-pub(crate) mod transform;
 
 pub use self::stream::StreamSpec;
 
@@ -26,9 +21,10 @@ pub enum Topology {
     /// such as a delivery limit. These are corrected.
     #[default]
     Ensure,
-    /// Like `Ensure`, but also changes all other settings on the server to those in the code, and removes subjects that
-    /// the code no longer has. Each change is logged with the old and the new value.
+    /// Like `Ensure`, but also changes all other settings on the server to those in the code, and removes the
+    /// subjects of a stream that the code no longer has. Each change is logged with the old and the new value. A consumer
+    /// keeps a subject while a running process has a handler for it.
     Apply,
-    /// Changes nothing. If a stream or consumer is missing or differs, that is an error. Needs the fewest rights.
+    /// Changes nothing. If a stream or consumer is missing or differs, that is an error. Needs the fewest permissions.
     Verify,
 }

@@ -9,7 +9,7 @@ use crate::api::Settings;
 
 /// Where a durable starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Start {
+pub(crate) enum Start {
     All,
     New,
     Sequence(u64),
@@ -17,7 +17,7 @@ pub(super) enum Start {
 }
 
 impl Start {
-    pub(super) fn write(self, settings: &mut Settings) {
+    pub(crate) fn write(self, settings: &mut Settings) {
         let (policy, option) = match self {
             Self::All => ("all", None),
             Self::New => ("new", None),

@@ -5,7 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::filter::covers;
-use crate::api::Settings;
+use crate::{
+    api::{Settings, metadata},
+    namespace::Namespace,
+    scope::Scope,
+};
 
 /// A stream that the application needs.
 ///
@@ -26,6 +30,9 @@ pub struct StreamSpec {
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
     pub(super) settings: Settings,
+    pub(super) namespace: Namespace,
+    /// Settings with the metadata that outbox adds to a new stream. They are not compared.
+    stamp: Settings,
 }
 
 impl StreamSpec {
@@ -41,6 +48,8 @@ impl StreamSpec {
             name: name.into(),
             subjects: subjects.into_iter().map(Into::into).collect(),
             settings: Settings::new(),
+            namespace: Namespace::default(),
+            stamp: Settings::new(),
         }
     }
 
@@ -85,6 +94,19 @@ impl StreamSpec {
         self
     }
 
+    /// The stream as the server has it: in the scope's namespace, and with the scope's owner.
+    pub(crate) fn within(mut self, scope: &Scope) -> Self {
+        let namespace = &scope.namespace;
+        self.name = namespace.name(&self.name);
+        for subject in &mut self.subjects {
+            *subject = namespace.subject(subject);
+        }
+        namespace.apply(&mut self.settings);
+        scope.stamp(&mut self.stamp, None);
+        self.namespace = namespace.clone();
+        self
+    }
+
     /// Its limit of age, if that is set here.
     pub(crate) fn age(&self) -> Option<Duration> {
         let age = self.settings.get("max_age").and_then(Value::as_u64);
@@ -123,6 +145,7 @@ impl StreamSpec {
             settings.insert(limit.to_owned(), json!(-1));
         }
         settings.extend(self.settings.clone());
+        metadata::copy(&self.stamp, &mut settings);
         settings
     }
 }

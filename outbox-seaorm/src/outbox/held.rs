@@ -8,12 +8,10 @@ use outbox_core::{
 };
 use sea_orm::Value;
 
-use super::bring_back::TIMED;
+use super::{requeue::TIMED, rows};
 use crate::{
     SeaOrm,
-    clock::to_duration,
-    dialect::{MESSAGE, binds},
-    rows,
+    db::dialect::{MESSAGE, binds},
 };
 
 const LIST: &str = "read held rows";
@@ -23,7 +21,7 @@ const NEXT_DUE: &str = "read when the next held row is due";
 fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
-        "COALESCE(h.seq, 0), h.{}, {}, h.id, h.reason, h.attempts, {} - {}, h.first_error, h.last_error, {}, {}",
+        "h.seq, h.{}, {}, h.id, h.reason, h.attempts, {} - {}, h.first_error, h.last_error, {}, {}",
         MESSAGE.replace(", ", ", h."),
         dialect.micros("h.occurred_at"),
         dialect.micros("h.due_at"),
@@ -34,7 +32,7 @@ fn columns(store: &SeaOrm) -> String {
 }
 
 /// As with the outbox, the running sum goes over sizes only.
-pub(super) async fn held(
+pub(crate) async fn held(
     store: &SeaOrm,
     target: &str,
     filter: &HeldFilter,
@@ -50,7 +48,7 @@ pub(super) async fn held(
     } else {
         "CASE WHEN seq IS NULL THEN 1 ELSE 0 END, seq, due_at, id"
     };
-    let mut condition = "target = ?".to_owned();
+    let mut condition = format!("target = ? AND {}", store.service.sees("service"));
     let mut values: Vec<Value> = vec![target.into()];
     if !filter.reasons.is_empty() {
         condition.push_str(&format!(" AND reason IN ({})", binds(filter.reasons.len())));
@@ -77,15 +75,16 @@ pub(super) async fn held(
     Ok(rows.iter().map(rows::held).collect())
 }
 
-pub(super) async fn row(
+pub(crate) async fn row(
     store: &SeaOrm,
     target: &str,
     id: i64,
 ) -> Result<Option<HeldRow>, StoreError> {
     let sql = format!(
-        "SELECT {} FROM {} AS h WHERE h.id = ? AND h.target = ?",
+        "SELECT {} FROM {} AS h WHERE h.id = ? AND h.target = ? AND {}",
         columns(store),
-        store.tables().held
+        store.tables().held,
+        store.service.sees("h.service")
     );
     let rows = store
         .query(LIST, store.sql(&sql, vec![id.into(), target.into()]))
@@ -100,19 +99,13 @@ pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Dura
     };
     let micros = |time| store.dialect().micros(time);
     let sql = format!(
-        "SELECT {} - {} FROM ({}) AS d WHERE due_at IS NOT NULL ORDER BY 1 LIMIT 1",
+        "SELECT {} - {} AS due_in FROM ({}) AS d WHERE due_at IS NOT NULL ORDER BY 1 LIMIT 1",
         micros("due_at"),
         micros(&store.now()),
         TIMED.map(next).join(" UNION ALL "),
     );
-    let rows = store
-        .query(
-            NEXT_DUE,
-            store.sql(&sql, TIMED.map(|_| target.into()).into()),
-        )
-        .await?;
-    Ok(rows
-        .first()
-        .and_then(|row| rows::int(row, 0))
-        .map(to_duration))
+    let statement = store.sql(&sql, TIMED.map(|_| target.into()).into());
+    store
+        .fetch_one(NEXT_DUE, statement, |row| row.get("due_in"))
+        .await
 }

@@ -10,11 +10,13 @@ use sea_orm::{Statement, Value};
 
 use crate::{
     SeaOrm,
-    clock::duration_micros,
-    dialect::{Items, MESSAGE},
-    system_transaction::SystemTransaction,
-    tables::Table,
-    text::clip,
+    db::{
+        clock::duration_micros,
+        dialect::{Items, MESSAGE},
+        system_transaction::SystemTransaction,
+        text::clip,
+    },
+    schema::tables::Table,
 };
 
 const HOLD: &str = "move rows to the held table";
@@ -77,9 +79,9 @@ fn copy(
         "CASE WHEN r.c = 'dead' THEN NULL ELSE t.seq END"
     };
     let sql = format!(
-        "INSERT INTO {held} (target, seq, {MESSAGE}, occurred_at, reason, due_at, attempts, \
+        "INSERT INTO {held} (target, seq, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
-         SELECT ?, {seq}, t.{message}, t.occurred_at, r.c, {due_at}, r.e, \
+         SELECT ?, {seq}, t.{message}, t.occurred_at, t.service, r.c, {due_at}, r.e, \
          COALESCE(t.first_error, NULLIF(r.f, '')), COALESCE(NULLIF(r.f, ''), t.first_error), {now}, {now} \
          FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b ORDER BY r.a",
         message = MESSAGE.replace(", ", ", t."),

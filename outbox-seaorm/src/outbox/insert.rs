@@ -9,11 +9,13 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement}
 
 use crate::{
     SeaOrm,
-    clock::duration_micros,
-    dialect::{Column, Items},
-    error::{Code, code, failed, refused},
-    packet::PacketLimit,
-    transaction::ENDED,
+    db::{
+        clock::duration_micros,
+        dialect::{Column, Items},
+        error::{Code, code, failed, refused},
+        packet::PacketLimit,
+        transaction::ENDED,
+    },
 };
 
 const INSERT: &str = "write to the outbox";
@@ -77,6 +79,7 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
             Items::Bytes(rows.iter().map(|row| row.payload.to_vec()).collect()),
         ),
         Column::constant("occurred_at", store.now()),
+        Column::constant("service", store.service.literal()),
     ]
 }
 

@@ -13,9 +13,8 @@ use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
-    error::{DatabaseError, cause},
-    rows::int,
-    tables::Table,
+    db::error::{DatabaseError, cause},
+    schema::tables::Table,
 };
 
 const PROBE: &str = "prove a low watermark";
@@ -30,25 +29,23 @@ pub(super) async fn probe(
         return Ok(None);
     }
     if let Some(last) = last.filter(|probe| !probe.passed) {
-        let sql = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint";
-        let row = store.query(PROBE, store.sql(sql, vec![])).await?;
-        let passed = row
-            .first()
-            .and_then(|row| int(row, 0))
-            .is_some_and(|oldest| oldest >= last.marker);
+        let sql = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest";
+        let oldest = store.fetch_one(PROBE, store.sql(sql, vec![]), |row| row.get("oldest"));
+        let passed = oldest.await? >= Some(last.marker);
         return Ok(Some(WatermarkProbe { passed, ..last }));
     }
     // Without this number there is no low watermark, and some reads are slower.
     let Some(candidate) = last_number(store, table, PROBE).await? else {
         return Ok(None);
     };
-    let row = store
-        .query(
-            PROBE,
-            store.sql("SELECT pg_current_xact_id()::text::bigint", vec![]),
-        )
-        .await?;
-    let Some(marker) = row.first().and_then(|row| int(row, 0)) else {
+    let marker = store.sql(
+        "SELECT pg_current_xact_id()::text::bigint AS marker",
+        vec![],
+    );
+    let Some(marker) = store
+        .fetch_one(PROBE, marker, |row| row.get("marker"))
+        .await?
+    else {
         return Ok(None);
     };
     Ok(Some(WatermarkProbe {
@@ -67,12 +64,13 @@ pub(super) async fn last_number(
     if store.dialect().backend() != DbBackend::Postgres {
         return Ok(None);
     }
-    let sql =
-        "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(?, 'seq'))), 0)";
+    let sql = "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(?, 'seq'))), 0) AS seq";
     let statement = store.sql(sql, vec![table.to_string().into()]);
-    match store.query(operation, statement).await {
-        Ok(row) => Ok(row.first().and_then(|row| int(row, 0))),
+    match store
+        .fetch_one(operation, statement, |row| row.get("seq"))
+        .await
+    {
         Err(error) if cause(&error).and_then(DatabaseError::code) == Some("42501") => Ok(None),
-        Err(error) => Err(error),
+        found => found,
     }
 }

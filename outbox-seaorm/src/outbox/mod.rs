@@ -1,36 +1,29 @@
-//! The relay's side.
+//! The outbox: writing events, and the statements of the relay.
 
-mod admin;
-mod bring_back;
-mod held;
+mod confirmed;
+pub(crate) mod held;
 mod hold;
 mod insert;
-mod journal;
-mod kept;
-mod lease;
+pub(crate) mod lease;
 mod low_watermark;
-mod put_back;
+mod publishing;
 mod read;
-mod replays;
-mod server;
-mod trace;
+mod reinsert;
+mod requeue;
+mod rows;
 mod transaction;
 
 use std::time::Duration;
 
 use outbox_core::{
-    broker::ServerInfo,
     error::StoreError,
     store::{
-        AdminStore, Backlog, ConfirmedStore, Handled, HeldFilter, HeldFrom, HeldHead, HeldRow,
-        HoldMove, Lease, LeaseStore, MessageTrace, OutboxRow, ReadQuery, RelayStore, Settled,
-        WaitingMessage, WatermarkProbe,
+        ConfirmedStore, HeldFrom, HeldHead, HoldMove, Lease, LeaseStore, OutboxRow, ReadQuery,
+        RelayStore, Settled, WatermarkProbe,
     },
 };
 use uuid::Uuid;
 
-pub(crate) use insert::insert;
-pub(crate) use lease::acquire as take_lease;
 pub(crate) use read::select;
 
 use crate::SeaOrm;
@@ -47,7 +40,7 @@ impl LeaseStore for SeaOrm {
     }
 
     async fn renew(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::renew(self, lease).await
+        lease::renew(self, lease, false).await
     }
 
     async fn release(&self, lease: &Lease) -> Result<(), StoreError> {
@@ -86,8 +79,8 @@ impl RelayStore for SeaOrm {
         hold::hold(self, lease, moves, dead_blocks).await
     }
 
-    async fn bring_back(&self, lease: &Lease, rows: &[HeldHead]) -> Result<(), StoreError> {
-        bring_back::bring_back(self, lease, rows).await
+    async fn requeue(&self, lease: &Lease, rows: &[HeldHead]) -> Result<(), StoreError> {
+        requeue::requeue(self, lease, rows).await
     }
 
     async fn held_due(
@@ -96,7 +89,7 @@ impl RelayStore for SeaOrm {
         except: &[String],
         limit: u32,
     ) -> Result<Vec<HeldHead>, StoreError> {
-        bring_back::due(self, target, except, limit).await
+        requeue::due(self, target, except, limit).await
     }
 
     async fn held_from(
@@ -105,7 +98,7 @@ impl RelayStore for SeaOrm {
         from: &HeldFrom,
         limit: u32,
     ) -> Result<Vec<HeldHead>, StoreError> {
-        bring_back::from(self, target, from, limit).await
+        requeue::from(self, target, from, limit).await
     }
 
     async fn lowest_held(
@@ -113,7 +106,7 @@ impl RelayStore for SeaOrm {
         target: &str,
         keys: &[&str],
     ) -> Result<Vec<(String, i64)>, StoreError> {
-        bring_back::lowest(self, target, keys).await
+        requeue::lowest(self, target, keys).await
     }
 
     async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError> {
@@ -131,7 +124,7 @@ impl RelayStore for SeaOrm {
 
 impl ConfirmedStore for SeaOrm {
     async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
-        kept::keep(self, target, rows).await
+        confirmed::keep(self, target, rows).await
     }
 
     async fn prune_kept(
@@ -141,11 +134,11 @@ impl ConfirmedStore for SeaOrm {
         age: Duration,
         limit: u32,
     ) -> Result<u64, StoreError> {
-        kept::prune(self, target, stream, age, limit).await
+        confirmed::prune(self, target, stream, age, limit).await
     }
 
     async fn kept_streams(&self, target: &str) -> Result<Vec<String>, StoreError> {
-        kept::streams(self, target).await
+        confirmed::streams(self, target).await
     }
 
     async fn last_kept(
@@ -154,7 +147,7 @@ impl ConfirmedStore for SeaOrm {
         stream: &str,
         up_to: u64,
     ) -> Result<Option<(u64, Uuid)>, StoreError> {
-        kept::last(self, target, stream, up_to).await
+        confirmed::last(self, target, stream, up_to).await
     }
 
     async fn return_kept(
@@ -164,78 +157,6 @@ impl ConfirmedStore for SeaOrm {
         from: u64,
         limit: u32,
     ) -> Result<u64, StoreError> {
-        kept::return_to_outbox(self, lease, stream, from, limit).await
-    }
-}
-
-impl AdminStore for SeaOrm {
-    async fn backlog(&self, target: &str) -> Result<Backlog, StoreError> {
-        admin::backlog(self, target).await
-    }
-
-    async fn held(&self, target: &str, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
-        held::held(self, target, filter).await
-    }
-
-    async fn held_row(&self, target: &str, id: i64) -> Result<Option<HeldRow>, StoreError> {
-        held::row(self, target, id).await
-    }
-
-    async fn trace(
-        &self,
-        target: &str,
-        id: Uuid,
-        attempt_ids: &[Uuid],
-    ) -> Result<MessageTrace, StoreError> {
-        trace::trace(self, target, id, attempt_ids).await
-    }
-
-    async fn handled_by_minute(&self) -> Result<Vec<Handled>, StoreError> {
-        admin::handled_by_minute(self).await
-    }
-
-    async fn last_handled(&self, consumer: &str) -> Result<Option<Duration>, StoreError> {
-        admin::last_handled(self, consumer).await
-    }
-
-    async fn waiting_with_key(
-        &self,
-        target: &str,
-        key: &str,
-    ) -> Result<Vec<WaitingMessage>, StoreError> {
-        trace::with_key(self, target, key).await
-    }
-
-    async fn server(&self) -> Result<ServerInfo, StoreError> {
-        server::server(self).await
-    }
-
-    async fn missing_rights(&self) -> Result<Vec<String>, StoreError> {
-        server::missing_rights(self).await
-    }
-
-    async fn replay_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        admin::replay_dead(self, target, id).await
-    }
-
-    async fn edit_dead(&self, target: &str, id: i64, payload: &[u8]) -> Result<bool, StoreError> {
-        admin::edit_dead(self, target, id, payload).await
-    }
-
-    async fn reschedule(
-        &self,
-        target: &str,
-        id: i64,
-        delay: Option<Duration>,
-    ) -> Result<bool, StoreError> {
-        admin::reschedule(self, target, id, delay).await
-    }
-
-    async fn release_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        admin::release_dead(self, target, id).await
-    }
-
-    async fn discard_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        admin::discard_dead(self, target, id).await
+        confirmed::return_to_outbox(self, lease, stream, from, limit).await
     }
 }

@@ -5,7 +5,8 @@ use outbox_core::{
     store::{OutboxRow, ReadQuery, Settled},
 };
 
-use crate::{SeaOrm, rows};
+use super::rows;
+use crate::SeaOrm;
 
 const READ: &str = "read the outbox";
 const SETTLE: &str = "delete published rows";

@@ -1,7 +1,10 @@
 //! Transactions of the relay, which move rows from one table to another.
 
 use super::lease;
-use crate::{SeaOrm, error::refused, system_transaction::SystemTransaction};
+use crate::{
+    SeaOrm,
+    db::{error::refused, system_transaction::SystemTransaction},
+};
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::Lease,
@@ -15,8 +18,18 @@ impl<'a> SystemTransaction<'a> {
         operation: &'static str,
         lease: &Lease,
     ) -> Result<Self, StoreError> {
+        Self::fenced_with(store, operation, lease, false).await
+    }
+
+    /// The same for a transfer, which can have `caught_up` with its source.
+    pub(crate) async fn fenced_with(
+        store: &'a SeaOrm,
+        operation: &'static str,
+        lease: &Lease,
+        caught_up: bool,
+    ) -> Result<Self, StoreError> {
         let tx = Self::begin_with(store, operation, lease.length / 2, true).await?;
-        if tx.execute(lease::renewal(store, lease)).await? == 0 {
+        if tx.execute(lease::renewal(store, lease, caught_up)).await? == 0 {
             tx.rollback().await;
             return Err(lease::lost(operation));
         }

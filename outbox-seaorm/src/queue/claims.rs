@@ -1,4 +1,10 @@
 //! Claims: messages that a consumer has read from its queue, and that are not settled.
+//!
+//! | state | means |
+//! |---|---|
+//! | `active` | the message is delivered at `due_at`, unless it is settled before |
+//! | `blocked` | it waits for an earlier message of its key |
+//! | `dead` | it is a dead letter, and later messages of its key wait for it |
 
 use std::time::Duration;
 
@@ -7,23 +13,18 @@ use sea_orm::Statement;
 use super::consumer_queue::Queue;
 use crate::{
     SeaOrm,
-    clock::duration_micros,
-    dialect::{Column, Items},
+    db::{
+        clock::duration_micros,
+        dialect::{Column, Items},
+    },
 };
-
-/// How long a message waits for an earlier one of its key, unless it is released: a century.
-pub(super) const BLOCKED: Duration = Duration::MAX;
-/// When a dead message is due that blocks its key: in 36,000 years.
-pub(crate) const DEAD: i64 = 1 << 60;
 
 /// A message that the consumer has read from its queue.
 pub(super) struct Claim<'a> {
     queue: &'a str,
     seq: i64,
-    /// Zero if it waits for an earlier message of its key.
-    deliveries: i64,
-    /// When it is delivered again.
-    due_in: Duration,
+    /// When it is delivered again. `None` if it waits for an earlier message of its key.
+    due_in: Option<Duration>,
     /// See [`chain`](super::ordering::chain). Zero if it has none.
     chain: i64,
 }
@@ -34,8 +35,7 @@ impl<'a> Claim<'a> {
         Self {
             queue: &queue.name,
             seq,
-            deliveries: 1,
-            due_in: queue.ack_wait,
+            due_in: Some(queue.ack_wait),
             chain: 0,
         }
     }
@@ -44,9 +44,7 @@ impl<'a> Claim<'a> {
     pub(super) fn ordered(queue: &'a Queue, seq: i64, chain: Option<i64>, blocked: bool) -> Self {
         let mut claim = Self::delivered(queue, seq);
         claim.chain = chain.unwrap_or_default();
-        if blocked {
-            (claim.deliveries, claim.due_in) = (0, BLOCKED);
-        }
+        claim.due_in = claim.due_in.filter(|_| !blocked);
         claim
     }
 }
@@ -54,7 +52,7 @@ impl<'a> Claim<'a> {
 /// Statements that store claims.
 pub(super) fn claims(store: &SeaOrm, messages: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
-    let due_at = format!("{} + ?", dialect.micros(&store.now()));
+    let due_at = dialect.later(&store.now(), "NULLIF(?, -1)");
     let chained = messages.iter().any(|claim| claim.chain != 0);
     let mut rest = messages;
     let mut statements = Vec::new();
@@ -63,15 +61,17 @@ pub(super) fn claims(store: &SeaOrm, messages: &[Claim<'_>]) -> Vec<Statement> {
         let names = chunk.iter().map(|claim| claim.queue.to_owned());
         let numbers =
             |number: fn(&Claim<'_>) -> i64| Items::Numbers(chunk.iter().map(number).collect());
+        let state = |claim: &Claim<'_>| claim.due_in.map_or("blocked", |_| "active").to_owned();
         let mut columns = vec![
-            Column::new("consumer", Items::Texts(names.collect())),
+            Column::new("queue", Items::Texts(names.collect())),
             Column::new("seq", numbers(|claim| claim.seq)),
             Column::with(
                 "due_at",
                 due_at.as_str(),
-                numbers(|claim| duration_micros(claim.due_in)),
+                numbers(|claim| claim.due_in.map_or(-1, duration_micros)),
             ),
-            Column::new("deliveries", numbers(|claim| claim.deliveries)),
+            Column::new("deliveries", numbers(|claim| claim.due_in.is_some().into())),
+            Column::new("state", Items::Texts(chunk.iter().map(state).collect())),
         ];
         if chained {
             let chains = numbers(|claim| claim.chain);

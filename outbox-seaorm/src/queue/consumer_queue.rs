@@ -7,8 +7,11 @@ use sea_orm::{Statement, Value};
 
 use crate::{
     SeaOrm,
-    dialect::{binds, padded},
-    tables::Table,
+    db::{
+        dialect::{binds, padded},
+        notify::Notification,
+    },
+    schema::tables::Table,
 };
 
 /// The queue of a consumer.
@@ -16,29 +19,29 @@ use crate::{
 pub(super) struct Queue {
     pub(super) store: SeaOrm,
     pub(super) name: Arc<str>,
+    /// The subjects that this process needs in it.
+    pub(super) subjects: Arc<[String]>,
     pub(super) ack_wait: Duration,
     /// Set if the messages of each key are delivered one after the other.
     pub(super) order: Option<DeadKeyPolicy>,
 }
 
 impl Queue {
-    pub(super) fn new(
-        store: &SeaOrm,
-        name: impl Into<Arc<str>>,
-        ack_wait: Duration,
-        order: Option<DeadKeyPolicy>,
-    ) -> Self {
+    /// A queue without the settings of a subscription.
+    pub(super) fn named(store: &SeaOrm, name: impl Into<Arc<str>>) -> Self {
         Self {
             store: store.clone(),
             name: name.into(),
-            ack_wait,
-            order,
+            subjects: Arc::default(),
+            ack_wait: Duration::ZERO,
+            order: None,
         }
     }
 
-    /// The present in microseconds.
-    pub(super) fn now(&self) -> String {
-        self.store.dialect().micros(&self.store.now())
+    /// Tells the subscriptions of all processes that they may have messages.
+    pub(super) fn notify(&self) {
+        self.store.inner.subscriptions.look();
+        self.store.send_notification(Notification::Messages);
     }
 
     pub(super) fn delete(&self, table: &Table, seqs: &[i64]) -> Statement {
@@ -56,7 +59,7 @@ impl Queue {
         let first = seqs.first().copied().unwrap_or_default();
         let last = seqs.last().copied().unwrap_or_default();
         // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
-        let mut condition = "consumer = ? AND seq BETWEEN ? AND ?".to_owned();
+        let mut condition = "queue = ? AND seq BETWEEN ? AND ?".to_owned();
         let mut values = vec![self.name.as_ref().into(), first.into(), last.into()];
         let without_gaps = usize::try_from(last - first).is_ok_and(|span| span < seqs.len());
         if !without_gaps {

@@ -1,6 +1,9 @@
 //! Publishing: messages are stored in the queues of all consumers that want them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use outbox_core::{
     broker::{FailureKind, Origin, PublishFailure, Publisher, Receipt, WireMessage},
@@ -9,22 +12,28 @@ use outbox_core::{
     subject,
 };
 use sea_orm::Statement;
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     claims::{Claim, claims},
     consumer_queue::Queue,
-    consumers::{self, ALL},
-    fetch::counters,
-    message::{STREAM, Stored, Taken, content, nanos, time},
+    head,
+    message::{STREAM, content},
+    source_gate::SourceGate,
+    stored::{Stored, Taken},
+    stream,
 };
 use crate::{
     SeaOrm,
-    batches::Batches,
-    dialect::{Column, Items},
-    hints::News,
-    packet::PacketLimit,
-    system_transaction::SystemTransaction,
+    db::{
+        batches::Batches,
+        clock::moment,
+        dialect::{Column, Items},
+        error::refused,
+        notify::Notification,
+        packet::PacketLimit,
+        system_transaction::SystemTransaction,
+    },
 };
 
 const STORE: &str = "store messages in the queues";
@@ -43,20 +52,16 @@ impl DatabasePublisher {
     pub(super) fn new(store: SeaOrm) -> Self {
         #[cfg(feature = "testing")]
         let tested = store.clone();
+        let gate = Arc::<Mutex<SourceGate>>::default();
         let messages = Batches::new(
             MESSAGES,
             Duration::ZERO,
             move |messages: Vec<WireMessage>| {
-                let store = store.clone();
+                let (store, gate) = (store.clone(), Arc::clone(&gate));
                 async move {
                     let count = messages.len();
-                    match enqueue(&store, &messages).await {
-                        Ok(first) => (first..)
-                            .take(count)
-                            .map(|sequence| Ok(receipt(sequence)))
-                            .collect(),
-                        Err(error) => vec![Err(failure(&error)); count],
-                    }
+                    let results = publish(&store, &mut *gate.lock().await, messages).await;
+                    results.unwrap_or_else(|error| vec![Err(failure(&error)); count])
                 }
             },
         );
@@ -132,47 +137,73 @@ fn failure(error: &StoreError) -> PublishFailure {
     PublishFailure::new(kind, format!("{error}: {}", cause.unwrap_or_default()))
 }
 
-/// Stores messages, and hands them to subscriptions of this process that ask for some. Returns the number of the first one;
-/// the others follow.
-async fn enqueue(store: &SeaOrm, messages: &[WireMessage]) -> Result<i64, StoreError> {
-    let tx = SystemTransaction::begin(store, STORE).await?;
-    let consumers = consumers::all(store, &tx).await?;
-    let all = consumers.iter().find(|consumer| consumer.name == ALL);
-    let (last, now) = all.map_or((0, 0), |all| (all.stored, all.read_at));
-    let first = last + 1;
-    let numbered = || (first..).zip(messages);
+/// Stores the messages that `gate` lets pass. Returns a result for each message.
+async fn publish(
+    store: &SeaOrm,
+    gate: &mut SourceGate,
+    messages: Vec<WireMessage>,
+) -> Result<Vec<Result<Receipt, PublishFailure>>, StoreError> {
+    gate.refresh(store).await?;
+    let passing: Vec<_> = messages
+        .iter()
+        .filter(|message| gate.holder_of(&message.subject).is_none())
+        .collect();
+    let mut sequence = match passing.is_empty() {
+        true => 0,
+        false => enqueue(store, &passing).await?,
+    };
+    let result = |message: &WireMessage| match gate.holder_of(&message.subject) {
+        Some(consumer) => {
+            let why = format!(
+                "the ordered consumer `{consumer}` first gets the earlier events from its other broker. If this lasts, check \
+                 that this broker is available and the consumer is not paused, or stop the runtimes that use this broker"
+            );
+            Err(PublishFailure::new(FailureKind::Unavailable, why))
+        }
+        None => {
+            sequence += 1;
+            Ok(receipt(sequence))
+        }
+    };
+    Ok(messages.iter().map(result).collect())
+}
+
+/// Stores messages, and hands them to subscriptions of this process that ask for some. Returns the number before the first one.
+async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, StoreError> {
+    let (tx, stream) = stream::lock(store, STORE).await?;
+    let queues = head::lock_live(&tx).await?;
+    let numbered = || (stream.last_seq + 1..).zip(messages.iter().copied());
     let copy = |queue, seq, (number, message)| Copy {
         queue,
         seq,
         stream: STREAM,
         number,
-        stored_at: now * 1000,
+        stored_at: moment(stream.read_at),
         message,
     };
-    let mut copies: Vec<_> = numbered().map(|one| copy(ALL, one.0, one)).collect();
-    let stored = last + i64::try_from(messages.len()).unwrap_or_default();
-    let count = i64::try_from(consumers.len()).unwrap_or_default();
-    let mut counters = vec![(ALL, stored, count)];
-    let mut handed = Vec::new();
-    for consumer in consumers.iter().filter(|consumer| consumer.name != ALL) {
-        let wanted = numbered().filter(|(_, message)| consumer.wants(&message.subject));
-        let wanted = (consumer.stored + 1..).zip(wanted);
+    let (mut copies, mut numbers, mut handed) = (Vec::new(), Vec::new(), Vec::new());
+    for queue in &queues {
+        let wanted = numbered().filter(|(_, message)| queue.wants(&message.subject));
+        let wanted = (queue.last_seq + 1..).zip(wanted);
         let mine: Vec<_> = wanted
-            .map(|(seq, one)| copy(&consumer.name, seq, one))
+            .map(|(seq, one)| copy(Some(&queue.name), seq, one))
             .collect();
         let Some(last) = mine.last().map(|copy| copy.seq) else {
             continue;
         };
-        let mut delivered = consumer.delivered;
+        let mut delivered = queue.delivered_seq;
         // Not before messages that wait already.
-        if delivered == consumer.stored
-            && let Some((ready, room)) = store.inner.subscriptions.asking(&consumer.name)
+        if delivered == queue.last_seq
+            && let Some((ready, room)) = store.inner.subscriptions.asking(&queue.name)
             && !ready.ordered
         {
             let mine = mine.get(..room).unwrap_or(&mine);
             delivered += i64::try_from(mine.len()).unwrap_or_default();
             handed.push((
-                Queue::new(store, Arc::clone(&ready.queue), ready.ack_wait, None),
+                Queue {
+                    ack_wait: ready.ack_wait,
+                    ..Queue::named(store, Arc::clone(&ready.queue))
+                },
                 ready,
                 mine.iter()
                     .map(|copy| copy.taken(store))
@@ -180,71 +211,87 @@ async fn enqueue(store: &SeaOrm, messages: &[WireMessage]) -> Result<i64, StoreE
             ));
         }
         copies.extend(mine);
-        counters.push((&consumer.name, last, delivered));
+        numbers.push((queue.name.as_str(), last, delivered));
     }
-    let mut statements = insert(store, &tx, &copies).await?;
+    let in_stream: Vec<_> = numbered().map(|one| copy(None, one.0, one)).collect();
+    let sql = format!(
+        "UPDATE {} SET last_seq = last_seq + ? WHERE singleton = 1",
+        store.tables().stream
+    );
+    let mut statements = insert(&tx, &in_stream).await?;
+    statements.push(store.sql(
+        &sql,
+        vec![i64::try_from(messages.len()).unwrap_or_default().into()],
+    ));
+    statements.extend(insert(&tx, &copies).await?);
     let claimed = handed.iter().flat_map(|(queue, _, messages)| {
         let seqs = messages.iter().map(|(seq, ..)| *seq);
         seqs.map(|seq| Claim::delivered(queue, seq))
     });
     statements.extend(claims(store, &claimed.collect::<Vec<_>>()));
-    statements.push(consumers::set(store, &counters));
+    if !numbers.is_empty() {
+        statements.push(head::set_numbers(store, &numbers));
+    }
     let claimed = Instant::now();
     tx.execute_all(statements).await?;
     tx.commit().await?;
     for (queue, ready, messages) in handed {
         queue.return_soon(ready.add(messages, claimed, false));
     }
-    if counters
-        .iter()
-        .any(|(queue, stored, delivered)| *queue != ALL && delivered < stored)
-    {
+    if numbers.iter().any(|(_, last, delivered)| delivered < last) {
         store.inner.subscriptions.look();
-        store.tell(News::Messages);
+        store.send_notification(Notification::Messages);
     }
-    Ok(first)
+    Ok(stream.last_seq)
 }
 
 /// Adds messages of another broker to the queue of one consumer, in this order. Renews the lease, and fails if it was lost.
 pub(crate) async fn add(
     store: &SeaOrm,
     queue: &str,
-    messages: &[(&WireMessage, &Origin)],
+    messages: &[(WireMessage, Origin)],
     lease: &Lease,
+    caught_up: bool,
 ) -> Result<(), StoreError> {
-    let tx = SystemTransaction::fenced(store, STORE, lease).await?;
-    let (stored, delivered) = counters(store, &tx, queue).await?;
-    let copies: Vec<_> = (stored + 1..)
+    let tx = SystemTransaction::fenced_with(store, STORE, lease, caught_up).await?;
+    let Some(head) = head::lock(&tx, queue).await? else {
+        tx.rollback().await;
+        let message = format!("the queue `{queue}` was deleted, and is created again");
+        return Err(refused(StoreErrorKind::Other, STORE, message));
+    };
+    let copies: Vec<_> = (head.last_seq + 1..)
         .zip(messages)
         .map(|(seq, (message, origin))| Copy {
-            queue,
+            queue: Some(queue),
             seq,
             stream: &origin.stream,
             number: origin.sequence.try_into().unwrap_or(i64::MAX),
-            stored_at: nanos(origin.stored_at),
+            stored_at: origin.stored_at,
             message,
         })
         .collect();
-    let last = copies.last().map_or(stored, |copy| copy.seq);
-    let mut statements = insert(store, &tx, &copies).await?;
-    statements.push(consumers::set(store, &[(queue, last, delivered)]));
+    let last = copies.last().map_or(head.last_seq, |copy| copy.seq);
+    let mut statements = insert(&tx, &copies).await?;
+    statements.push(head::set_numbers(
+        store,
+        &[(queue, last, head.delivered_seq)],
+    ));
     tx.execute_all(statements).await?;
     tx.commit().await?;
     store.inner.subscriptions.look();
-    store.tell(News::Messages);
+    store.send_notification(Notification::Messages);
     Ok(())
 }
 
-/// A message in a queue.
+/// A message in a queue, or in the stream.
 struct Copy<'a> {
-    queue: &'a str,
+    queue: Option<&'a str>,
     /// Its number there.
     seq: i64,
     stream: &'a str,
     /// Its number in the stream.
     number: i64,
-    /// In nanoseconds since 1970.
-    stored_at: i64,
+    stored_at: SystemTime,
     message: &'a WireMessage,
 }
 
@@ -256,7 +303,7 @@ impl Copy<'_> {
             origin: Origin {
                 stream: self.stream.to_owned(),
                 sequence: self.number.try_into().unwrap_or_default(),
-                stored_at: time(self.stored_at),
+                stored_at: self.stored_at,
             },
             replays: 0,
         };
@@ -264,18 +311,18 @@ impl Copy<'_> {
     }
 }
 
-/// Inserts messages into their queues. The last statement is returned, to be run together with others.
+/// Inserts messages into their queues, or all into the stream. The last statement is returned, to be run together with others.
 async fn insert(
-    store: &SeaOrm,
     tx: &SystemTransaction<'_>,
     mut copies: &[Copy<'_>],
 ) -> Result<Vec<Statement>, StoreError> {
+    let store = tx.store;
     let size = |copy: &Copy<'_>| {
         let message = copy.message;
         message.payload.len()
             + message.headers.size()
             + message.subject.len()
-            + copy.queue.len()
+            + copy.queue.map_or(0, str::len)
             + copy.stream.len()
             + 200
     };
@@ -291,20 +338,28 @@ async fn insert(
         });
         let count = store.dialect().chunk(fit.count().max(1));
         let (chunk, rest) = copies.split_at(count);
-        let messages: Vec<_> = chunk.iter().map(|copy| copy.message).collect();
+        let messages: Vec<_> = chunk
+            .iter()
+            .map(|copy| (copy.message, copy.stored_at))
+            .collect();
         let texts = |text: fn(&Copy<'_>) -> String| Items::Texts(chunk.iter().map(text).collect());
         let numbers =
             |number: fn(&Copy<'_>) -> i64| Items::Numbers(chunk.iter().map(number).collect());
-        let mut columns = content(&messages);
-        columns.extend([
-            Column::new("consumer", texts(|copy| copy.queue.to_owned())),
-            Column::new("seq", numbers(|copy| copy.seq)),
-            Column::new("origin_stream", texts(|copy| copy.stream.to_owned())),
-            Column::new("origin_seq", numbers(|copy| copy.number)),
-            Column::new("stored_at", numbers(|copy| copy.stored_at)),
-            Column::constant("replays", "0"),
-        ]);
-        let table = &store.tables().queue_message;
+        let mut columns = content(store, &messages);
+        columns.push(Column::new("seq", numbers(|copy| copy.seq)));
+        let mut table = &store.tables().stream_message;
+        if chunk.iter().any(|copy| copy.queue.is_some()) {
+            table = &store.tables().queue_message;
+            columns.extend([
+                Column::new(
+                    "queue",
+                    texts(|copy| copy.queue.unwrap_or_default().to_owned()),
+                ),
+                Column::new("origin_stream", texts(|copy| copy.stream.to_owned())),
+                Column::new("origin_seq", numbers(|copy| copy.number)),
+                Column::constant("replays", "0"),
+            ]);
+        }
         last = vec![store.dialect().insert(table, &columns, count)];
         copies = rest;
     }

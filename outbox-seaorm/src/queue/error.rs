@@ -5,7 +5,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
 };
 
-pub(super) fn broker_error(error: StoreError) -> BrokerError {
+pub(crate) fn broker_error(error: StoreError) -> BrokerError {
     let kind = match error.kind() {
         StoreErrorKind::Unavailable | StoreErrorKind::Busy | StoreErrorKind::CommitUnknown => {
             BrokerErrorKind::Unavailable

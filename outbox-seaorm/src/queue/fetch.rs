@@ -2,21 +2,21 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use outbox_core::{broker::Pending, error::StoreError};
-use sea_orm::Value;
+use outbox_core::error::{StoreError, StoreErrorKind};
 use tokio::time::Instant;
 
 use super::{
-    claims::{Claim, DEAD, claims},
+    backfill,
+    claims::{Claim, claims},
     consumer_queue::Queue,
-    consumers::{self, locked},
-    message::{self, Taken, WIDTH},
-    ordering,
+    head::{self, Head, State},
+    message, ordering,
+    stored::Taken,
+    watermark::low_due_at,
 };
-use crate::{
-    SeaOrm,
+use crate::db::{
     clock::{duration_micros, to_duration},
-    rows,
+    error::refused,
     system_transaction::SystemTransaction,
 };
 
@@ -39,29 +39,26 @@ pub(super) struct Fetched {
     pub(super) due_in: Option<Duration>,
 }
 
-/// What a queue has.
-struct State {
-    delivered: i64,
-    waiting: i64,
-    due_in: Option<Duration>,
-}
-
 /// Fetches up to `demand` messages, or up to `ahead` if many wait.
 pub(super) async fn fetch(
     queue: &Queue,
     demand: usize,
     ahead: usize,
 ) -> Result<Fetched, StoreError> {
-    let State {
-        delivered,
-        waiting,
-        due_in,
-    } = look(queue).await?;
+    let (mut head, mut due_in) = look(queue).await?;
+    if head.state == State::Rewinding
+        || head.state == State::Backfilling && head.last_seq - head.delivered_seq < backfill::PAGE
+    {
+        backfill::step(&queue.store, &queue.name).await?;
+        (head, due_in) = look(queue).await?;
+    }
+    let (delivered, waiting) = (head.delivered_seq, head.last_seq - head.delivered_seq);
+    let is_backfilling = head.state != State::Live;
     if waiting <= 0 && due_in.is_none_or(|due| !due.is_zero()) {
         return Ok(Fetched {
             messages: Vec::new(),
             claimed: Instant::now(),
-            more: false,
+            more: is_backfilling,
             due_in,
         });
     }
@@ -76,58 +73,41 @@ pub(super) async fn fetch(
     Ok(Fetched {
         messages,
         claimed,
-        more: waiting > limit,
+        more: waiting > limit || is_backfilling,
         due_in,
     })
 }
 
-async fn look(queue: &Queue) -> Result<State, StoreError> {
-    let tables = queue.store.tables();
+/// Reads the queue's row, and how long it is until a claim is due.
+async fn look(queue: &Queue) -> Result<(Head, Option<Duration>), StoreError> {
+    let (store, tables) = (&queue.store, queue.store.tables());
     let sql = format!(
-        "SELECT delivered, q.stored - delivered, (SELECT MIN(due_at) FROM {} AS c WHERE c.consumer = q.name) - {} \
-         FROM {} AS q WHERE name = ?",
+        "SELECT {}, {} AS read_at, (\
+           SELECT {} FROM {} WHERE queue = ? AND state = 'active' AND due_at >= {} ORDER BY due_at LIMIT 1\
+         ) AS first_due FROM {} WHERE name = ?",
+        head::COLUMNS,
+        store.dialect().micros(&store.now()),
+        store.dialect().micros("due_at"),
         tables.queue_claim,
-        queue.now(),
-        tables.queue_consumer
+        low_due_at(store),
+        tables.queue
     );
-    let found = queue
-        .store
-        .query(
-            LOOK,
-            queue.store.sql(&sql, vec![queue.name.as_ref().into()]),
-        )
-        .await?;
-    let number = |index| found.first().and_then(|row| rows::int(row, index));
-    Ok(State {
-        delivered: number(0).unwrap_or_default(),
-        waiting: number(1).unwrap_or_default(),
-        due_in: number(2).map(to_duration),
-    })
-}
-
-/// How many messages of a queue wait, and how many are delivered and not settled.
-pub(super) async fn pending(queue: &Queue) -> Result<Pending, StoreError> {
-    let tables = queue.store.tables();
-    let sql = format!(
-        "SELECT q.stored - delivered, (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name), \
-         (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND deliveries = 0), \
-         (SELECT COUNT(*) FROM {claims} AS c WHERE c.consumer = q.name AND due_at = {DEAD}) FROM {} AS q WHERE name = ?",
-        tables.queue_consumer,
-        claims = tables.queue_claim,
-    );
-    let statement = queue.store.sql(&sql, vec![queue.name.as_ref().into()]);
-    let found = queue.store.query(LOOK, statement).await?;
-    let count = |index| {
-        let count = found.first().and_then(|row| rows::int(row, index));
-        u64::try_from(count.unwrap_or_default()).unwrap_or_default()
-    };
-    // Messages that wait for others of their key have a claim, and are not delivered.
-    let blocked = count(2);
-    Ok(Pending {
-        waiting: count(0) + blocked,
-        unsettled: count(1).saturating_sub(blocked),
-        blocked_keys: count(3),
-        paused_for: None,
+    let name = queue.name.as_ref();
+    let found = store.fetch_one(LOOK, store.sql(&sql, vec![name.into(); 3]), |row| {
+        let (now, due) = (
+            row.get::<i64>("read_at")?,
+            row.get::<Option<i64>>("first_due")?,
+        );
+        Ok((Head::read(row)?, due.map(|due| to_duration(due - now))))
+    });
+    let found = found
+        .await?
+        .filter(|(head, _)| head.has_all(&queue.subjects));
+    // The runtime then subscribes again.
+    found.ok_or_else(|| {
+        let message =
+            format!("the queue `{name}` or one of its subjects was removed, and is added again");
+        refused(StoreErrorKind::Other, LOOK, message)
     })
 }
 
@@ -137,40 +117,41 @@ async fn take(queue: &Queue, limit: i64) -> Result<(Vec<Taken>, Instant), StoreE
     let tables = store.tables();
     // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
-    let claimed = Instant::now();
     let _in_flight = store.inner.in_flight.clone();
-    let skip = if locked(store).is_empty() {
-        ""
-    } else {
-        " FOR UPDATE SKIP LOCKED"
+    let head = head::lock(&tx, name).await?;
+    let claimed = Instant::now();
+    // A claim that is being settled is not waited for.
+    let skip = match store.dialect().for_update() {
+        "" => "",
+        _ => " FOR UPDATE SKIP LOCKED",
     };
     let sql = format!(
-        "SELECT seq, deliveries FROM {} WHERE consumer = ? AND due_at <= (SELECT {now}) ORDER BY due_at LIMIT ?{skip}",
+        "SELECT seq, deliveries FROM {} WHERE queue = ? AND state = 'active' AND due_at >= {} AND due_at <= {} \
+         ORDER BY due_at LIMIT ?{skip}",
         tables.queue_claim,
-        now = queue.now()
+        low_due_at(store),
+        store.statement_time()
     );
-    let due = tx
-        .query(store.sql(&sql, vec![name.into(), limit.into()]))
-        .await?;
-    let count = |row, index| rows::int(row, index).unwrap_or_default();
-    let mut deliveries: HashMap<i64, i64> = due
-        .iter()
-        .map(|row| (count(row, 0), count(row, 1) + 1))
-        .collect();
+    let due = tx.fetch(
+        store.sql(&sql, vec![name.into(), name.into(), limit.into()]),
+        |row| Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1)),
+    );
+    let mut deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();
     if !deliveries.is_empty() {
         let seqs: Vec<_> = deliveries.keys().copied().collect();
         let (these, values) = queue.these(&seqs);
         let sql = format!(
-            "UPDATE {} SET deliveries = deliveries + 1, due_at = {} + {} WHERE {these}",
+            "UPDATE {} SET deliveries = deliveries + 1, due_at = {} WHERE {these}",
             tables.queue_claim,
-            queue.now(),
-            duration_micros(queue.ack_wait)
+            store
+                .dialect()
+                .later(&store.now(), &duration_micros(queue.ack_wait).to_string())
         );
         tx.execute(store.sql(&sql, values)).await?;
     }
     let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
-    if room > 0 {
-        let new = advance(queue, &tx, room).await?;
+    if let Some(head) = head.filter(|head| room > 0 && head.state != State::Rewinding) {
+        let new = advance(queue, &tx, &head, room).await?;
         deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
     }
     tx.commit().await?;
@@ -182,7 +163,7 @@ async fn take(queue: &Queue, limit: i64) -> Result<(Vec<Taken>, Instant), StoreE
 async fn are_small(queue: &Queue, delivered: i64, count: i64) -> Result<bool, StoreError> {
     // Numbers, and no join: PostgreSQL could read the whole queue to find them.
     let sql = format!(
-        "SELECT COUNT(*) FROM {} WHERE consumer = ? AND seq BETWEEN ? AND ? AND LENGTH(payload) > {SMALL}",
+        "SELECT COUNT(*) AS large FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? AND LENGTH(payload) > {SMALL}",
         queue.store.tables().queue_message
     );
     let values = vec![
@@ -191,34 +172,21 @@ async fn are_small(queue: &Queue, delivered: i64, count: i64) -> Result<bool, St
         (delivered + count).into(),
     ];
     let statement = queue.store.sql(&sql, values);
-    let large = queue.store.query(FETCH, statement).await?;
-    Ok(large.first().and_then(|row| rows::int(row, 0)) == Some(0))
-}
-
-/// Locks a consumer. Returns the numbers of its last message, and of the last one that was delivered.
-pub(super) async fn counters(
-    store: &SeaOrm,
-    tx: &SystemTransaction<'_>,
-    name: &str,
-) -> Result<(i64, i64), StoreError> {
-    let sql = format!(
-        "SELECT q.stored, delivered FROM {} AS q WHERE name = ?{}",
-        store.tables().queue_consumer,
-        locked(store)
-    );
-    let found = tx.query(store.sql(&sql, vec![name.into()])).await?;
-    let number = |index| found.first().and_then(|row| rows::int(row, index));
-    Ok((number(0).unwrap_or_default(), number(1).unwrap_or_default()))
+    let large = queue
+        .store
+        .fetch_one(FETCH, statement, |row| row.get::<u64>("large"));
+    Ok(large.await? == Some(0))
 }
 
 /// Claims up to `room` new messages, and returns the numbers of those that can be delivered.
 async fn advance(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
+    head: &Head,
     room: i64,
 ) -> Result<Vec<i64>, StoreError> {
     let store = &queue.store;
-    let (stored, delivered) = counters(store, tx, &queue.name).await?;
+    let (stored, delivered) = (head.last_seq, head.delivered_seq);
     let new = if queue.order.is_some() {
         ordering::advance(queue, tx, room, delivered, stored).await?
     } else {
@@ -233,7 +201,7 @@ async fn advance(
     };
     if new.last > delivered {
         let mut statements = new.claims;
-        statements.push(consumers::set(store, &[(&queue.name, stored, new.last)]));
+        statements.push(head::set_numbers(store, &[(&queue.name, stored, new.last)]));
         tx.execute_all(statements).await?;
     }
     Ok(new.free)
@@ -252,23 +220,20 @@ pub(super) async fn read(
     let (these, values) = queue.these(&seqs);
     let sql = format!(
         "SELECT {}, seq FROM {} WHERE {these} ORDER BY seq",
-        message::COLUMNS,
+        message::columns(store),
         tables.queue_message,
     );
-    let found = store.query(FETCH, store.sql(&sql, values)).await?;
-    let taken: Vec<Taken> = found
-        .iter()
-        .map(|row| {
-            let seq = rows::int(row, WIDTH).unwrap_or_default();
-            let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
-            (
-                seq,
-                deliveries.try_into().unwrap_or(1),
-                message::read(row, 0),
-                store.inner.in_flight.clone(),
-            )
-        })
-        .collect();
+    let taken = store.fetch(FETCH, store.sql(&sql, values), |row| {
+        let seq = row.get("seq")?;
+        let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
+        Ok((
+            seq,
+            deliveries.try_into().unwrap_or(1),
+            message::read(row)?,
+            store.inner.in_flight.clone(),
+        ))
+    });
+    let taken: Vec<Taken> = taken.await?;
     let gone = seqs
         .into_iter()
         .filter(|seq| taken.iter().all(|(taken, ..)| taken != seq));
@@ -278,27 +243,10 @@ pub(super) async fn read(
         let (claims, (these, values)) = (&tables.queue_claim, queue.these(&gone));
         let sql = format!(
             "DELETE FROM {claims} WHERE {these} AND NOT EXISTS (\
-               SELECT 1 FROM {} AS m WHERE m.consumer = {claims}.consumer AND m.seq = {claims}.seq)",
+               SELECT 1 FROM {} AS m WHERE m.queue = {claims}.queue AND m.seq = {claims}.seq)",
             tables.queue_message
         );
         store.execute(FETCH, store.sql(&sql, values)).await?;
     }
     Ok(taken)
-}
-
-/// The age of the oldest message that is not settled.
-pub(super) async fn oldest(store: &SeaOrm, queue: &str) -> Result<Option<Duration>, StoreError> {
-    let tables = store.tables();
-    let sql = format!(
-        "SELECT {} * 1000 - stored_at FROM {} WHERE consumer = ? ORDER BY seq LIMIT 1",
-        store.dialect().micros(&store.now()),
-        tables.queue_message
-    );
-    let found = store
-        .query(LOOK, store.sql(&sql, vec![Value::from(queue)]))
-        .await?;
-    Ok(found
-        .first()
-        .and_then(|row| rows::int(row, 0))
-        .map(|nanos| to_duration(nanos / 1000)))
 }

@@ -1,44 +1,32 @@
 //! Messages as rows.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use bytes::Bytes;
 use outbox_core::{
     Headers,
     broker::{Origin, WireMessage},
 };
-use sea_orm::QueryResult;
+use sea_orm::DbErr;
 use uuid::Uuid;
 
+use super::stored::Stored;
 use crate::{
-    dialect::{Column, Items},
-    in_flight::InFlight,
-    rows,
+    SeaOrm,
+    db::{
+        clock::time_micros,
+        dialect::{Column, Items, literal},
+        rows::Row,
+    },
 };
 
 /// The name of the broker's one stream.
 pub(super) const STREAM: &str = "database";
 
-/// The columns of a message, in the order in which they are read and written.
-pub(super) const COLUMNS: &str =
-    "message_id, subject, headers, payload, origin_stream, origin_seq, stored_at, replays";
-/// How many they are.
-pub(super) const WIDTH: usize = 8;
+/// The columns that the stream, the queues and the dead letters have in common.
+pub(super) const CONTENT: &str = "message_id, subject, headers, payload, stored_at";
 
-/// A message and where it comes from.
-#[derive(Debug, Clone)]
-pub(super) struct Stored {
-    pub(super) message: WireMessage,
-    pub(super) origin: Origin,
-    /// Zero if it is no replay.
-    pub(super) replays: u32,
-}
-
-/// A message with its number in a queue, and how often it was delivered.
-pub(super) type Taken = (i64, u64, Stored, InFlight);
-
-/// Headers, one a line. PostgreSQL has no NUL character in texts.
-fn lines(headers: &Headers) -> String {
+/// Headers, one per line. PostgreSQL has no NUL character in texts.
+pub(super) fn lines(headers: &Headers) -> String {
     let line = |(name, value): (&str, &str)| format!("{name}: {value}\n");
     headers
         .iter()
@@ -54,64 +42,62 @@ pub(super) fn headers(lines: &str) -> Headers {
         .collect()
 }
 
-/// Nanoseconds since 1970.
-pub(crate) fn nanos(time: SystemTime) -> i64 {
-    let since = time
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-}
-
-pub(super) fn time(nanos: i64) -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos.try_into().unwrap_or_default())
-}
-
-/// The columns of a message without its origin.
-pub(super) fn content(messages: &[&WireMessage]) -> Vec<Column> {
-    let id = |message: &WireMessage| message.id.unwrap_or_default();
-    let text = |text: fn(&WireMessage) -> String| {
-        Items::Texts(messages.iter().map(|message| text(message)).collect())
-    };
+/// The values of [`CONTENT`].
+pub(super) fn content(store: &SeaOrm, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
+    let times = messages
+        .iter()
+        .map(|(_, stored_at)| time_micros(*stored_at));
+    let messages = messages.iter().map(|(message, _)| *message);
+    let text =
+        |text: fn(&WireMessage) -> String| Items::Texts(messages.clone().map(text).collect());
+    let ids = messages
+        .clone()
+        .map(|message| message.id.unwrap_or_default());
+    let id = format!(
+        "NULLIF(?, {})",
+        literal::id(store.dialect().backend(), Uuid::nil())
+    );
+    let payloads = messages.clone().map(|message| message.payload.to_vec());
     vec![
-        Column::new(
-            "message_id",
-            Items::Ids(messages.iter().map(|message| id(message)).collect()),
-        ),
+        Column::with("message_id", id, Items::Ids(ids.collect())),
         Column::new("subject", text(|message| message.subject.clone())),
         Column::new("headers", text(|message| lines(&message.headers))),
-        Column::new(
-            "payload",
-            Items::Bytes(
-                messages
-                    .iter()
-                    .map(|message| message.payload.to_vec())
-                    .collect(),
-            ),
+        Column::new("payload", Items::Bytes(payloads.collect())),
+        Column::with(
+            "stored_at",
+            store.time_parameter(),
+            Items::Numbers(times.collect()),
         ),
     ]
 }
 
-/// Reads [`COLUMNS`] from `at` on.
-pub(super) fn read(row: &QueryResult, at: usize) -> Stored {
-    let text = |index| rows::text(row, at + index).unwrap_or_default();
-    Stored {
+/// The columns for [`read`] in a queue or in the dead letters.
+pub(super) fn columns(store: &SeaOrm) -> String {
+    let stored = store.dialect().micros("stored_at");
+    format!(
+        "message_id, subject, headers, payload, origin_stream, origin_seq, replays, {stored} AS stored_micros"
+    )
+}
+
+/// The same in the stream.
+pub(super) fn stream_columns(store: &SeaOrm) -> String {
+    let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq, 0 AS replays");
+    columns(store).replace("origin_stream, origin_seq, replays", &origin)
+}
+
+pub(super) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
+    Ok(Stored {
         message: WireMessage {
-            id: Some(rows::id(row, at)).filter(|id: &Uuid| !id.is_nil()),
-            subject: text(1),
-            headers: headers(&text(2)),
-            payload: Bytes::from(rows::bytes(row, at + 3)),
+            id: row.get("message_id")?,
+            subject: row.get("subject")?,
+            headers: headers(&row.get::<String>("headers")?),
+            payload: row.get("payload")?,
         },
         origin: Origin {
-            stream: rows::text(row, at + 4).unwrap_or_else(|| STREAM.to_owned()),
-            sequence: rows::int(row, at + 5)
-                .unwrap_or_default()
-                .try_into()
-                .unwrap_or_default(),
-            stored_at: time(rows::int(row, at + 6).unwrap_or_default()),
+            stream: row.get("origin_stream")?,
+            sequence: row.get("origin_seq")?,
+            stored_at: row.get("stored_micros")?,
         },
-        replays: rows::int(row, at + 7)
-            .unwrap_or_default()
-            .try_into()
-            .unwrap_or_default(),
-    }
+        replays: row.get("replays")?,
+    })
 }

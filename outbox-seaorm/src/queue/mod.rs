@@ -2,16 +2,20 @@
 //!
 //! | table | a row is |
 //! |---|---|
-//! | `queue_consumer` | a consumer: its subjects, the number of its last message, and that of the last one delivered |
-//! | `queue_message` | a message in the queue of one consumer. Each queue counts from 1 without gaps. The queue with the empty name has all messages within the retention, for consumers that are added later |
-//! | `queue_claim` | a message that is delivered and not settled: how often, and when it is delivered again |
-//! | `queue_dead` | a dead letter |
+//! | `outbox_stream` | the counter of the stream |
+//! | `outbox_stream_message` | a message within the retention, for consumers and handlers that are added later |
+//! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last one delivered |
+//! | `outbox_queue_backfill` | how far the stream is copied for one subject of a queue |
+//! | `outbox_queue_message` | a message in one queue. Each queue counts without gaps |
+//! | `outbox_queue_claim` | a message that was read and is not settled: its state, and when it is delivered again |
+//! | `outbox_dead_letter` | a dead letter |
 //!
-//! In the row of the empty name, `delivered` is the number of rows in `queue_consumer`.
-//!
-//! Numbers are given under a lock on the consumer's row, so they become visible in order, and reading from the last
+//! Numbers are given under a lock on the queue's row, so they become visible in order, and reading from the last
 //! delivered number on misses nothing.
+//!
+//! All transactions lock in this order: lease, stream, queues by name, dead letter, messages, claims.
 
+mod backfill;
 mod claims;
 mod consumer_queue;
 mod consumers;
@@ -19,30 +23,43 @@ mod dead_letters;
 mod enqueue;
 mod error;
 mod fetch;
+mod head;
+pub(crate) mod in_flight;
 mod message;
 mod ordering;
+mod progress;
 mod ready;
+mod repair;
+mod resolve;
 mod retention;
 mod search;
 mod settle;
+mod source_gate;
+mod stored;
+mod stream;
 mod subscription;
+mod watermark;
 
 use std::time::Duration;
 
-use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, ConsumerProgress, ConsumerSpec, DeadLetter, DeadLetterBroker,
-    FoundMessage, PublishingBroker, SubscribingBroker, Wanted,
+use outbox_core::{
+    broker::{
+        BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
+        DeadLetterBroker, FoundMessage, Owner, PublishingBroker, SubscribingBroker, Wanted,
+    },
+    error::StoreError,
+    store::Store,
 };
 
 #[cfg(feature = "testing")]
-pub(crate) use self::{claims::DEAD, search::all};
-use self::{consumer_queue::Queue, consumers::replays, error::broker_error};
-pub(crate) use self::{
-    consumers::locked, enqueue::add, message::nanos, ordering::hash, ready::Subscriptions,
-    retention::delete_old,
-};
+pub(crate) use self::search::all;
+use self::{consumer_queue::Queue, head::replays_of};
 pub use self::{
     enqueue::DatabasePublisher, settle::DatabaseDelivery, subscription::DatabaseSubscription,
+};
+pub(crate) use self::{
+    enqueue::add, error::broker_error, ready::Subscriptions, retention::delete_old,
+    source_gate::transfer_lease,
 };
 use crate::SeaOrm;
 
@@ -66,9 +83,15 @@ impl DatabaseBroker {
 
     /// Whether this consumer has a queue.
     pub(crate) async fn knows(&self, consumer: &str) -> Result<bool, BrokerError> {
-        let subjects = consumers::subjects(&self.store, consumer).await;
-        Ok(subjects.map_err(broker_error)?.is_some())
+        let head = head::get(&self.store, &self.store.service.qualify(consumer)).await;
+        Ok(head.map_err(broker_error)?.is_some())
     }
+}
+
+/// Whether a queue still copies older messages from the stream.
+pub(crate) async fn is_backfilling(store: &SeaOrm, queue: &str) -> Result<bool, StoreError> {
+    let head = head::get(store, queue).await?;
+    Ok(head.is_some_and(|head| head.state != head::State::Live))
 }
 
 impl PublishingBroker for DatabaseBroker {
@@ -77,10 +100,18 @@ impl PublishingBroker for DatabaseBroker {
     async fn publisher(&self) -> Result<DatabasePublisher, BrokerError> {
         Ok(DatabasePublisher::new(self.store.clone()))
     }
+
+    fn describe(&self) -> BrokerInfo {
+        BrokerInfo::new(source_gate::KIND)
+    }
 }
 
 impl SubscribingBroker for DatabaseBroker {
     type Subscription = DatabaseSubscription;
+
+    fn owned_by(&self, owner: &Owner) -> Self {
+        Self::new(self.store.for_service(&owner.service))
+    }
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<DatabaseSubscription, BrokerError> {
         if spec.name.is_empty() || spec.name.contains('/') {
@@ -90,11 +121,27 @@ impl SubscribingBroker for DatabaseBroker {
             );
             return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
         }
-        consumers::register(&self.store, &spec.name, &spec.subjects, spec.start)
+        consumers::register(&self.store, spec)
             .await
             .map_err(broker_error)?;
-        let queue = Queue::new(&self.store, spec.name.as_str(), spec.ack_wait, spec.order);
+        let queue = Queue {
+            ack_wait: spec.ack_wait,
+            order: spec.order,
+            subjects: spec.subjects.as_slice().into(),
+            ..Queue::named(&self.store, self.store.service.qualify(&spec.name))
+        };
         Ok(DatabaseSubscription::new(queue, POLL))
+    }
+
+    async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
+        let unsubscribed = consumers::unsubscribe(&self.store, spec, subject).await;
+        unsubscribed.map_err(broker_error)
+    }
+
+    async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
+        consumers::remove(&self.store, name)
+            .await
+            .map_err(broker_error)
     }
 
     fn keeps_order(&self) -> bool {
@@ -102,7 +149,7 @@ impl SubscribingBroker for DatabaseBroker {
     }
 
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
-        let progress = consumers::progress(&self.store).await;
+        let progress = progress::of_consumers(&self.store).await;
         progress.map_err(broker_error)
     }
 
@@ -118,9 +165,10 @@ impl SubscribingBroker for DatabaseBroker {
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
         let mut oldest = None;
-        for queue in [spec.name.clone(), replays(&spec.name)] {
-            let age = fetch::oldest(&self.store, &queue).await;
-            oldest = oldest.max(age.map_err(broker_error)?);
+        let own = self.store.service.qualify(&spec.name);
+        for queue in [replays_of(&own), own] {
+            let progress = progress::of(&Queue::named(&self.store, queue)).await;
+            oldest = oldest.max(progress.map_err(broker_error)?.oldest);
         }
         Ok(oldest)
     }
@@ -131,11 +179,11 @@ impl DeadLetterBroker for DatabaseBroker {
         &self,
         spec: &ConsumerSpec,
     ) -> Result<DatabaseSubscription, BrokerError> {
-        let queue = replays(&spec.name);
-        consumers::register(&self.store, &queue, &[], spec.start)
-            .await
-            .map_err(broker_error)?;
-        let queue = Queue::new(&self.store, queue, spec.ack_wait, None);
+        let name = consumers::register_replays(&self.store, &spec.name).await;
+        let queue = Queue {
+            ack_wait: spec.ack_wait,
+            ..Queue::named(&self.store, name.map_err(broker_error)?)
+        };
         Ok(DatabaseSubscription::new(queue, POLL_REPLAYS))
     }
 
@@ -186,17 +234,17 @@ impl DeadLetterBroker for DatabaseBroker {
     }
 
     async fn release_key(&self, number: u64) -> Result<bool, BrokerError> {
-        let released = dead_letters::release(&self.store, number).await;
+        let released = resolve::release(&self.store, number).await;
         released.map_err(broker_error)
     }
 
     async fn replay(&self, number: u64) -> Result<bool, BrokerError> {
-        let replayed = dead_letters::replay(&self.store, number).await;
+        let replayed = resolve::replay(&self.store, number).await;
         replayed.map_err(broker_error)
     }
 
     async fn discard(&self, number: u64) -> Result<bool, BrokerError> {
-        let discarded = dead_letters::discard(&self.store, number).await;
+        let discarded = resolve::discard(&self.store, number).await;
         discarded.map_err(broker_error)
     }
 }

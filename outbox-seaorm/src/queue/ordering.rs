@@ -1,10 +1,10 @@
 //! The order of keys: an ordered consumer gets one message of each ordering key at a time.
 //!
 //! The messages of a key form a chain. When the consumer reads a message, its claim records the chain. The first message of a
-//! chain is delivered. The others are blocked: their claims are due in a century. When a message is settled, the next one of
+//! chain is delivered. The others are blocked. When a message is settled, the next one of
 //! its chain is released.
 //!
-//! Blocking and releasing lock the consumer's row, so neither misses what the other one does.
+//! Blocking and releasing lock the queue's row, so neither misses what the other one does.
 
 use std::collections::HashSet;
 
@@ -15,8 +15,9 @@ use super::{
     claims::{Claim, claims},
     consumer_queue::Queue,
     message,
+    watermark::low_seq,
 };
-use crate::{dialect::Items, rows, system_transaction::SystemTransaction};
+use crate::db::{dialect::Items, system_transaction::SystemTransaction};
 
 const RELEASE: &str = "release messages that wait for their key";
 /// How many messages are looked through with one transaction, if most of them are blocked.
@@ -28,7 +29,7 @@ pub(super) fn chain(consumer: &str, message: &WireMessage) -> Option<i64> {
 }
 
 /// FNV-1a. All builds have to find the same number.
-pub(crate) fn hash(texts: &[&str]) -> u64 {
+fn hash(texts: &[&str]) -> u64 {
     let bytes = texts.iter().flat_map(|text| text.bytes().chain([0]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -46,7 +47,7 @@ pub(super) struct Advance {
 }
 
 /// Looks for up to `room` messages after `delivered` that can be delivered, and blocks those between them that cannot. The
-/// consumer's row is locked.
+/// queue's row is locked.
 pub(super) async fn advance(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -56,7 +57,7 @@ pub(super) async fn advance(
 ) -> Result<Advance, StoreError> {
     let name = queue.name.as_ref();
     let sql = format!(
-        "SELECT seq, headers FROM {} WHERE consumer = ? AND seq BETWEEN ? AND ? ORDER BY seq",
+        "SELECT seq, headers FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
         queue.store.tables().queue_message
     );
     let room = usize::try_from(room).unwrap_or_default();
@@ -68,16 +69,14 @@ pub(super) async fn advance(
         let missing = i64::try_from(room - free.len()).unwrap_or(LOOK);
         let to = end.min(last + missing.max(last - delivered));
         let values = vec![name.into(), (last + 1).into(), to.into()];
-        let found = tx.query(queue.store.sql(&sql, values)).await?;
-        let chained = |row| {
-            let headers = message::headers(&rows::text(row, 1).unwrap_or_default());
+        let messages = tx.fetch(queue.store.sql(&sql, values), |row| {
             let message = WireMessage {
-                headers,
+                headers: message::headers(&row.get::<String>("headers")?),
                 ..WireMessage::default()
             };
-            (rows::int(row, 0).unwrap_or_default(), chain(name, &message))
-        };
-        let messages: Vec<(i64, Option<i64>)> = found.iter().map(chained).collect();
+            Ok((row.get::<i64>("seq")?, chain(name, &message)))
+        });
+        let messages = messages.await?;
         let chains = messages.iter().filter_map(|(_, chain)| *chain).collect();
         taken.extend(not_empty(queue, tx, chains).await?);
         last = to;
@@ -109,16 +108,18 @@ async fn not_empty(
     if chains.is_empty() {
         return Ok(chains);
     }
-    let (these, values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    values.push(queue.name.as_ref().into());
     let sql = format!(
-        "SELECT r.a FROM {these} WHERE EXISTS (SELECT 1 FROM {} AS c WHERE c.chain = r.a)",
-        queue.store.tables().queue_claim
+        "SELECT r.a AS chain FROM {these} WHERE EXISTS (SELECT 1 FROM {} AS c WHERE c.chain = r.a AND c.seq >= {})",
+        queue.store.tables().queue_claim,
+        low_seq(&queue.store)
     );
-    let found = tx.query(queue.store.sql(&sql, values)).await?;
-    Ok(found.iter().filter_map(|row| rows::int(row, 0)).collect())
+    tx.fetch(queue.store.sql(&sql, values), |row| row.get("chain"))
+        .await
 }
 
-/// The first message of each of these chains if it is blocked. The caller has locked the consumer's row, and releases them.
+/// The first message of each of these chains if it is blocked. The caller has locked the queue's row, and releases them.
 pub(super) async fn blocked(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -128,18 +129,21 @@ pub(super) async fn blocked(
         return Ok(chains);
     }
     let claims = &queue.store.tables().queue_claim;
-    let (these, values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    values.insert(0, queue.name.as_ref().into());
     // One step into the index for each chain, however long it is.
     let sql = format!(
-        "SELECT (SELECT CASE WHEN f.deliveries = 0 AND f.due_at > {} THEN f.seq END \
-           FROM {claims} AS f WHERE f.chain = r.a ORDER BY f.chain, f.seq LIMIT 1) FROM {these}",
-        queue.now()
+        "SELECT (SELECT CASE WHEN f.state = 'blocked' THEN f.seq END \
+           FROM {claims} AS f WHERE f.chain = r.a AND f.seq >= {} ORDER BY f.chain, f.seq LIMIT 1) AS seq FROM {these}",
+        low_seq(&queue.store)
     );
-    let found = tx.query(queue.store.sql(&sql, values)).await?;
-    Ok(found.iter().filter_map(|row| rows::int(row, 0)).collect())
+    let heads = tx.fetch(queue.store.sql(&sql, values), |row| {
+        row.get::<Option<i64>>("seq")
+    });
+    Ok(heads.await?.into_iter().flatten().collect())
 }
 
-/// Releases messages that processes of an older build have forgotten to release. If the consumer is not ordered any more, that
+/// Releases messages that processes without `.ordered()` have not released. If the consumer is not ordered any more, that
 /// is all of them.
 pub(super) async fn release_forgotten(queue: &Queue) -> Result<(), StoreError> {
     let claims = &queue.store.tables().queue_claim;
@@ -150,17 +154,16 @@ pub(super) async fn release_forgotten(queue: &Queue) -> Result<(), StoreError> {
     } else {
         String::new()
     };
-    let sql = format!(
-        "SELECT seq FROM {claims} AS c WHERE consumer = ? AND deliveries = 0 AND due_at > {}{first}",
-        queue.now()
-    );
+    let sql = format!("SELECT seq FROM {claims} AS c WHERE queue = ? AND state = 'blocked'{first}");
     let statement = queue.store.sql(&sql, vec![queue.name.as_ref().into()]);
-    let found = queue.store.query(RELEASE, statement).await?;
-    let seqs: Vec<_> = found.iter().filter_map(|row| rows::int(row, 0)).collect();
+    let seqs: Vec<i64> = queue
+        .store
+        .fetch(RELEASE, statement, |row| row.get("seq"))
+        .await?;
     for seqs in seqs.chunks(usize::try_from(LOOK).unwrap_or_default()) {
         let release = queue.release(seqs);
         queue.store.execute(RELEASE, release).await?;
-        queue.tell_others();
+        queue.notify();
     }
     Ok(())
 }
@@ -170,9 +173,9 @@ impl Queue {
     pub(super) fn release(&self, seqs: &[i64]) -> Statement {
         let (these, values) = self.these(seqs);
         let sql = format!(
-            "UPDATE {} SET due_at = {} WHERE {these} AND deliveries = 0",
+            "UPDATE {} SET state = 'active', due_at = {} WHERE {these} AND state = 'blocked'",
             self.store.tables().queue_claim,
-            self.now()
+            self.store.now()
         );
         self.store.sql(&sql, values)
     }

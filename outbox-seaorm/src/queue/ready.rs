@@ -11,7 +11,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::message::Taken;
+use super::stored::Taken;
 
 /// More messages are fetched than were asked for if the last ones were handled within this time.
 const QUICKLY: Duration = Duration::from_secs(1);

@@ -1,9 +1,11 @@
-//! Deletes the old messages that were kept for consumers that are added later.
+//! Deletes the old messages of the stream.
+
+use std::time::Duration;
 
 use outbox_core::error::StoreError;
 
-use super::consumers::ALL;
-use crate::{SeaOrm, clock::Clock, rows};
+use super::stream;
+use crate::{Clock, SeaOrm};
 
 const PRUNE: &str = "delete old messages";
 const PAGE: i64 = 1000;
@@ -13,31 +15,61 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
     if matches!(store.inner.clock, Clock::Manual(_)) {
         return Ok(());
     }
-    let messages = &store.tables().queue_message;
-    let now = store.dialect().micros(&store.now());
-    let retention = i64::try_from(store.inner.message_retention.as_nanos()).unwrap_or(i64::MAX);
-    let rest = format!("FROM {messages} WHERE consumer = '{ALL}' AND seq > ?");
-    let select = format!("SELECT seq, {now} * 1000 - stored_at {rest} ORDER BY seq LIMIT ?");
-    let delete = format!("DELETE {rest} AND seq <= ?");
+    let tables = store.tables();
+    // Deleted rows stay in the index while an old snapshot needs them. `pruned_seq` skips them.
+    let select = format!(
+        "SELECT seq, {} AS age FROM {} WHERE seq > COALESCE((SELECT pruned_seq FROM {} WHERE singleton = 1), 0) \
+         ORDER BY seq LIMIT ?",
+        store.age("stored_at"),
+        tables.stream_message,
+        tables.stream
+    );
     // The first row shows whether there is anything to delete.
-    let (mut after, mut limit) = (0, 1);
+    let mut limit = 1;
     loop {
-        let page = store
-            .query(PRUNE, store.sql(&select, vec![after.into(), limit.into()]))
-            .await?;
+        let page = store.fetch(PRUNE, store.sql(&select, vec![limit.into()]), |row| {
+            Ok((row.get::<i64>("seq")?, row.get::<Duration>("age")?))
+        });
+        let page = page.await?;
         let old = page
             .iter()
-            .take_while(|row| rows::int(row, 1) > Some(retention));
-        let Some(last) = old.last().and_then(|row| rows::int(row, 0)) else {
+            .take_while(|(_, age)| *age > store.inner.message_retention);
+        let Some((last, _)) = old.last() else {
             return Ok(());
         };
-        store
-            .execute(PRUNE, store.sql(&delete, vec![after.into(), last.into()]))
-            .await?;
-        (after, limit) = (last, PAGE);
         // Otherwise a busy service would always have one more row.
-        if page.last().and_then(|row| rows::int(row, 0)) != Some(last) {
+        if Some(delete_until(store, *last).await?) != page.last().map(|(seq, _)| *seq) {
             return Ok(());
         }
+        limit = PAGE;
     }
+}
+
+/// Deletes the messages up to `last`, except those that a backfill still needs. Returns the number that it has reached.
+async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
+    let tables = store.tables();
+    let (tx, stream) = stream::lock(store, PRUNE).await?;
+    let sql = format!(
+        "SELECT MIN(copied_seq) AS seq FROM {}",
+        tables.queue_backfill
+    );
+    let needed = tx.fetch(store.sql(&sql, vec![]), |row| row.get::<Option<i64>>("seq"));
+    let last = needed.await?.into_iter().flatten().fold(last, i64::min);
+    if last > stream.pruned_seq {
+        let delete = format!(
+            "DELETE FROM {} WHERE seq > ? AND seq <= ?",
+            tables.stream_message
+        );
+        let record = format!(
+            "UPDATE {} SET pruned_seq = ? WHERE singleton = 1",
+            tables.stream
+        );
+        tx.execute_all(vec![
+            store.sql(&delete, vec![stream.pruned_seq.into(), last.into()]),
+            store.sql(&record, vec![last.into()]),
+        ])
+        .await?;
+    }
+    tx.commit().await?;
+    Ok(last)
 }

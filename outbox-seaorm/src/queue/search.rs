@@ -6,42 +6,49 @@ use outbox_core::{
     wire,
 };
 
-use super::message::{self, COLUMNS, WIDTH};
-use crate::{SeaOrm, rows};
+use super::message;
+use crate::SeaOrm;
 
 const FIND: &str = "look for messages with a key";
 /// Keys have no column and no index.
 const LATEST: usize = 10_000;
 
-/// A message by its id is found with the rest of its [trace](crate::outbox).
+/// A message by its id is found with the rest of its [trace](crate::admin).
 pub(super) async fn find(store: &SeaOrm, wanted: &Wanted) -> Result<Vec<FoundMessage>, StoreError> {
     let Wanted::Key(key) = wanted else {
         return Ok(Vec::new());
     };
+    let tables = store.tables();
+    let no_payload =
+        |columns: String| columns.replace("payload", "SUBSTR(payload, 1, 0) AS payload");
+    // Messages that wait can be older than the latest ones of the stream.
+    let waiting = format!(
+        "SELECT {}, q.consumer FROM {} AS q JOIN {} AS m ON m.queue = q.name WHERE {} ORDER BY stored_at DESC LIMIT {LATEST}",
+        no_payload(message::columns(store)),
+        tables.queue,
+        tables.queue_message,
+        store.service.owns("q.service")
+    );
+    let retained = format!(
+        "SELECT {}, NULL AS consumer FROM {} ORDER BY seq DESC LIMIT {LATEST}",
+        no_payload(message::stream_columns(store)),
+        tables.stream_message
+    );
     let mut rows = Vec::new();
-    // Those that wait can be older than the latest of all. Without a consumer, it is the copy for consumers that are added later.
-    for latest in [
-        "consumer <> '' ORDER BY stored_at",
-        "consumer = '' ORDER BY seq",
-    ] {
-        let sql = format!(
-            "SELECT {}, consumer FROM {} WHERE {latest} DESC LIMIT {LATEST}",
-            COLUMNS.replace("payload", "''"),
-            store.tables().queue_message
-        );
-        rows.extend(store.query(FIND, store.sql(&sql, vec![])).await?);
+    for sql in [waiting, retained] {
+        let found = store.fetch(FIND, store.sql(&sql, vec![]), |row| {
+            Ok((message::read(row)?, row.get::<Option<String>>("consumer")?))
+        });
+        rows.extend(found.await?);
     }
     let mut found: Vec<FoundMessage> = Vec::new();
-    for row in &rows {
-        let stored = message::read(row, 0);
+    for (stored, consumer) in rows {
         let Ok(envelope) = wire::incoming(&stored.message, stored.origin.stored_at) else {
             continue;
         };
         if envelope.key.as_deref() != Some(key) {
             continue;
         }
-        let consumer = rows::text(row, WIDTH).filter(|name| !name.is_empty());
-        let consumer = consumer.map(|name| name.trim_end_matches("/replays").to_owned());
         let same =
             |known: &&mut FoundMessage| known.id == envelope.id && known.source == envelope.source;
         match found.iter_mut().find(same) {
@@ -67,15 +74,17 @@ pub(super) async fn find(store: &SeaOrm, wanted: &Wanted) -> Result<Vec<FoundMes
 pub(crate) async fn all(
     store: &SeaOrm,
 ) -> Result<Vec<outbox_core::broker::WireMessage>, StoreError> {
-    let sql = format!(
-        "SELECT {COLUMNS} FROM {} WHERE consumer = '' ORDER BY seq",
-        store.tables().queue_message
+    let (columns, table) = (
+        message::stream_columns(store),
+        &store.tables().stream_message,
     );
-    let found = store
-        .query("read what was published", store.sql(&sql, vec![]))
-        .await?;
-    Ok(found
-        .iter()
-        .map(|row| message::read(row, 0).message)
-        .collect())
+    let statement = store.sql(
+        &format!("SELECT {columns} FROM {table} ORDER BY seq"),
+        vec![],
+    );
+    store
+        .fetch("read what was published", statement, |row| {
+            Ok(message::read(row)?.message)
+        })
+        .await
 }

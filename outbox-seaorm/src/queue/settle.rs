@@ -11,17 +11,9 @@ use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
 use super::{
-    claims::DEAD,
-    consumer_queue::Queue,
-    dead_letters::deliver_again,
-    error::broker_error,
-    fetch::{counters, read},
-    ordering,
+    consumer_queue::Queue, error::broker_error, fetch::read, head, in_flight::InFlight, ordering,
 };
-use crate::{
-    batches::Batches, clock::duration_micros, hints::News, in_flight::InFlight,
-    system_transaction::SystemTransaction,
-};
+use crate::db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction};
 
 const SETTLE: &str = "delete settled messages";
 const BLOCK: &str = "let a dead message block its key";
@@ -59,6 +51,9 @@ impl Queue {
     async fn settle(&self, seqs: &[i64], chains: Vec<i64>) -> Result<(), StoreError> {
         // What is lost when the database crashes is delivered again, and the inbox knows it.
         let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
+        if !chains.is_empty() {
+            head::lock(&tx, &self.name).await?;
+        }
         let next = self.remove(&tx, seqs, chains).await?;
         if next.is_empty() {
             return tx.commit().await;
@@ -74,7 +69,7 @@ impl Queue {
         tx.execute(release).await?;
         tx.commit().await?;
         let Some((ready, _)) = ready else {
-            self.tell_others();
+            self.notify();
             return Ok(());
         };
         let deliveries = next.iter().map(|seq| (*seq, 1)).collect();
@@ -86,7 +81,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Deletes messages. Returns the next one of each chain, which the caller releases.
+    /// Deletes messages. Returns the next one of each chain, which the caller releases. With chains, the queue is locked.
     pub(super) async fn remove(
         &self,
         tx: &SystemTransaction<'_>,
@@ -97,10 +92,6 @@ impl Queue {
         let both = [&tables.queue_message, &tables.queue_claim];
         tx.execute_all(both.map(|table| self.delete(table, seqs)).into())
             .await?;
-        if chains.is_empty() {
-            return Ok(chains);
-        }
-        counters(&self.store, tx, &self.name).await?;
         ordering::blocked(self, tx, chains).await
     }
 
@@ -108,9 +99,9 @@ impl Queue {
     fn claim(&self, seqs: &[i64]) -> Statement {
         let (these, mut values) = self.these(seqs);
         let sql = format!(
-            "UPDATE {} SET deliveries = 1, due_at = {} + ? WHERE {these}",
+            "UPDATE {} SET state = 'active', deliveries = 1, due_at = {} WHERE {these}",
             self.store.tables().queue_claim,
-            self.now(),
+            self.store.later(),
         );
         values.insert(0, duration_micros(self.ack_wait).into());
         self.store.sql(&sql, values)
@@ -122,16 +113,17 @@ impl Queue {
         let tables = self.store.tables();
         let name: Value = self.name.as_ref().into();
         let tx = SystemTransaction::begin(&self.store, BLOCK).await?;
+        head::lock(&tx, &self.name).await?;
         // The letter tells a replay where its message is.
         let sql = format!(
-            "UPDATE {} SET blocks = ? WHERE consumer = ? AND (origin_seq, stored_at) = (\
-               SELECT origin_seq, stored_at FROM {} WHERE consumer = ? AND seq = ?)",
-            tables.queue_dead, tables.queue_message
+            "UPDATE {} SET blocking_seq = ? WHERE consumer = ? AND (origin_seq, stored_at) = (\
+               SELECT origin_seq, stored_at FROM {} WHERE queue = ? AND seq = ?)",
+            tables.dead_letter, tables.queue_message
         );
         let values = vec![seq.into(), name.clone(), name.clone(), seq.into()];
         if tx.execute(self.store.sql(&sql, values)).await? > 0 {
             let sql = format!(
-                "UPDATE {} SET due_at = {DEAD}, chain = ? WHERE consumer = ? AND seq = ?",
+                "UPDATE {} SET state = 'dead', due_at = NULL, chain = ? WHERE queue = ? AND seq = ?",
                 tables.queue_claim
             );
             let values = vec![chain.into(), name, seq.into()];
@@ -141,29 +133,53 @@ impl Queue {
         }
         // The dead letter and the tombstone of a copy have the origin of the message that died first.
         let sql = format!(
-            "SELECT 1 FROM {} AS m JOIN {} AS d ON d.consumer = m.consumer AND d.payload = m.payload \
-             WHERE m.consumer = ? AND m.seq = ? AND (d.origin_seq <> m.origin_seq OR d.stored_at <> m.stored_at) \
+            "SELECT 1 FROM {} AS m JOIN {} AS d ON d.consumer = m.queue AND d.payload = m.payload \
+             WHERE m.queue = ? AND m.seq = ? AND (d.origin_seq <> m.origin_seq OR d.stored_at <> m.stored_at) \
              AND NOT EXISTS (SELECT 1 FROM {} AS t \
-               WHERE t.consumer = m.consumer AND t.origin_seq = m.origin_seq AND t.stored_at = m.stored_at) LIMIT 1",
-            tables.queue_message, tables.queue_dead, tables.tombstone
+               WHERE t.consumer = m.queue AND t.origin_seq = m.origin_seq AND t.stored_at = m.stored_at) LIMIT 1",
+            tables.queue_message, tables.dead_letter, tables.tombstone
         );
         let originals = tx
-            .query(self.store.sql(&sql, vec![name, seq.into()]))
+            .fetch(self.store.sql(&sql, vec![name, seq.into()]), |_| Ok(()))
             .await?;
         if originals.is_empty() {
             // The dead letter was replayed or discarded meanwhile. After a replay, deleting the message would lose it, or
             // let later ones overtake it.
-            deliver_again(self, &tx, seq).await?;
+            self.deliver_again(&tx, seq).await?;
         }
         tx.commit().await?;
-        self.tell_others();
+        self.notify();
         Ok(originals.is_empty())
+    }
+
+    /// Delivers a dead message again that is still in its queue.
+    pub(super) async fn deliver_again(
+        &self,
+        tx: &SystemTransaction<'_>,
+        seq: i64,
+    ) -> Result<(), StoreError> {
+        let (tables, now) = (self.store.tables(), self.store.now());
+        let changes = [
+            (&tables.queue_message, "replays = replays + 1".to_owned()),
+            (
+                &tables.queue_claim,
+                format!("state = 'active', deliveries = 0, due_at = {now}"),
+            ),
+        ];
+        let statements = changes.map(|(table, change)| {
+            let (these, values) = self.these(&[seq]);
+            self.store.sql(
+                &format!("UPDATE {table} SET {change} WHERE {these}"),
+                values,
+            )
+        });
+        tx.execute_all(statements.into()).await
     }
 
     /// Gives messages back: others get them after `delay`.
     pub(super) async fn give_back(&self, seqs: &[i64], delay: Duration) -> Result<(), StoreError> {
         self.postpone(seqs, delay).await?;
-        self.tell_others();
+        self.notify();
         Ok(())
     }
 
@@ -175,7 +191,7 @@ impl Queue {
         let queue = self.clone();
         tokio::spawn(async move {
             match queue.return_now(&seqs).await {
-                Ok(()) => queue.tell_others(),
+                Ok(()) => queue.notify(),
                 Err(error) => {
                     tracing::debug!(queue = %queue.name, %error, "messages are delivered again after the ack wait");
                 }
@@ -190,24 +206,19 @@ impl Queue {
         let sql = format!(
             "UPDATE {} SET due_at = {now}, deliveries = deliveries - 1 WHERE {these} AND due_at > {now}",
             self.store.tables().queue_claim,
-            now = self.now(),
+            now = self.store.now(),
         );
         let statement = self.store.sql(&sql, values);
         self.store.execute(POSTPONE, statement).await.map(drop)
-    }
-
-    pub(super) fn tell_others(&self) {
-        self.store.inner.subscriptions.look();
-        self.store.tell(News::Messages);
     }
 
     /// Delivers messages again after `delay`.
     async fn postpone(&self, seqs: &[i64], delay: Duration) -> Result<(), StoreError> {
         let (these, mut values) = self.these(seqs);
         let sql = format!(
-            "UPDATE {} SET due_at = {} + ? WHERE {these}",
+            "UPDATE {} SET due_at = {} WHERE {these} AND state = 'active'",
             self.store.tables().queue_claim,
-            self.now(),
+            self.store.later(),
         );
         values.insert(0, duration_micros(delay).into());
         let statement = self.store.sql(&sql, values);

@@ -21,21 +21,21 @@ use super::{
     consumer_queue::Queue,
     error::broker_error,
     fetch,
-    message::Taken,
-    ordering::{chain, release_forgotten},
+    ordering::chain,
+    progress,
     ready::Ready,
+    repair,
     settle::{DatabaseDelivery, Settling},
+    stored::Taken,
 };
-use crate::{SeaOrm, hints::Listener};
+use crate::db::notify::Listener;
 
-/// How often a queue is looked into, in case a hint was lost.
+/// How often a queue is looked into, in case a notification was lost.
 const POLL_WITH_HINTS: Duration = Duration::from_secs(15);
-/// How often it is looked into without hints, at most.
+/// How often it is looked into without notifications, at most.
 const POLL_SOON: Duration = Duration::from_millis(100);
 /// How often messages that are not pulled are looked for.
 const RETURN: Duration = Duration::from_secs(1);
-/// How often messages are released that processes of an older build have left blocked.
-const FORGOTTEN: Duration = Duration::from_mins(1);
 /// The pause after another process was quicker.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -55,9 +55,10 @@ pub struct DatabaseSubscription {
     changes: watch::Receiver<()>,
     /// Gives messages back that are not pulled, for example since all handlers are busy.
     _returning: AbortOnDropHandle<()>,
-    /// Receives the hints of other processes.
+    _repairing: AbortOnDropHandle<()>,
+    /// Receives the notifications of other processes.
     _listener: Option<Arc<Listener>>,
-    /// How often the queue is looked into without hints.
+    /// How often the queue is looked into without notifications.
     poll: Duration,
     next_look: Instant,
 }
@@ -82,33 +83,23 @@ impl DatabaseSubscription {
             _returning: AbortOnDropHandle::new(tokio::spawn({
                 let (queue, ready) = (queue.clone(), Arc::clone(&ready));
                 async move {
-                    let mut looked = None;
                     loop {
-                        if looked.is_none_or(|looked: Instant| looked.elapsed() > FORGOTTEN) {
-                            looked = Some(Instant::now());
-                            if let Err(error) = release_forgotten(&queue).await {
-                                tracing::debug!(queue = %queue.name, %error, "messages may wait for their key for longer");
-                            }
-                        }
                         sleep(RETURN).await;
                         queue.return_soon(ready.remove_unused());
                     }
                 }
             })),
+            _repairing: AbortOnDropHandle::new(tokio::spawn(repair::run(queue.clone()))),
             ready,
             queue,
             more: false,
             fetching: None,
             ahead: false,
             changes: store.inner.subscriptions.changes(),
-            _listener: store.listen(),
+            _listener: store.listener(),
             poll,
             next_look: Instant::now(),
         }
-    }
-
-    pub(crate) const fn store(&self) -> &SeaOrm {
-        &self.queue.store
     }
 
     /// Messages that are there, up to `demand`. None if none arrives before `end`.
@@ -176,7 +167,7 @@ impl DatabaseSubscription {
     /// Returns every other message to the queue at its first delivery, so that later ones overtake it.
     #[cfg(feature = "testing")]
     fn reordered(&self, messages: Vec<Taken>) -> Vec<Taken> {
-        let faults = &self.store().inner.faults;
+        let faults = &self.queue.store.inner.faults;
         if self.queue.order.is_some() || !faults.reorder.load(std::sync::atomic::Ordering::Relaxed)
         {
             return messages;
@@ -206,7 +197,7 @@ impl DatabaseSubscription {
         let (queue, ready) = (self.queue.clone(), Arc::clone(&self.ready));
         let (began, ahead) = (Instant::now(), ready.ahead());
         self.ahead = ahead > 0;
-        let poll = if queue.store.inner.hints.arrive() {
+        let poll = if queue.store.inner.notifier.arrive() {
             POLL_WITH_HINTS.min(queue.ack_wait)
         } else {
             // More often after messages have come, since more may follow.
@@ -216,7 +207,7 @@ impl DatabaseSubscription {
             let fetched = fetch::fetch(&queue, demand, ahead).await?;
             let pause = match fetched {
                 _ if !fetched.messages.is_empty() => Duration::ZERO,
-                // Another process was quicker.
+                // Another process was quicker, or a page of the backfill had no message for this queue.
                 _ if fetched.more => PAUSE,
                 _ => fetched.due_in.map_or(poll, |due| due.min(poll)).max(PAUSE),
             };
@@ -289,6 +280,6 @@ impl Subscription for DatabaseSubscription {
 
     fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
         let queue = self.queue.clone();
-        async move { fetch::pending(&queue).await.map_err(broker_error) }
+        async move { Ok(progress::track(&queue).await.map_err(broker_error)?.pending) }
     }
 }

@@ -22,7 +22,7 @@ use self::{
     stream::Outbox,
 };
 pub(crate) use self::{state::Replication, stream::Source};
-use crate::{SeaOrm, error::refused, outbox::select, rows};
+use crate::{SeaOrm, db::error::refused, outbox::select};
 
 const PREPARE: &str = "prepare logical replication";
 const SNAPSHOT: &str = "read the current snapshot";
@@ -119,13 +119,14 @@ impl SeaOrm {
     }
 
     async fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        let sql =
-            "SELECT pg_current_snapshot()::text, (pg_current_wal_insert_lsn() - '0/0')::bigint";
-        let found = self.query(SNAPSHOT, self.sql(sql, vec![])).await?;
-        let snapshot = found.first().and_then(|row| {
-            let end = rows::int(row, 1)?.try_into().ok()?;
-            Snapshot::parse(&rows::text(row, 0)?, end)
+        let sql = "SELECT pg_current_snapshot()::text AS snapshot, (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn";
+        let found = self.fetch_one(SNAPSHOT, self.sql(sql, vec![]), |row| {
+            Ok(Snapshot::parse(
+                &row.get::<String>("snapshot")?,
+                row.get("lsn")?,
+            ))
         });
+        let snapshot = found.await?.flatten();
         snapshot.ok_or_else(|| {
             let message = "the database's answer is not a snapshot";
             refused(StoreErrorKind::Other, SNAPSHOT, message)
@@ -145,13 +146,17 @@ impl SeaOrm {
         let outboxes = match self.publications().await {
             Ok(outboxes) => outboxes,
             Err(error) => {
-                stream::warn(&error);
+                // The cause has the statement that an operator can run.
+                match std::error::Error::source(&error) {
+                    Some(cause) => stream::warn(&format!("{error}: {cause}")),
+                    None => stream::warn(&error),
+                }
                 replication.feeds.lock().failures += 1;
                 Vec::new()
             }
         };
         let (source, feeds) = (source.clone(), Arc::clone(&replication.feeds));
-        let wake = self.inner.hints.waker();
+        let wake = self.inner.notifier.waker();
         let task = tokio::spawn(async move {
             if !outboxes.is_empty() {
                 stream::follow(&source, &outboxes, &feeds, &wake).await;
@@ -164,14 +169,13 @@ impl SeaOrm {
     async fn publications(&self) -> Result<Vec<Outbox>, StoreError> {
         let mut outboxes = Vec::new();
         for (target, table) in self.tables().outboxes() {
-            let sql = "SELECT t.id, EXISTS(SELECT FROM pg_publication WHERE pubname = 'outbox_' || t.id) \
+            let sql = "SELECT t.id, EXISTS(SELECT FROM pg_publication WHERE pubname = 'outbox_' || t.id)::int AS published \
                        FROM (SELECT to_regclass(?)::oid::bigint AS id) AS t WHERE t.id IS NOT NULL";
             let found = self.sql(sql, vec![table.to_string().into()]);
-            let found = self.query(PREPARE, found).await?;
-            let Some((id, exists)) = found
-                .first()
-                .and_then(|row| Some((rows::int(row, 0)?, row.try_get_by_index::<bool>(1).ok()?)))
-            else {
+            let found = self.fetch_one(PREPARE, found, |row| {
+                Ok((row.get::<i64>("id")?, row.get::<bool>("published")?))
+            });
+            let Some((id, exists)) = found.await? else {
                 continue;
             };
             let publication = format!("outbox_{id}");

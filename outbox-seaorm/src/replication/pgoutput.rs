@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes};
 use outbox_core::store::OutboxRow;
 use uuid::Uuid;
 
-use crate::clock::moment;
+use crate::db::clock::moment;
 
 /// PostgreSQL counts microseconds from the year 2000 on.
 const YEAR_2000: i64 = 946_684_800_000_000;
@@ -68,7 +68,7 @@ fn text(data: &mut Bytes) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// A row of the outbox from its values in binary form. Like in [`crate::rows`], what cannot be decoded becomes empty.
+/// A row of the outbox from its values in binary form. As in a read of the table, what cannot be decoded becomes empty.
 pub(super) fn row(columns: &[String], values: &[Option<Bytes>]) -> OutboxRow {
     let value = |name: &str| {
         let index = columns.iter().position(|column| column == name)?;

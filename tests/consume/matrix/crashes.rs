@@ -48,7 +48,7 @@ fn impatient(consumer: Consumer) -> Consumer {
 /// In a process from [`spawn`], runs the cell's consumer and a second one, and never returns.
 async fn serve_if_spawned(cell: Cell) {
     let Ok(url) = env::var(DATABASE) else { return };
-    let runtime = Bus::new(connect(&url, 2).await.unwrap())
+    let runtime = Bus::new("shop", connect(&url, 2).await.unwrap())
         .runtime()
         .without_relay();
     let runtime = runtime

@@ -34,11 +34,11 @@ async fn a_failed_attempt_leaves_nothing_behind(cell: Cell) {
     world.until_effects(7).await;
     world.until_stuck(&running, "failed").await;
     world.assert_result([1, 2, 4, 6, 8, 9, 10], &[]).await;
-    assert_eq!(world.count("inbox").await, 7);
+    assert_eq!(world.count("outbox_inbox").await, 7);
     assert_eq!(world.probe.attempts(4).last(), Some(&1), "a neighbour");
     world.probe.repair();
     world.finish(running, 1..=10, &[]).await;
-    assert_eq!(world.count("inbox_attempt").await, 0);
+    assert_eq!(world.count("outbox_attempt").await, 0);
 }
 
 async fn copies_have_one_effect(cell: Cell) {
@@ -65,14 +65,18 @@ async fn a_late_replay_has_no_second_effect(cell: Cell) {
     world.advance(Duration::from_hours(8 * 24)).await;
     let running = world.start().await;
     world
-        .until("a pruned inbox", async || world.count("inbox").await < 3)
+        .until("a pruned inbox", async || {
+            world.count("outbox_inbox").await < 3
+        })
         .await;
     world.replay(&letter).await;
     world.finish(running, 1..=3, &[]).await;
     // Without the dead letter, nothing keeps the row.
     let running = world.start().await;
     world
-        .until("an empty inbox", async || world.count("inbox").await == 0)
+        .until("an empty inbox", async || {
+            world.count("outbox_inbox").await == 0
+        })
         .await;
     running.stop().await.unwrap();
 }

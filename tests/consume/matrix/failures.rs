@@ -131,12 +131,12 @@ async fn a_stop_and_a_broken_inbox_use_no_attempt(cell: Cell) {
         .start_runtime(runtime.consumer(cell.mode.consumer()))
         .await;
     world
-        .run("ALTER TABLE inbox RENAME COLUMN processed_at TO other")
+        .run("ALTER TABLE outbox_inbox RENAME COLUMN processed_at TO other")
         .await;
     world.publish(&third_has(4, &Step::Hang)).await;
     world.until_stuck(&running, "inbox").await;
     world
-        .run("ALTER TABLE inbox RENAME COLUMN other TO processed_at")
+        .run("ALTER TABLE outbox_inbox RENAME COLUMN other TO processed_at")
         .await;
     world
         .until("a handler hangs", async || world.probe.hangs.load(SeqCst))

@@ -3,6 +3,7 @@
 //! The consumers have their default settings, unless a test is about an option. `tests/run all matrix::` runs all cells.
 
 mod crashes;
+mod deploys;
 mod effects;
 mod failures;
 mod options;

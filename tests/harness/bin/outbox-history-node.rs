@@ -13,6 +13,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let slot = args.next().ok_or("say which slot")?.parse()?;
     let roles = args
         .next()
-        .ok_or("say what to do: orders,relay,consumer,operator")?;
+        .ok_or("say what to do: orders,relay,consumer,extras,operator")?;
     outbox_tests::history::run_node(slot, &roles).await
 }

@@ -91,7 +91,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .stream(StreamSpec::new("SHOP", ["shop.>"]))
         .connect(&std::env::var("NATS_URL")?)
         .await?;
-    let bus = Bus::new(connect(&std::env::var("DATABASE_URL")?, 10).await?);
+    let bus = Bus::new("shop", connect(&std::env::var("DATABASE_URL")?, 10).await?);
     let consumer = match release {
         1 => handlers![book_v1],
         _ => handlers![book, count],

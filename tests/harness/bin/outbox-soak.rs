@@ -1,6 +1,9 @@
 //! Random faults for as long as asked: `outbox-soak postgres|mariadb|mysql|sqlite nats|database MINUTES [SEED]`. The second argument
 //! says which broker the events go through.
 //!
+//! Three services run with the default settings. Two share the named database, and the third has a PostgreSQL
+//! database behind PgBouncer. They publish up to ten events per second together.
+//!
 //! In rounds of two minutes: processes place orders, relay and ship while things break, then nothing
 //! breaks until all is quiet, and every promise is checked. Ends with an error at the first round
 //! that broke one; the seed that it prints reproduces plan and faults.
@@ -70,10 +73,11 @@ async fn main() -> ExitCode {
     let settings = Settings {
         program,
         seed: seed.unwrap_or_else(|| fastrand::u64(..)),
-        slots: 3,
+        slots: 2,
         orders: None,
-        pace: 20,
+        pace: 1000,
         nats,
+        three_services: true,
     };
     println!("{kind}, {minutes} minutes, seed {}", settings.seed);
     let world = World::open(settings, db).await;
@@ -89,14 +93,13 @@ async fn soak(world: &World, server: &Server, time: Duration) -> ExitCode {
         round += 1;
         let restart: Box<Restart<'_>> = Box::new(|| Box::pin(server.restart()));
         let may_restart = !matches!(server, Server::File);
-        let mut storm = Storm::begin(world, round, may_restart.then_some(restart));
+        let mut storm = Storm::begin(world, round, may_restart.then_some(restart)).await;
         storm.rage(ROUND.min(time)).await;
-        let (nodes, faults) = storm.end().await;
+        let faults;
+        (findings, faults) = storm.end().await;
         for (fault, count) in faults {
             *all.entry(fault).or_default() += count;
         }
-        findings = world.come_to_rest(true).await;
-        drop(nodes);
         println!("after {:?}: {findings}", began.elapsed());
         if !findings.violations.is_empty() {
             break;

@@ -73,7 +73,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .stream(StreamSpec::new("SHOP", ["shop.>"]))
         .connect(&std::env::var("NATS_URL")?)
         .await?;
-    let bus = Bus::new(db);
+    let bus = Bus::new("shop", db);
     let mut runtime = bus.runtime().broker(broker).without_relay();
     if roles.contains("relay") {
         let options = RelayOptions::default()

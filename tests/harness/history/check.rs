@@ -1,8 +1,9 @@
 //! What must be true of a history when all is quiet.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     fmt,
+    time::Duration,
 };
 
 use async_nats::HeaderMap;
@@ -10,20 +11,28 @@ use sea_orm::{ConnectionTrait, DbErr, QueryResult, Statement};
 use serde::de::DeserializeOwned;
 
 use super::{
+    operator::{Action, discarded},
     plan::{Plan, SLOT},
-    shop::{GHOST, OrderPlaced, ReportMade, numbers},
+    service::Service,
+    shop::{GHOST, OF_PLACED, OF_SHIPPED, OrderPlaced, OrderShipped, ReportMade, numbers},
+    world::World,
 };
-use crate::{Nats, StoredMessage, TestDatabase, read_stream};
+use crate::{Nats, StoredMessage, TestDatabase, eventually, read_stream};
+
+/// How many violations are printed.
+const SHOWN: usize = 40;
 
 /// What a history was.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
-    /// Orders that exist, each with one effect.
+    /// Orders that exist, each with one effect per service.
     pub orders: usize,
     /// Messages in the stream of the shop, repetitions included.
     pub messages: usize,
     /// Messages whose id had been in the stream before.
     pub repeated: usize,
+    /// Messages that an operator has discarded before they had an effect.
+    pub discarded: usize,
     /// What is wrong; nothing, if every promise was kept.
     pub violations: Vec<String>,
 }
@@ -34,68 +43,123 @@ impl fmt::Display for Findings {
             orders,
             messages,
             repeated,
+            discarded,
             violations,
         } = self;
         write!(
             f,
-            "{orders} orders, {messages} messages ({repeated} repeated), {} violations",
+            "{orders} orders, {messages} messages ({repeated} repeated, {discarded} discarded), {} violations",
             violations.len()
         )?;
-        for violation in violations {
+        for violation in violations.iter().take(SHOWN) {
             write!(f, "\n  {violation}")?;
         }
         Ok(())
     }
 }
 
-/// Looks at the rows and the streams of a history that has come to rest.
+/// Looks at the rows and the streams of a history that has come to rest. `violations` were found before.
 ///
 /// # Panics
 ///
 /// When the servers do not answer.
-pub async fn check(db: &TestDatabase, nats: Option<&Nats>, plan: Plan, slots: i64) -> Findings {
-    let mut violations = Vec::new();
-    let column = async |table: &str| {
-        let sql = format!("SELECT number FROM {table} ORDER BY number");
-        numbers(&db.connection, &sql)
-            .await
-            .expect("read the shop's tables")
-    };
-    let orders = column("orders").await;
-    let mut expected = Vec::new();
-    for slot in 0..slots {
-        let of_slot = orders.iter().filter(|number| **number / SLOT == slot);
-        if let Some(&last) = of_slot.max() {
-            expected.extend(plan.committed(slot, last).map(|order| order.number));
-        }
-    }
-    compare("orders", &expected, &orders, &mut violations);
-    compare(
-        "effects",
-        &expected,
-        &column("effects").await,
-        &mut violations,
-    );
-    for table in ["bills", "bookings", "steps"] {
-        compare(table, &expected, &column(table).await, &mut violations);
-    }
-    for table in ["outbox", "outbox_held"] {
-        let sql = format!("SELECT COUNT(*) AS number FROM {table}");
-        let left = numbers(&db.connection, &sql).await.expect("count rows");
-        if left != [0] {
-            violations.push(format!("{table} has {left:?} rows left"));
-        }
-    }
-    let stream = messages(db, nats, "SHOP").await;
-    let repeated = stream.len() - ids(&stream);
-    check_order(plan, &stream, &mut violations);
-    check_steps(db, &mut violations).await;
-    check_reports(db, nats, &mut violations).await;
-    Findings {
-        orders: orders.len(),
-        messages: stream.len(),
-        repeated,
+pub(super) async fn check(world: &World, violations: Vec<String>) -> Findings {
+    let mut findings = Findings {
         violations,
+        ..Findings::default()
+    };
+    let plan = Plan::new(world.settings.seed);
+    let nats = world.nats.as_ref().map(|(server, _)| server.nats());
+    for &service in world.services() {
+        // It records each dead letter that the plan does not explain.
+        let list = async || world.operate(service, Action::List).await;
+        eventually("the dead letters", Duration::from_secs(30), list).await;
+    }
+    for service in world.databases() {
+        let (db, violations) = (world.db_of(service), &mut findings.violations);
+        violations.extend(texts(db, "SELECT DISTINCT what FROM violations").await);
+        check_owners(world, service, violations).await;
+        for table in [
+            "outbox_event",
+            "outbox_held",
+            "outbox_queue_message",
+            "outbox_queue_claim",
+        ] {
+            let left = column(db, &format!("SELECT COUNT(*) AS number FROM {table}")).await;
+            if left != [0] {
+                violations.push(format!("{service}: {table} has {left:?} rows left"));
+            }
+        }
+        if nats.is_none() || service == Service::Shop {
+            let stream = messages(db, nats, "SHOP").await;
+            findings.messages += stream.len();
+            findings.repeated += stream.len() - ids(&stream);
+            check_order(plan, &stream, violations);
+            check_sources(&stream, violations);
+        }
+    }
+    check_effects(world, plan, &mut findings).await;
+    check_reports(&world.db, nats, &mut findings.violations).await;
+    findings
+}
+
+async fn column(db: &TestDatabase, sql: &str) -> Vec<i64> {
+    let found = numbers(&db.connection, sql).await;
+    found.unwrap_or_else(|error| panic!("{sql}: {error}"))
+}
+
+/// Each service has one effect per table of each event that it gets and has not discarded, and no other effect.
+async fn check_effects(world: &World, plan: Plan, findings: &mut Findings) {
+    let violations = &mut findings.violations;
+    let discards = async |service: Service, table: &str| -> HashSet<i64> {
+        let found = discarded(&world.db_of(service).connection, service, table).await;
+        found.expect("read the discards").into_iter().collect()
+    };
+    let (mut placed, mut shipped) = (HashMap::new(), HashMap::new());
+    for &service in world.services() {
+        let sql = format!("SELECT number FROM orders WHERE {}", service.orders());
+        let orders = column(world.db_of(service), &sql).await;
+        let mut expected = Vec::new();
+        for slot in service.slots(world.settings.slots) {
+            let of_slot = orders.iter().filter(|number| **number / SLOT == slot);
+            if let Some(&last) = of_slot.max() {
+                expected.extend(plan.committed(slot, last).map(|order| order.number));
+            }
+        }
+        compare(
+            &format!("{service}: orders"),
+            &expected,
+            &orders,
+            violations,
+        );
+        findings.orders += orders.len();
+        placed.insert(service, expected.clone());
+        let never_shipped = discards(service, "effects").await;
+        expected.retain(|number| !never_shipped.contains(number));
+        shipped.insert(service, expected);
+    }
+    for &service in world.services() {
+        let db = world.db_of(service);
+        for (tables, events) in [(OF_PLACED, &placed), (OF_SHIPPED, &shipped)] {
+            for table in world.written(tables) {
+                let discards = discards(service, table).await;
+                findings.discarded += discards.len();
+                let expected = world
+                    .publishers_for(service)
+                    .flat_map(|from| &events[&from]);
+                let expected = expected.filter(|number| !discards.contains(number));
+                let expected: Vec<i64> = expected.copied().collect();
+                let sql = format!("SELECT number FROM {table} WHERE service = '{service}'");
+                let found = column(db, &sql).await;
+                compare(
+                    &format!("{service}: {table}"),
+                    &expected,
+                    &found,
+                    violations,
+                );
+            }
+        }
+        check_steps(db, service, violations).await;
     }
 }
 
@@ -104,8 +168,7 @@ async fn messages(db: &TestDatabase, nats: Option<&Nats>, stream: &str) -> Vec<S
     if let Some(nats) = nats {
         return read_stream(&nats.jetstream().await, stream).await;
     }
-    let sql =
-        "SELECT seq, subject, headers, payload FROM queue_message WHERE consumer = '' ORDER BY seq";
+    let sql = "SELECT seq, subject, headers, payload FROM outbox_stream_message ORDER BY seq";
     let statement = Statement::from_string(db.connection.get_database_backend(), sql);
     let rows = db.connection.query_all_raw(statement).await;
     let message = |row: &QueryResult| {
@@ -151,7 +214,7 @@ fn compare(what: &str, expected: &[i64], found: &[i64], violations: &mut Vec<Str
 }
 
 fn ids(stream: &[StoredMessage]) -> usize {
-    let ids: std::collections::HashSet<_> = stream
+    let ids: HashSet<_> = stream
         .iter()
         .filter_map(|message| message.header("ce-id"))
         .collect();
@@ -166,7 +229,7 @@ fn parsed<E: DeserializeOwned>(message: &StoredMessage) -> Option<E> {
 /// that was undone.
 fn check_order(plan: Plan, stream: &[StoredMessage], violations: &mut Vec<String>) {
     let mut last: HashMap<String, i64> = HashMap::new();
-    let mut seen = std::collections::HashSet::new();
+    let mut seen = HashSet::new();
     for message in stream {
         if message.subject != "shop.orders.placed" {
             continue;
@@ -194,20 +257,80 @@ fn check_order(plan: Plan, stream: &[StoredMessage], violations: &mut Vec<String
     }
 }
 
-/// The orders of each customer had their effects one after the other, as they were placed.
-async fn check_steps(db: &TestDatabase, violations: &mut Vec<String>) {
-    let sql = "SELECT customer, number, previous FROM steps WHERE customer IS NOT NULL ORDER BY customer, number";
+/// Each event names the service that has published it, also if the relay of another service has sent it.
+fn check_sources(stream: &[StoredMessage], violations: &mut Vec<String>) {
+    for message in stream {
+        // Both events have a number.
+        let order = parsed::<OrderShipped>(message);
+        let Some(order) = order.filter(|_| message.subject.starts_with("shop.")) else {
+            continue;
+        };
+        let (source, service) = (message.header("ce-source"), Service::of_order(order.number));
+        if source != Some(service.name()) {
+            violations.push(format!(
+                "{} {} of {service} has the source {source:?}",
+                message.subject, order.number
+            ));
+        }
+    }
+}
+
+/// The effects and inbox rows in the database of `service` belong to the services of this database.
+async fn check_owners(world: &World, service: Service, violations: &mut Vec<String>) {
+    let is_here = |name: &str| {
+        let mut all = world.services().iter();
+        all.any(|other| other.name() == name && other.shares_database_with(service))
+    };
+    let effects = OF_PLACED.into_iter().chain(OF_SHIPPED);
+    let columns = effects.map(|table| (table, "service"));
+    for (table, column) in columns.chain([("outbox_inbox", "consumer")]) {
+        let sql = format!("SELECT DISTINCT {column} AS what FROM {table}");
+        for owner in texts(world.db_of(service), &sql).await {
+            if !is_here(owner.split('.').next().unwrap_or_default()) {
+                violations.push(format!(
+                    "the database of {service} has rows of `{owner}` in {table}"
+                ));
+            }
+        }
+    }
+}
+
+async fn rows(db: &TestDatabase, sql: &str) -> Vec<QueryResult> {
     let statement = Statement::from_string(db.connection.get_database_backend(), sql);
     let rows = db.connection.query_all_raw(statement).await;
+    rows.unwrap_or_else(|error| panic!("{sql}: {error}"))
+}
+
+/// The column `what` of a query.
+async fn texts(db: &TestDatabase, sql: &str) -> Vec<String> {
+    let text = |row: &QueryResult| {
+        // MySQL returns a column with a binary collation as bytes.
+        let bytes = || {
+            row.try_get("", "what")
+                .map(|bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned())
+        };
+        row.try_get("", "what")
+            .or_else(|_| bytes())
+            .expect("a text")
+    };
+    rows(db, sql).await.iter().map(text).collect()
+}
+
+/// The orders of each customer had their effects one after the other, as they were placed.
+async fn check_steps(db: &TestDatabase, service: Service, violations: &mut Vec<String>) {
+    let sql = format!(
+        "SELECT customer, number, previous FROM steps WHERE service = '{service}' AND customer IS NOT NULL \
+         ORDER BY customer, number"
+    );
     let mut last: HashMap<String, i64> = HashMap::new();
-    for row in rows.expect("read the steps") {
+    for row in rows(db, &sql).await {
         let step = |column| row.try_get::<i64>("", column).expect("a number");
         let customer: String = row.try_get("", "customer").expect("a customer");
         let (number, previous) = (step("number"), step("previous"));
         let before = last.insert(customer.clone(), number).unwrap_or(-1);
         if before != previous {
             violations.push(format!(
-                "{customer}: {number} had its effect after {previous}, and not after {before}"
+                "{service}: {customer}: {number} had its effect after {previous}, and not after {before}"
             ));
         }
     }

@@ -1,15 +1,29 @@
 //! Breaking a world at random, as a seed says.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    pin::Pin,
+    time::Duration,
+};
 
 use async_nats::HeaderMap;
+use outbox::Part;
 use sea_orm::{ConnectionTrait, DbBackend, TransactionTrait};
 use tokio::time::{Instant, sleep};
 
-use super::{shop::CONSUMERS, world::World};
-use crate::{Child, Direction, NatsServer, Proxy};
+use super::{
+    check::Findings,
+    node::PLACED,
+    operator::{Action, Rejected},
+    service::Service,
+    shop::{CONSUMERS, has, insert_for},
+    world::World,
+};
+use crate::{Child, Direction, NatsServer, Proxy, TestDatabase, eventually};
 
-const NODE_EXIT: Duration = Duration::from_secs(40);
+/// How long a node may take to start or stop, and an operator's action to succeed.
+const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Something that breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +32,7 @@ pub enum Fault {
     KillNode,
     /// A node is asked to stop, stops, and is started again.
     StopNode,
-    /// A node is frozen beyond its lease and its messages' ack wait, and goes on.
+    /// A node is frozen, sometimes beyond its lease and its messages' ack wait, and goes on.
     FreezeNode,
     /// NATS is killed and started again.
     KillNats,
@@ -44,9 +58,34 @@ pub enum Fault {
     DeleteDurable,
     /// A message of the stream is sent again by hand.
     RepeatMessage,
+    /// PgBouncer is killed and started again.
+    KillPooler,
+    /// A rolling deploy adds two handlers to a service, or removes them.
+    Deploy,
+    /// The same for one node, so that both builds run side by side.
+    DeployOneNode,
+    /// An operator pauses a consumer of a service, and resumes it some faults later.
+    PauseConsumer,
+    /// The same for a relay.
+    PauseRelay,
+    /// An operator replays the dead letters of a service.
+    Replay,
+    /// An operator discards all dead letters of a service.
+    DiscardAll,
 }
 
-const EVERYWHERE: [Fault; 3] = [Fault::KillNode, Fault::StopNode, Fault::FreezeNode];
+const EVERYWHERE: [Fault; 10] = [
+    Fault::KillNode,
+    Fault::StopNode,
+    Fault::FreezeNode,
+    Fault::KillPooler,
+    Fault::Deploy,
+    Fault::DeployOneNode,
+    Fault::PauseConsumer,
+    Fault::PauseRelay,
+    Fault::Replay,
+    Fault::DiscardAll,
+];
 const WITH_NATS: [Fault; 8] = [
     Fault::KillNats,
     Fault::FreezeNats,
@@ -57,7 +96,7 @@ const WITH_NATS: [Fault; 8] = [
     Fault::DeleteDurable,
     Fault::RepeatMessage,
 ];
-const WITH_A_SERVER: [Fault; 4] = [
+const OF_DATABASES: [Fault; 4] = [
     Fault::ResetDatabase,
     Fault::PauseDatabase,
     Fault::KillDatabase,
@@ -67,14 +106,47 @@ const WITH_A_SERVER: [Fault; 4] = [
 /// Kills a server and starts it again.
 pub type Restart<'a> = dyn Fn() -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a;
 
-/// Breaks a world.
+/// A process, and its build.
+struct Node {
+    slot: i64,
+    /// Whether it has the handlers that deploys add and remove.
+    extras: bool,
+    process: Child,
+}
+
+impl Node {
+    fn start(world: &World, slot: i64, extras: bool) -> Self {
+        let roles = if extras {
+            "orders,relay,consumer,extras"
+        } else {
+            "orders,relay,consumer"
+        };
+        let process = world.node(slot, roles, &[]);
+        Self {
+            slot,
+            extras,
+            process,
+        }
+    }
+
+    const fn service(&self) -> Service {
+        Service::of_slot(self.slot)
+    }
+}
+
+/// Breaks a world of three services.
 pub struct Storm<'a> {
     world: &'a World,
     random: fastrand::Rng,
-    nodes: Vec<Child>,
+    nodes: Vec<Node>,
+    /// What is paused, and when it is resumed.
+    paused: Vec<(Service, Part, Instant)>,
+    /// When the random faults end.
+    calm: Instant,
     /// Kills the database's server and starts it again; the world's own server only.
     restart_database: Option<Box<Restart<'a>>>,
     faults: BTreeMap<Fault, u32>,
+    violations: Vec<String>,
 }
 
 impl std::fmt::Debug for Storm<'_> {
@@ -88,29 +160,45 @@ impl std::fmt::Debug for Storm<'_> {
 impl<'a> Storm<'a> {
     /// Starts a node for each slot; `restart_database` kills the database's server and starts it
     /// again, if it may be broken. Each round of one world has faults of its own.
-    #[must_use]
-    pub fn begin(world: &'a World, round: u64, restart_database: Option<Box<Restart<'a>>>) -> Self {
+    ///
+    /// # Panics
+    ///
+    /// When a node does not start.
+    pub async fn begin(
+        world: &'a World,
+        round: u64,
+        restart_database: Option<Box<Restart<'a>>>,
+    ) -> Self {
         let mut storm = Self {
             world,
             random: fastrand::Rng::with_seed(world.settings.seed.wrapping_add(round)),
             nodes: Vec::new(),
+            paused: Vec::new(),
+            calm: Instant::now(),
+            violations: Vec::new(),
             restart_database,
             faults: BTreeMap::new(),
         };
-        for slot in 0..world.settings.slots {
-            storm.nodes.push(start(world, slot));
+        for service in world.services() {
+            let extras = storm.random.bool();
+            let slots = service.slots(world.settings.slots);
+            storm
+                .nodes
+                .extend(slots.map(|slot| Node::start(world, slot, extras)));
+        }
+        for node in &storm.nodes {
+            node.process.line_with("ready", PATIENCE).await;
         }
         storm
     }
 
     /// Breaks things for so long.
     pub async fn rage(&mut self, time: Duration) {
-        let end = Instant::now() + time;
-        while Instant::now() < end {
+        self.calm = Instant::now() + time;
+        while Instant::now() < self.calm {
             let pause = self.random.u64(200..1500);
             sleep(Duration::from_millis(pause)).await;
             let fault = self.choose();
-            *self.faults.entry(fault).or_default() += 1;
             self.strike(fault).await;
         }
     }
@@ -120,9 +208,7 @@ impl<'a> Storm<'a> {
         if self.world.nats.is_some() {
             possible.extend(WITH_NATS);
         }
-        if self.world.to_database.is_some() {
-            possible.extend(WITH_A_SERVER);
-        }
+        possible.extend(OF_DATABASES);
         if self.restart_database.is_none() {
             possible.retain(|fault| *fault != Fault::KillDatabase);
         }
@@ -133,33 +219,74 @@ impl<'a> Storm<'a> {
         possible[self.random.usize(..possible.len())]
     }
 
-    async fn strike(&mut self, fault: Fault) {
+    /// Causes one fault, at a random node or its service.
+    ///
+    /// # Panics
+    ///
+    /// When a node does not stop, or an operator's action keeps failing.
+    pub async fn strike(&mut self, fault: Fault) {
         let world = self.world;
-        let slot = self.random.usize(..self.nodes.len());
-        let number = i64::try_from(slot).unwrap_or_default();
+        *self.faults.entry(fault).or_default() += 1;
+        self.resume(false).await;
+        self.replace_failed_nodes();
+        let index = self.random.usize(..self.nodes.len());
+        let Node { slot, extras, .. } = self.nodes[index];
+        let service = Service::of_slot(slot);
+        let consumer = CONSUMERS[self.random.usize(..CONSUMERS.len())];
         let moment = Duration::from_millis(self.random.u64(300..4000));
+        println!(
+            "{}: {fault:?}: {service}, slot {slot}, extras {extras}, {consumer}",
+            now()
+        );
         match fault {
             Fault::KillNode => {
-                self.nodes[slot].kill();
-                self.nodes[slot] = start(world, number);
+                self.nodes[index].process.kill();
+                self.nodes[index] = Node::start(world, slot, extras);
             }
-            Fault::StopNode => {
-                self.nodes[slot].terminate();
-                self.nodes[slot].exit(NODE_EXIT).await;
-                self.nodes[slot] = start(world, number);
-            }
+            Fault::StopNode => self.replace(index, extras).await,
             Fault::FreezeNode => {
-                self.nodes[slot].freeze();
-                sleep(moment).await;
-                self.nodes[slot].thaw();
+                let long = Duration::from_secs(self.random.u64(11..36));
+                let long = long.min(self.calm.saturating_duration_since(Instant::now()));
+                let time = if self.random.u8(..4) == 0 {
+                    long
+                } else {
+                    moment
+                };
+                self.nodes[index].process.freeze();
+                sleep(time).await;
+                self.nodes[index].process.thaw();
+            }
+            Fault::DeployOneNode => self.replace(index, !extras).await,
+            Fault::Deploy => {
+                for index in 0..self.nodes.len() {
+                    if self.nodes[index].service() == service {
+                        self.replace(index, !extras).await;
+                        sleep(moment / 4).await;
+                    }
+                }
+            }
+            Fault::PauseConsumer => {
+                self.pause(service, Part::Consumer(consumer.to_owned()))
+                    .await
+            }
+            Fault::PauseRelay => {
+                let target = world.bus_of(service).target().to_owned();
+                self.pause(service, Part::Relay(target)).await;
+            }
+            Fault::Replay => drop(operate(world, service, Action::Replay).await),
+            Fault::DiscardAll => self.discard_all(service).await,
+            Fault::KillPooler => {
+                if let Some(branch) = &world.branch {
+                    branch.pooler.restart().await;
+                }
             }
             Fault::ResetDatabase => {
-                if let Some(proxy) = &world.to_database {
+                if let Some(proxy) = world.way_of(service) {
                     proxy.reset().await;
                 }
             }
             Fault::PauseDatabase => {
-                if let Some(proxy) = &world.to_database {
+                if let Some(proxy) = world.way_of(service) {
                     proxy.pause();
                     sleep(moment).await;
                     proxy.restore().await;
@@ -170,10 +297,75 @@ impl<'a> Storm<'a> {
                     restart().await;
                 }
             }
-            Fault::HoldSnapshot => hold_snapshot(world, moment).await,
+            Fault::HoldSnapshot => hold_snapshot(world.db_of(service), moment).await,
             _ => {
                 if let Some((server, proxy)) = &world.nats {
-                    self.strike_nats(fault, server, proxy, moment).await;
+                    let durable = format!("{service}_{consumer}");
+                    self.strike_nats(fault, &durable, server, proxy, moment)
+                        .await;
+                }
+            }
+        }
+    }
+
+    /// Stops a node gracefully, and starts this build in its place.
+    async fn replace(&mut self, index: usize, extras: bool) {
+        let node = &mut self.nodes[index];
+        node.process.terminate();
+        node.process.exit(PATIENCE).await;
+        *node = Node::start(self.world, node.slot, extras);
+    }
+
+    /// No fault may end a process or refuse its start.
+    fn replace_failed_nodes(&mut self) {
+        for node in &mut self.nodes {
+            if node.process.has_exited() {
+                let printed = node.process.printed();
+                let last = printed.lines().last().unwrap_or_default();
+                let service = node.service();
+                self.violations
+                    .push(format!("{service}: a node has ended: {last}"));
+                *node = Node::start(self.world, node.slot, node.extras);
+            }
+        }
+    }
+
+    async fn pause(&mut self, service: Service, part: Part) {
+        let bus = self.world.bus_of(service);
+        let pause = async || bus.pause(&part, "storm", "maintenance").await;
+        eventually("the pause", PATIENCE, pause).await;
+        // Processes notice a pause within five seconds.
+        let time = Duration::from_secs(self.random.u64(4..15));
+        self.paused.push((service, part, Instant::now() + time));
+    }
+
+    /// Ends the pauses that are due, or all.
+    async fn resume(&mut self, all: bool) {
+        let now = Instant::now();
+        let due = self.paused.extract_if(.., |(.., due)| all || *due <= now);
+        for (service, part, _) in due.collect::<Vec<_>>() {
+            let bus = self.world.bus_of(service);
+            let resume = async || bus.resume(&part, "storm", "done").await;
+            eventually("the end of the pause", PATIENCE, resume).await;
+        }
+    }
+
+    /// Discards the dead letters of one service. The other services must keep theirs.
+    async fn discard_all(&mut self, service: Service) {
+        let world = self.world;
+        let mut others = Vec::new();
+        for &other in world.services().iter().filter(|other| **other != service) {
+            others.push((other, operate(world, other, Action::List).await));
+        }
+        operate(world, service, Action::DiscardAll).await;
+        for (other, before) in others {
+            let after = operate(world, other, Action::List).await;
+            for &Rejected { table, number } in before.difference(&after) {
+                let handled = has(&world.db_of(other).connection, table, other.name(), number);
+                if !handled.await.expect("read the effects") {
+                    self.violations.push(format!(
+                        "{other}: {table}: the dead letter of {number} is gone after a discard in {service}"
+                    ));
                 }
             }
         }
@@ -182,6 +374,7 @@ impl<'a> Storm<'a> {
     async fn strike_nats(
         &mut self,
         fault: Fault,
+        durable: &str,
         server: &NatsServer,
         proxy: &Proxy,
         moment: Duration,
@@ -195,10 +388,9 @@ impl<'a> Storm<'a> {
             }
             Fault::ResetNats => proxy.reset().await,
             Fault::DeleteDurable => {
-                let consumer = CONSUMERS[self.random.usize(..CONSUMERS.len())];
                 let jetstream = server.nats().jetstream().await;
                 if let Ok(stream) = jetstream.get_stream("SHOP").await {
-                    let _ = stream.delete_consumer(consumer).await;
+                    let _ = stream.delete_consumer(durable).await;
                 }
             }
             Fault::RepeatMessage => self.repeat_message(server).await,
@@ -242,41 +434,64 @@ impl<'a> Storm<'a> {
         }
     }
 
-    /// Ends: every node is asked to stop, and a whole one is started in its place, which places no
-    /// more orders. Returns the nodes and how often what has happened.
+    /// Ends the faults and the orders, deploys all handlers everywhere, waits until all is quiet, and checks. Also returns
+    /// how often each fault has happened.
+    ///
+    /// A node that has all handlers keeps running, because a restart could free a message that is stuck.
     ///
     /// # Panics
     ///
-    /// When a node does not stop.
-    pub async fn end(self) -> (Vec<Child>, BTreeMap<Fault, u32>) {
-        for node in &self.nodes {
-            node.terminate();
-            node.exit(NODE_EXIT).await;
+    /// When a node does not start or stop.
+    pub async fn end(mut self) -> (Findings, BTreeMap<Fault, u32>) {
+        self.resume(true).await;
+        self.replace_failed_nodes();
+        for index in 0..self.nodes.len() {
+            if !self.nodes[index].extras {
+                self.replace(index, true).await;
+            }
+            self.nodes[index].process.write_line("no more orders");
         }
-        let slots = 0..self.world.settings.slots;
-        let nodes = slots
-            .map(|slot| self.world.node(slot, "relay,consumer", &[]))
-            .collect();
-        (nodes, self.faults)
+        for node in &self.nodes {
+            node.process.line_with(PLACED, PATIENCE).await;
+        }
+        let nodes = self.nodes.iter();
+        let nodes: Vec<_> = nodes.map(|node| (node.service(), &node.process)).collect();
+        let mut findings = self.world.come_to_rest_with(&nodes, true).await;
+        self.replace_failed_nodes();
+        findings.violations.splice(..0, self.violations);
+        for node in &self.nodes {
+            if !findings.violations.is_empty() {
+                println!("slot {}: {}", node.slot, node.process.printed());
+            }
+            node.process.terminate();
+        }
+        for node in &self.nodes {
+            node.process.exit(PATIENCE).await;
+        }
+        (findings, self.faults)
     }
 }
 
-fn start(world: &World, slot: i64) -> Child {
-    world.node(slot, "orders,relay,consumer", &[])
+/// The time of day, as in the logs of the nodes.
+fn now() -> time::Time {
+    time::OffsetDateTime::now_utc().time()
 }
 
-async fn hold_snapshot(world: &World, moment: Duration) {
-    let backend = world.db.connection.get_database_backend();
-    let Ok(tx) = world.db.connection.begin().await else {
+/// An operator tries again while a server comes back.
+async fn operate(world: &World, service: Service, action: Action) -> BTreeSet<Rejected> {
+    let act = async || world.operate(service, action).await;
+    eventually(&format!("{action:?} in {service}"), PATIENCE, act).await
+}
+
+async fn hold_snapshot(db: &TestDatabase, moment: Duration) {
+    let Ok(tx) = db.connection.begin().await else {
         return;
     };
-    let look = match backend {
-        DbBackend::Postgres => {
-            "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; INSERT INTO mended (number) VALUES (0)"
-        }
-        _ => "INSERT INTO mended (number) VALUES (0)",
-    };
-    let _ = tx.execute_unprepared(look).await;
+    if tx.get_database_backend() == DbBackend::Postgres {
+        let level = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+        let _ = tx.execute_unprepared(level).await;
+    }
+    let _ = insert_for(&tx, "mended", "", 0).await;
     sleep(moment).await;
     let _ = tx.rollback().await;
 }

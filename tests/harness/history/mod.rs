@@ -1,23 +1,31 @@
 //! Histories: a shop with every way to publish and every way for a handler to fail, and what must be
 //! true of it when all is quiet, whatever broke meanwhile.
 //!
+//! A world has one service with short time-outs, or three services with the default settings.
+//!
 //! | file | what |
 //! |---|---|
 //! | `plan` | what a seed says about each order: how it is placed, and what its handler does |
+//! | `service` | the three services, and their slots |
 //! | `shop` | the events, the handlers and the tables; placing an order |
+//! | `operator` | listing, replaying and discarding dead letters |
 //! | `node` | a process that places, relays, ships and operates, and can be told where to die |
-//! | `check` | what must be true at the end |
 //! | `world` | servers and processes of one history |
+//! | `rest` | waiting until no work is left, or the work is stuck |
+//! | `check` | what must be true at the end |
 //! | `faults` | breaking them at random |
 
 mod check;
 mod faults;
 mod node;
+mod operator;
 mod plan;
+mod rest;
+mod service;
 mod shop;
 mod world;
 
-pub use self::check::{Findings, check};
+pub use self::check::Findings;
 pub use self::faults::{Fault, Restart, Storm};
 pub use self::node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node};
 pub use self::plan::{Handling, Plan, Planned, Publishing, SLOT};

@@ -9,8 +9,8 @@ use std::{
 
 use async_nats::jetstream::stream::Config;
 use outbox::{
-    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, DeadLetterFilter, JetStream, RelayOptions,
-    SeaOrm, StreamSpec, handlers,
+    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, Health, JetStream, RelayOptions, SeaOrm,
+    StreamSpec, handlers,
 };
 use outbox_core::{
     failpoint,
@@ -18,11 +18,14 @@ use outbox_core::{
 };
 use rustix::process::{Signal, getpid, kill_process};
 use sea_orm::DatabaseConnection;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    operator::{Action, Operator},
     plan::{Plan, SLOT},
-    shop::{self, bill, book, follow, numbers, ship},
+    service::Service,
+    shop::{self, bill, book, confirm, follow, numbers, quote, ship},
 };
 use crate::connect;
 
@@ -42,6 +45,12 @@ pub const LISTING: &str = "HISTORY_LISTING";
 /// The environment variable that makes the relay keep what it has published.
 pub const KEEP: &str = "HISTORY_KEEP";
 
+/// The environment variable that makes the node keep the default settings.
+pub(super) const DEFAULTS: &str = "HISTORY_DEFAULTS";
+
+/// The start of a line with the problems of the node's health. Nothing follows if it has none.
+pub(super) const HEALTH: &str = "health:";
+
 /// What a node prints when all its orders are placed. No name of a place, or of a subject, contains it.
 pub const PLACED: &str = "all orders are placed";
 
@@ -50,10 +59,12 @@ const REPORTS: i64 = 3;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`.
+/// With `extras`, two consumers have a second handler. The slot says to which service the node belongs.
 /// In odd slots, the messages of `shipping` share transactions.
 ///
 /// It works on `DATABASE_URL` until SIGTERM. Its events go through `NATS_URL`, or stay in the database without it. It prints `ready` when it has started and
-/// [`PLACED`] when all its orders are placed.
+/// [`PLACED`] when all its orders are placed. A line on its standard input ends its orders. It prints its health
+/// after each change.
 ///
 /// # Errors
 ///
@@ -61,24 +72,46 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub async fn run_node(slot: i64, roles: &str) -> Result<(), Box<dyn Error>> {
     observe_places();
     let url = std::env::var("DATABASE_URL")?;
-    let db = connect(&url, 10).await?;
+    let service = Service::of_slot(slot);
+    let db = connected(async || connect(&url, 10).await).await?;
     // Relays that receive their events take turns with those that read the table.
-    let bus = if url.starts_with("postgres") && slot % 2 == 1 {
-        Bus::new(SeaOrm::builder(db.clone()).replication(&url).build()?)
+    let bus = if url.starts_with("postgres") && slot % 2 == 1 && service != Service::Branch {
+        Bus::new(
+            service.name(),
+            SeaOrm::builder(db.clone()).replication(&url).build()?,
+        )
     } else {
-        Bus::new(db.clone())
+        Bus::new(service.name(), db.clone())
     };
     match std::env::var("NATS_URL") {
         Ok(nats) => {
-            let broker = JetStream::builder()
-                .stream(StreamSpec::new("SHOP", ["shop.>"]))
-                .ack_timeout(Duration::from_secs(1))
-                .connect(&nats)
-                .await?;
+            let broker = connected(async || {
+                let mut broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
+                if !has_defaults() {
+                    broker = broker.ack_timeout(Duration::from_secs(1));
+                }
+                broker.connect(&nats).await
+            })
+            .await?;
             run(slot, roles, &bus, &db, broker, Some(&nats)).await
         }
         Err(_) => run(slot, roles, &bus, &db, bus.broker(), None).await,
     }
+}
+
+/// A server can be broken while a node starts. The node then connects again, as after a restart by its supervisor.
+async fn connected<T, E>(connect: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+    let began = Instant::now();
+    loop {
+        match connect().await {
+            Err(_) if began.elapsed() < 3 * PATIENCE => sleep(Duration::from_millis(200)).await,
+            result => return result,
+        }
+    }
+}
+
+fn has_defaults() -> bool {
+    std::env::var_os(DEFAULTS).is_some()
 }
 
 async fn run<B: Broker>(
@@ -94,27 +127,13 @@ async fn run<B: Broker>(
         runtime = runtime.relay(relay());
     }
     if roles.contains("consumer") {
-        let impatient = |consumer: Consumer| {
-            let backoff = Backoff::fixed(Duration::from_millis(100));
-            let consumer = consumer.options(move |options| options.backoff(backoff));
-            consumer.ack_wait(Duration::from_secs(1))
-        };
-        runtime = runtime
-            .consumer(impatient(if slot % 2 == 1 {
-                handlers![ship].messages_per_transaction(8).concurrency(8)
+        for consumer in consumers(slot, roles.contains("extras")) {
+            runtime = runtime.consumer(if has_defaults() {
+                consumer
             } else {
-                handlers![ship].concurrency(8)
-            }))
-            .consumer(impatient(
-                handlers![bill].concurrency(2).messages_per_transaction(8),
-            ))
-            .consumer(impatient(handlers![book].batch_size(10)))
-            .consumer(impatient(
-                handlers![follow]
-                    .ordered()
-                    .on_dead_event(DeadKeyPolicy::Block)
-                    .concurrency(4),
-            ));
+                impatient(consumer)
+            });
+        }
     }
     let stop = CancellationToken::new();
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
@@ -125,26 +144,93 @@ async fn run<B: Broker>(
             stop.cancel();
         }
     });
+    let enough = stop.child_token();
+    std::thread::spawn({
+        let enough = enough.clone();
+        move || {
+            if std::io::stdin().lines().next().is_some() {
+                enough.cancel();
+            }
+        }
+    });
     let placing = async {
         if roles.contains("orders") {
             let plan = Plan::new(variable(SEED).unwrap_or_default());
-            orders(bus, db, plan, slot, &stop).await;
+            orders(bus, db, plan, slot, &enough).await;
+            if enough.is_cancelled() && !stop.is_cancelled() {
+                println!("{PLACED}");
+            }
         }
     };
     let operating = async {
         if roles.contains("operator") {
-            operate(bus, &broker, db, nats, &stop).await;
+            let operator = Operator {
+                service: Service::of_slot(slot),
+                bus,
+                broker,
+                db,
+            };
+            operate(&operator, nats, &stop).await;
         }
     };
     let running = runtime.start().await?;
     println!("ready");
-    let stopped = running.until(stop.cancelled());
+    tokio::spawn(print_health(running.health()));
+    let stopped = async {
+        let stopped = running.until(stop.cancelled()).await;
+        // A runtime that has failed ends the process.
+        stop.cancel();
+        stopped
+    };
     let (report, (), ()) = tokio::join!(stopped, placing, operating);
     println!("stopped {:?}", report?);
     Ok(())
 }
 
+async fn print_health(health: Health) {
+    let mut last = None;
+    loop {
+        let problems = health.report().problems.join("; ").replace('\n', " ");
+        if last.as_ref() != Some(&problems) {
+            println!("{HEALTH} {problems}");
+        }
+        last = Some(problems);
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+fn consumers(slot: i64, extras: bool) -> [Consumer; 4] {
+    let mut shipping = handlers![ship].concurrency(8);
+    if slot % 2 == 1 {
+        shipping = shipping.messages_per_transaction(8);
+    }
+    let (billing, following) = if extras {
+        (handlers![bill, quote], handlers![follow, confirm])
+    } else {
+        (handlers![bill], handlers![follow])
+    };
+    let following = following.ordered().on_dead_event(DeadKeyPolicy::Block);
+    [
+        shipping,
+        billing.concurrency(2).messages_per_transaction(8),
+        handlers![book].batch_size(10),
+        following.concurrency(4),
+    ]
+}
+
+fn impatient(consumer: Consumer) -> Consumer {
+    let backoff = Backoff::fixed(Duration::from_millis(100));
+    let consumer = consumer.options(move |options| {
+        let timeout = options.timeout.min(Duration::from_secs(2));
+        options.backoff(backoff).timeout(timeout)
+    });
+    consumer.ack_wait(Duration::from_secs(1))
+}
+
 fn relay() -> RelayOptions {
+    if has_defaults() {
+        return RelayOptions::default();
+    }
     let options = match std::env::var_os(KEEP) {
         Some(_) => RelayOptions::default().keep_confirmed(Duration::from_secs(3600)),
         None => RelayOptions::default(),
@@ -229,7 +315,7 @@ async fn orders(
             placed.then_some(order + 1)
         })
         .await;
-        tokio::time::sleep(pace).await;
+        sleep(pace).await;
     }
     if slot == 0 && number.is_some() {
         for number in 0..REPORTS {
@@ -259,7 +345,7 @@ async fn until_done<T>(
         }
         tokio::select! {
             () = stop.cancelled() => {}
-            () = tokio::time::sleep(Duration::from_millis(50)) => {}
+            () = sleep(Duration::from_millis(50)) => {}
         }
     }
     None
@@ -268,14 +354,13 @@ async fn until_done<T>(
 /// Mends the shop once messages are dead and replays them, and lets the stream of the reports take
 /// them once they wait for that.
 async fn operate(
-    bus: &Bus,
-    broker: &impl Broker,
-    db: &DatabaseConnection,
+    operator: &Operator<'_, impl Broker>,
     nats: Option<&str>,
     stop: &CancellationToken,
 ) {
+    let bus = operator.bus;
     while !stop.is_cancelled() {
-        tokio::time::sleep(Duration::from_millis(400)).await;
+        sleep(Duration::from_millis(400)).await;
         // An order may fail as well, on a busy machine.
         let failing = HeldFilter {
             reasons: vec![HeldReason::Retrying],
@@ -292,7 +377,7 @@ async fn operate(
             let jetstream = async_nats::jetstream::new(client);
             let _ = jetstream.update_stream(reports_stream(-1)).await;
         }
-        replay(bus, broker, db).await;
+        let _ = operator.act(Action::Replay).await;
     }
 }
 
@@ -303,26 +388,5 @@ pub(super) fn reports_stream(max_message_size: i32) -> Config {
         subjects: vec!["reports.>".to_owned()],
         max_message_size,
         ..Config::default()
-    }
-}
-
-/// Mends the shop and replays what is dead. The dead letters of events that block their keys are always in the database.
-pub(super) async fn replay<B: Broker>(bus: &Bus, broker: &B, db: &DatabaseConnection) {
-    replay_from(bus, broker, db).await;
-    replay_from(bus, &bus.broker(), db).await;
-}
-
-async fn replay_from<B: Broker>(bus: &Bus, broker: &B, db: &DatabaseConnection) {
-    let letters = bus.dead_letters(broker.clone());
-    let Ok(dead) = letters.list(&DeadLetterFilter::default()).await else {
-        return;
-    };
-    if dead.is_empty() {
-        return;
-    }
-    if shop::insert(db, "mended", 1).await.is_ok() {
-        for letter in dead {
-            let _ = letters.replay(letter.id).await;
-        }
     }
 }

@@ -35,7 +35,7 @@ pub enum Handling {
     Fail(u32),
     /// Fails once, after its effect.
     FailAfterTheEffect,
-    /// Rejects it until the shop is mended: it goes to the dead letters and is replayed.
+    /// Rejects it until an operator mends it: it goes to the dead letters and is replayed.
     Reject,
     /// Panics at the first attempt.
     Panic,

@@ -6,15 +6,28 @@ use outbox::{Bus, Context, HandlerError, IntegrationEvent, PublishOptions, handl
 use outbox_core::failpoint::Failpoint;
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement,
-    TransactionTrait,
+    TransactionTrait, sea_query::Query,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::plan::{Handling, Planned, Publishing};
+use super::{
+    plan::{Handling, Planned, Publishing},
+    service::Service,
+};
 
 /// The names of all consumers.
 pub(super) const CONSUMERS: [&str; 4] = ["shipping", "billing", "booking", "following"];
+
+/// The tables with one effect per placed order and service.
+pub(super) const OF_PLACED: [&str; 3] = ["effects", "steps", "quotes"];
+/// The tables with one effect per shipped order and service.
+pub(super) const OF_SHIPPED: [&str; 3] = ["bills", "bookings", "receipts"];
+/// The tables of the handlers that deploys add and remove.
+pub(super) const OF_EXTRAS: [&str; 2] = ["quotes", "receipts"];
+
+/// The first half of the message id of an order that is rejected. The second half is its number.
+const REJECTED: u64 = 0x7e1e_c7ed;
 
 /// An event that is never to be seen: what published it was undone.
 pub(super) const GHOST: i64 = -1;
@@ -46,24 +59,36 @@ pub(super) struct ReportMade {
 
 /// Creates the shop's own tables.
 pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> {
-    for table in [
-        "orders (number BIGINT NOT NULL PRIMARY KEY)",
-        "reports (number BIGINT NOT NULL PRIMARY KEY)",
-        "effects (number BIGINT NOT NULL)",
-        "bills (number BIGINT NOT NULL)",
-        "bookings (number BIGINT NOT NULL)",
-        "mended (number BIGINT NOT NULL)",
-        "steps (number BIGINT NOT NULL, customer VARCHAR(40), previous BIGINT NOT NULL)",
-    ] {
-        db.execute_unprepared(&format!("CREATE TABLE {table}"))
-            .await?;
+    let of_services = OF_PLACED.into_iter().chain(OF_SHIPPED);
+    let of_services = of_services.chain(["mended", "discarded_effects", "discarded_steps"]);
+    let of_services = of_services.map(|table| {
+        let more = match table {
+            "steps" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
+            _ => "",
+        };
+        format!("CREATE TABLE {table} (service VARCHAR(40) NOT NULL, number BIGINT NOT NULL{more})")
+    });
+    let others = [
+        "CREATE TABLE orders (number BIGINT NOT NULL PRIMARY KEY)",
+        "CREATE TABLE reports (number BIGINT NOT NULL PRIMARY KEY)",
+        "CREATE TABLE violations (what TEXT NOT NULL)",
+        "CREATE INDEX steps_of_customer ON steps (service, customer, number)",
+    ];
+    for sql in of_services.chain(others.map(str::to_owned)) {
+        db.execute_unprepared(&sql).await?;
     }
     Ok(())
 }
 
+/// The service under which outbox runs a handler.
+fn service(cx: &Context) -> String {
+    let key = cx.idempotency_key();
+    key.split('.').next().unwrap_or_default().to_owned()
+}
+
+/// Every service records the order. The service that has placed it also publishes that it is shipped.
 #[handler(
     consumer = "shipping",
-    max_attempts = 5,
     timeout = Duration::from_secs(1)
 )]
 pub(super) async fn ship(
@@ -73,14 +98,11 @@ pub(super) async fn ship(
 ) -> Result<(), HandlerError> {
     let first = cx.attempt() == 1;
     misbehave(&order, tx, &cx).await?;
-    insert(tx, "effects", order.number).await?;
-    cx.publish(
-        tx,
-        &OrderShipped {
-            number: order.number,
-        },
-    )
-    .await?;
+    let (number, service) = (order.number, service(&cx));
+    insert_for(tx, "effects", &service, number).await?;
+    if service == Service::of_order(number).name() {
+        cx.publish(tx, &OrderShipped { number }).await?;
+    }
     match order.handling {
         Handling::FailAfterTheEffect if first => Err(HandlerError::retry("no paper for the label")),
         Handling::SwallowAnError if first => {
@@ -95,19 +117,21 @@ pub(super) async fn ship(
 /// Writes each order with the one before it of the same customer, as this transaction sees it.
 #[handler(
     consumer = "following",
-    max_attempts = 5,
     timeout = Duration::from_secs(1)
 )]
 pub(super) async fn follow(order: OrderPlaced, cx: Context) -> Result<(), HandlerError> {
     let tx = cx.begin().await?;
     misbehave(&order, tx, &cx).await?;
-    let number = order.number;
+    let (number, service) = (order.number, service(&cx));
     let sql = match order.customer {
         Some(customer) => format!(
-            "INSERT INTO steps (number, customer, previous) \
-             SELECT {number}, '{customer}', COALESCE(MAX(number), -1) FROM steps WHERE customer = '{customer}'"
+            "INSERT INTO steps (service, number, customer, previous) \
+             SELECT '{service}', {number}, '{customer}', COALESCE(MAX(number), -1) FROM steps \
+             WHERE service = '{service}' AND customer = '{customer}'"
         ),
-        None => format!("INSERT INTO steps (number, previous) VALUES ({number}, -1)"),
+        None => format!(
+            "INSERT INTO steps (service, number, previous) VALUES ('{service}', {number}, -1)"
+        ),
     };
     tx.execute_unprepared(&sql).await?;
     Ok(())
@@ -124,7 +148,7 @@ async fn misbehave(
         Handling::Fail(times) if cx.attempt() <= times => {
             return Err(HandlerError::retry("the carrier is closed"));
         }
-        Handling::Reject if numbers(tx, "SELECT number FROM mended").await?.is_empty() => {
+        Handling::Reject if !has(tx, "mended", &service(cx), order.number).await? => {
             return Err(HandlerError::reject("the carrier never goes there"));
         }
         Handling::Panic if first => panic!("the carrier has lost its head"),
@@ -136,33 +160,46 @@ async fn misbehave(
     Ok(())
 }
 
-#[handler(
-    consumer = "billing",
-    max_attempts = 5,
-    timeout = Duration::from_secs(2)
-)]
+#[handler(consumer = "billing")]
 pub(super) async fn bill(
     shipped: OrderShipped,
     tx: &DatabaseTransaction,
+    cx: Context,
 ) -> Result<(), HandlerError> {
-    insert(tx, "bills", shipped.number).await?;
-    Ok(())
+    Ok(insert_for(tx, "bills", &service(&cx), shipped.number).await?)
 }
 
 /// The same in batches.
-#[handler(
-    consumer = "booking",
-    max_attempts = 5,
-    timeout = Duration::from_secs(2)
-)]
+#[handler(consumer = "booking")]
 pub(super) async fn book(
     shipped: Vec<OrderShipped>,
     tx: &DatabaseTransaction,
+    cx: Context,
 ) -> Result<(), HandlerError> {
     for order in shipped {
-        insert(tx, "bookings", order.number).await?;
+        insert_for(tx, "bookings", &service(&cx), order.number).await?;
     }
     Ok(())
+}
+
+/// Only some builds have this handler.
+#[handler(consumer = "billing")]
+pub(super) async fn quote(
+    order: OrderPlaced,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    Ok(insert_for(tx, "quotes", &service(&cx), order.number).await?)
+}
+
+/// Only some builds have this handler. Its consumer is ordered.
+#[handler(consumer = "following")]
+pub(super) async fn confirm(
+    shipped: OrderShipped,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    Ok(insert_for(tx, "receipts", &service(&cx), shipped.number).await?)
 }
 
 async fn kill_connection(tx: &DatabaseTransaction) -> Result<(), DbErr> {
@@ -183,11 +220,49 @@ pub(super) async fn insert(
     db.execute_unprepared(&sql).await.map(drop)
 }
 
+pub(super) async fn insert_for(
+    db: &impl ConnectionTrait,
+    table: &str,
+    service: &str,
+    number: i64,
+) -> Result<(), DbErr> {
+    let sql = format!("INSERT INTO {table} (service, number) VALUES ('{service}', {number})");
+    db.execute_unprepared(&sql).await.map(drop)
+}
+
+/// Whether the table has this order for this service.
+pub(super) async fn has(
+    db: &impl ConnectionTrait,
+    table: &str,
+    service: &str,
+    number: i64,
+) -> Result<bool, DbErr> {
+    let sql =
+        format!("SELECT number FROM {table} WHERE service = '{service}' AND number = {number}");
+    Ok(!numbers(db, &sql).await?.is_empty())
+}
+
+/// Records a violation that leaves no other trace. Any process can do so, and the check reads them.
+pub(super) async fn violation(db: &impl ConnectionTrait, text: &str) -> Result<(), DbErr> {
+    let insert = Query::insert()
+        .into_table("violations")
+        .columns(["what"])
+        .values_panic([text.into()])
+        .to_owned();
+    db.execute(&insert).await.map(drop)
+}
+
 /// The column `number` of a query.
 pub(super) async fn numbers(db: &impl ConnectionTrait, sql: &str) -> Result<Vec<i64>, DbErr> {
     let statement = Statement::from_string(db.get_database_backend(), sql);
     let rows = db.query_all_raw(statement).await?;
     rows.iter().map(|row| row.try_get("", "number")).collect()
+}
+
+/// The number of the order with this message id, if its plan rejects it.
+pub(super) fn rejected_order(id: Uuid) -> Option<i64> {
+    let (mark, number) = id.as_u64_pair();
+    number.try_into().ok().filter(|_| mark == REJECTED)
 }
 
 /// Places one order as planned. It may be there already, and the caller asks again after an error.
@@ -206,13 +281,19 @@ pub(super) async fn place(
         number: GHOST,
         ..event.clone()
     };
+    let mut options = PublishOptions::new();
+    if order.handling == Handling::Reject {
+        options = options.id(Uuid::from_u64_pair(REJECTED, number.unsigned_abs()));
+    } else if order.publishing == Publishing::Twice {
+        options = options.id(Uuid::now_v7());
+    }
     if matches!(
         order.publishing,
         Publishing::OwnTransaction | Publishing::OwnTransactionWithUndoneSavepoint
     ) {
         let tx = bus.begin().await?;
         insert(&tx, "orders", number).await?;
-        bus.publish(&tx, &event).await?;
+        bus.publish_with(&tx, &event, options).await?;
         if order.publishing == Publishing::OwnTransactionWithUndoneSavepoint {
             let savepoint = tx.begin().await?;
             bus.publish(&savepoint, &ghost).await?;
@@ -228,17 +309,15 @@ pub(super) async fn place(
             let savepoint = tx.begin().await?;
             bus.publish(&savepoint, &ghost).await?;
             savepoint.rollback().await?;
-            bus.publish(&tx, &event).await?;
+            bus.publish_with(&tx, &event, options).await?;
         }
         Publishing::Twice => {
-            let id = Uuid::now_v7();
             for _ in 0..2 {
-                bus.publish_with(&tx, &event, PublishOptions::new().id(id))
-                    .await?;
+                bus.publish_with(&tx, &event, options.clone()).await?;
             }
         }
         Publishing::Scheduled => {
-            let later = PublishOptions::new().delay(Duration::from_millis(200));
+            let later = options.delay(Duration::from_millis(200));
             bus.publish_with(&tx, &event, later).await?;
         }
         Publishing::RolledBack => {
@@ -250,7 +329,7 @@ pub(super) async fn place(
             return Ok(());
         }
         _ => {
-            bus.publish(&tx, &event).await?;
+            bus.publish_with(&tx, &event, options).await?;
         }
     }
     tx.commit().await?;

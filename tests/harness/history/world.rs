@@ -1,23 +1,17 @@
 //! The servers and processes of one history.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf};
 
-use async_nats::jetstream::Context;
-use outbox::{Broker, Bus, JetStream, SeaOrm, StreamSpec};
-use tokio::time::Instant;
+use outbox::{Bus, JetStream, SeaOrm};
+use outbox_core::BoxError;
 
 use super::{
-    check::{Findings, check},
-    node::{ORDERS, PACE, SEED, replay, reports_stream},
-    plan::Plan,
-    shop::{CONSUMERS, create_tables, numbers},
+    node::{DEFAULTS, ORDERS, PACE, SEED, reports_stream},
+    operator::{Action, Operator, Rejected},
+    service::Service,
+    shop::{OF_EXTRAS, create_tables},
 };
-use crate::{Child, NatsServer, Proxy, TestDatabase};
-
-/// How long nothing may get on while there is something left to do.
-const STANDSTILL: Duration = Duration::from_secs(60);
-/// How often is looked whether all is quiet.
-const LOOK: Duration = Duration::from_millis(400);
+use crate::{Child, Database, NatsServer, PgBouncer, Postgres, Proxy, TestDatabase};
 
 /// What is fixed for one history.
 #[derive(Debug, Clone)]
@@ -26,7 +20,7 @@ pub struct Settings {
     pub program: PathBuf,
     /// Seed of the plan and of the faults.
     pub seed: u64,
-    /// Processes that place orders, one a slot.
+    /// Processes of each service that place orders, one per slot.
     pub slots: i64,
     /// Orders a slot; no end without.
     pub orders: Option<i64>,
@@ -34,6 +28,11 @@ pub struct Settings {
     pub pace: u64,
     /// Whether events go through NATS. Otherwise they stay in the database.
     pub nats: bool,
+    /// Whether three services run with the default settings. Otherwise one service runs with short time-outs.
+    ///
+    /// Two of the three share the world's database. The third has a PostgreSQL database behind PgBouncer. With NATS,
+    /// each service gets the events of all. Without NATS, each gets the events of its database.
+    pub three_services: bool,
 }
 
 /// A shop on servers of its own.
@@ -47,6 +46,50 @@ pub struct World {
     pub to_database: Option<Proxy>,
     /// The broker and the way to it; none if events stay in the database.
     pub nats: Option<(NatsServer, Proxy)>,
+    pub(super) branch: Option<Branch>,
+    /// The buses of the operators, in the order of the services.
+    buses: Vec<Bus>,
+}
+
+/// The database of the third service.
+#[derive(Debug)]
+pub(super) struct Branch {
+    /// Without the pooler.
+    db: TestDatabase,
+    /// The URL of the database at the pooler.
+    pooled: String,
+    to_pooler: Proxy,
+    pub(super) pooler: PgBouncer,
+    _server: Postgres,
+}
+
+impl Branch {
+    async fn open() -> Self {
+        let server = Postgres::start().await;
+        let pooler = PgBouncer::start(server.port()).await;
+        let url = server.create_database().await;
+        let name = url.rsplit('/').next().unwrap_or_default();
+        let pooled = pooler.server().database_url(name);
+        let db = TestDatabase::on(Database::Postgres, url).await;
+        prepare(&db).await;
+        Self {
+            db,
+            to_pooler: Proxy::start(&pooled).await,
+            pooled,
+            pooler,
+            _server: server,
+        }
+    }
+}
+
+async fn prepare(db: &TestDatabase) {
+    create_tables(&db.connection)
+        .await
+        .expect("create the shop's tables");
+    SeaOrm::new(db.connection.clone())
+        .migrate()
+        .await
+        .expect("create the tables of the outbox");
 }
 
 impl World {
@@ -56,13 +99,7 @@ impl World {
     ///
     /// When it cannot be set up.
     pub async fn open(settings: Settings, db: TestDatabase) -> Self {
-        create_tables(&db.connection)
-            .await
-            .expect("create the shop's tables");
-        SeaOrm::new(db.connection.clone())
-            .migrate()
-            .await
-            .expect("create the tables of the outbox");
+        prepare(&db).await;
         let nats = if settings.nats {
             let server = NatsServer::start().await;
             let jetstream = server.nats().jetstream().await;
@@ -78,20 +115,33 @@ impl World {
         } else {
             Some(Proxy::start(&db.url).await)
         };
-        Self {
+        let branch = if settings.three_services {
+            Some(Box::pin(Branch::open()).await)
+        } else {
+            None
+        };
+        let mut world = Self {
             settings,
             db,
             to_database,
             nats,
+            branch,
+            buses: Vec::new(),
+        };
+        for &service in world.services() {
+            let db = world.db_of(service).connection.clone();
+            world.buses.push(Bus::new(service.name(), db));
         }
+        world
     }
 
     /// Starts a node, which is reached by faults of the network.
     #[must_use]
     pub fn node(&self, slot: i64, roles: &str, more: &[(&str, &str)]) -> Child {
-        let database = match &self.to_database {
-            Some(proxy) => proxy.through(&self.db.url),
-            None => self.db.url.clone(),
+        let database = match (self.branch_of(Service::of_slot(slot)), &self.to_database) {
+            (Some(branch), _) => branch.to_pooler.through(&branch.pooled),
+            (None, Some(proxy)) => proxy.through(&self.db.url),
+            (None, None) => self.db.url.clone(),
         };
         let nats = self.nats.as_ref();
         let nats = nats.map(|(server, proxy)| proxy.through(server.nats().url()));
@@ -108,118 +158,82 @@ impl World {
         ];
         envs.extend(nats.as_deref().map(|nats| ("NATS_URL", nats)));
         envs.extend(orders.as_deref().map(|orders| (ORDERS, orders)));
+        envs.extend(self.settings.three_services.then_some((DEFAULTS, "1")));
         envs.extend(more);
         Child::spawn(&self.settings.program, &[&slot.to_string(), roles], &envs)
     }
 
-    /// What is not done yet; nothing, if all is quiet.
-    async fn unrest(&self, broker: &impl Broker, bus: &Bus, operate: bool) -> Result<(), String> {
-        let count = async |what: &str| {
-            let sql = format!("SELECT COUNT(*) AS number FROM {what}");
-            let found = numbers(&self.db.connection, &sql).await;
-            found
-                .map(|found| found.first().copied().unwrap_or_default())
-                .map_err(|error| error.to_string())
-        };
-        let orders = count("orders").await?;
-        let distinct = |table| format!("(SELECT DISTINCT number FROM {table}) AS each_once");
-        let state = async {
-            for (what, expected) in [
-                (distinct("effects"), orders),
-                (distinct("bills"), orders),
-                (distinct("bookings"), orders),
-                (distinct("steps"), orders),
-                // Last: a row is published, and its message handled, before it leaves. Both tables in one look, as rows
-                // go from one to the other and back.
-                (
-                    "(SELECT 1 AS n FROM outbox UNION ALL SELECT 1 AS n FROM outbox_held) AS waiting"
-                        .to_owned(),
-                    0,
-                ),
-                // Of the broker in the database: all is settled.
-                ("queue_message WHERE consumer <> ''".to_owned(), 0),
-                ("queue_claim".to_owned(), 0),
-            ] {
-                let found = count(&what).await?;
-                if found != expected {
-                    return Err(format!("{found} rows in {what}, {expected} expected"));
-                }
-            }
-            Ok(())
-        };
-        let Err(unrest) = state.await else {
-            return Ok(());
-        };
-        if operate {
-            replay(bus, broker, &self.db.connection).await;
+    pub(super) fn services(&self) -> &'static [Service] {
+        if self.settings.three_services {
+            &Service::ALL
+        } else {
+            &[Service::Shop]
         }
-        let undelivered = match &self.nats {
-            Some((server, _)) => undelivered(&server.nats().jetstream().await).await,
-            None => {
-                let sql =
-                    "SELECT stored - delivered AS number FROM queue_consumer WHERE subjects <> ''";
-                let found = numbers(&self.db.connection, sql).await;
-                let found = found.unwrap_or_default().into_iter();
-                found.filter_map(|number| number.try_into().ok()).collect()
-            }
-        };
-        let (outbox, held) = (count("outbox").await?, count("outbox_held").await?);
-        let claimed = count("queue_claim").await?;
-        Err(format!(
-            "{unrest}; outbox: {outbox}, held: {held}, undelivered: {undelivered:?}, claimed in the database: {claimed}"
-        ))
     }
 
-    /// Waits until all is quiet and says what is wrong then. Replays what is dead meanwhile if it is
-    /// to `operate`.
-    ///
-    /// However much is left to do, for example because a new durable delivers a whole stream again, it
-    /// has to get on.
-    ///
-    /// # Panics
-    ///
-    /// When nothing gets on for a minute.
-    pub async fn come_to_rest(&self, operate: bool) -> Findings {
-        let bus = Bus::new(SeaOrm::new(self.db.connection.clone()));
-        match &self.nats {
-            Some((server, _)) => {
-                let broker = JetStream::builder()
-                    .stream(StreamSpec::new("SHOP", ["shop.>"]))
-                    .connect(server.nats().url())
-                    .await
-                    .expect("connect to NATS");
-                self.rest(&broker, &bus, operate).await;
-            }
-            None => self.rest(&bus.broker(), &bus, operate).await,
-        }
-        let plan = Plan::new(self.settings.seed);
-        let nats = self.nats.as_ref().map(|(server, _)| server.nats());
-        check(&self.db, nats, plan, self.settings.slots).await
+    /// The services whose events a service gets, itself included.
+    pub(super) fn publishers_for(&self, service: Service) -> impl Iterator<Item = Service> {
+        let all = self.services().iter().copied();
+        all.filter(move |other| self.settings.nats || service.shares_database_with(*other))
     }
 
-    /// Waits until all is quiet.
-    async fn rest(&self, broker: &impl Broker, bus: &Bus, operate: bool) {
-        let mut last = String::new();
-        let mut changed = Instant::now();
-        while let Err(unrest) = self.unrest(broker, bus, operate).await {
-            if unrest != last {
-                (last, changed) = (unrest, Instant::now());
-            }
-            let still = changed.elapsed();
-            assert!(still < STANDSTILL, "nothing gets on for {still:?}: {last}");
-            tokio::time::sleep(LOOK).await;
-        }
+    /// One service of each database.
+    pub(super) fn databases(&self) -> impl Iterator<Item = Service> {
+        let all = self.services().iter().copied();
+        all.filter(|service| *service != Service::Depot)
     }
-}
 
-/// How many messages each consumer has still to get.
-async fn undelivered(jetstream: &Context) -> Vec<u64> {
-    let mut undelivered = Vec::new();
-    if let Ok(stream) = jetstream.get_stream("SHOP").await {
-        for consumer in CONSUMERS {
-            let info = stream.consumer_info(consumer).await;
-            undelivered.extend(info.map(|info| info.num_pending));
+    /// Those of the tables that a handler of this world writes.
+    pub(super) fn written(&self, tables: [&'static str; 3]) -> impl Iterator<Item = &'static str> {
+        let has_extras = self.settings.three_services;
+        let tables = tables.into_iter();
+        tables.filter(move |table| has_extras || !OF_EXTRAS.contains(table))
+    }
+
+    fn branch_of(&self, service: Service) -> Option<&Branch> {
+        self.branch.as_ref().filter(|_| service == Service::Branch)
+    }
+
+    pub(super) fn db_of(&self, service: Service) -> &TestDatabase {
+        self.branch_of(service)
+            .map_or(&self.db, |branch| &branch.db)
+    }
+
+    /// The way from a service to its database; none for a file.
+    pub(super) fn way_of(&self, service: Service) -> Option<&Proxy> {
+        let to_pooler = self.branch_of(service).map(|branch| &branch.to_pooler);
+        to_pooler.or(self.to_database.as_ref())
+    }
+
+    pub(super) fn bus_of(&self, service: Service) -> &Bus {
+        &self.buses[service as usize]
+    }
+
+    /// Acts as the operator of a service, and returns its planned dead letters.
+    pub(super) async fn operate(
+        &self,
+        service: Service,
+        action: Action,
+    ) -> Result<BTreeSet<Rejected>, BoxError> {
+        let (bus, db) = (self.bus_of(service), &self.db_of(service).connection);
+        if let Some((server, _)) = &self.nats {
+            let broker = JetStream::connect(server.nats().url()).await?;
+            let operator = Operator {
+                service,
+                bus,
+                broker,
+                db,
+            };
+            Box::pin(operator.act(action)).await
+        } else {
+            let broker = bus.broker();
+            let operator = Operator {
+                service,
+                bus,
+                broker,
+                db,
+            };
+            Box::pin(operator.act(action)).await
         }
     }
-    undelivered
 }

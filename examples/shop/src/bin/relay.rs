@@ -16,7 +16,7 @@ async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt()
         .with_env_filter("info,async_nats=warn,sqlx=warn")
         .init();
-    let bus = Bus::new(shop::connect(&env::var("DATABASE_URL")?).await?);
+    let bus = Bus::new("shop", shop::connect(&env::var("DATABASE_URL")?).await?);
     bus.migrate().await?;
     let nats = JetStream::connect(env::var("NATS_URL")?).await?;
     // Commits of other processes do not notify this relay, so it polls often.

@@ -202,7 +202,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         let keys_held = self.returning.keys_held();
         self.tasks.spawn(async move {
             if !heads.is_empty()
-                && let Err(error) = store.bring_back(&lease, &heads).await
+                && let Err(error) = store.requeue(&lease, &heads).await
             {
                 return Done::Moved(Vec::new(), Err(error));
             }

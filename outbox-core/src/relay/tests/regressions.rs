@@ -51,6 +51,7 @@ fn held(id: i64, r: OutboxRow, reason: HeldReason) -> HeldRow {
     HeldRow {
         id,
         row: r,
+        blocks_key: true,
         reason,
         attempts: 0,
         due_in: Duration::ZERO,
@@ -148,6 +149,10 @@ impl Fake {
     }
 }
 impl Store for Fake {
+    fn for_service(&self, _: &str) -> Self {
+        self.clone()
+    }
+
     type Tx = ();
     type Transaction = UnitOfWork<Self>;
     type Broker = crate::NoBroker;
@@ -319,7 +324,7 @@ impl RelayStore for Fake {
         };
         Ok(keys.iter().filter_map(lowest).collect())
     }
-    async fn bring_back(&self, _: &Lease, heads: &[HeldHead]) -> Result<(), StoreError> {
+    async fn requeue(&self, _: &Lease, heads: &[HeldHead]) -> Result<(), StoreError> {
         self.ask()?;
         let mut held = self.0.held.lock().unwrap();
         let mut outbox = self.0.outbox.lock().unwrap();
@@ -731,7 +736,7 @@ async fn a_database_that_is_away_is_asked_ever_less_often() {
     let lines = Arc::new(AtomicUsize::new(0));
     let _guard = tracing::subscriber::set_default(Warnings(Arc::clone(&lines)));
     let store = Fake::default();
-    let relay = Relay::new(Bus::<Fake>::new(store.clone()), FakeBroker);
+    let relay = Relay::new(Bus::<Fake>::new("shop", store.clone()), FakeBroker);
     let stop = CancellationToken::new();
     let running = tokio::spawn({
         let stop = stop.clone();
@@ -793,7 +798,10 @@ async fn a_move_that_fails_holds_up_no_other_row() {
 async fn a_database_that_does_not_answer_is_soon_a_problem() {
     let store = Fake::default();
     store.0.frozen.store(true, Ordering::SeqCst);
-    let relay = Arc::new(Relay::new(Bus::<Fake>::new(store.clone()), FakeBroker));
+    let relay = Arc::new(Relay::new(
+        Bus::<Fake>::new("shop", store.clone()),
+        FakeBroker,
+    ));
     let stop = CancellationToken::new();
     let running = tokio::spawn({
         let (relay, stop) = (Arc::clone(&relay), stop.clone());

@@ -78,7 +78,7 @@ impl Tables {
         true
     }
 
-    fn bring_back(&mut self, heads: &[HeldHead]) {
+    fn requeue(&mut self, heads: &[HeldHead]) {
         for head in heads {
             let Some(held) = self.held.remove(&head.id) else {
                 panic!("held row {head:?} is gone");
@@ -417,7 +417,7 @@ impl World {
                 Task::Hold(moves, true)
             }
             Task::BringBack(heads, read) => {
-                tables.bring_back(&heads);
+                tables.requeue(&heads);
                 *read
             }
             Task::Read(mut read) if read.lowest.is_none() => {

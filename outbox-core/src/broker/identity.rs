@@ -1,0 +1,63 @@
+//! Who uses a broker, and which broker it is.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The owner of consumers and dead letters: one service in one database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct Owner {
+    /// The service's name: 1 to 64 ASCII letters, digits, `-` and `_`.
+    pub service: String,
+    /// Identifies the tables that have the service's inbox. Tables that are created again have another id.
+    pub installation: Uuid,
+    /// The name of the database, for errors. It contains no host and no credentials.
+    pub database: String,
+}
+
+/// Identifies a broker. It is stored in the database, so it contains no credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct BrokerInfo {
+    /// The product, such as `NATS JetStream`.
+    pub kind: String,
+    /// The configured servers, such as `nats-1:4222`. Empty if the broker has none.
+    pub addresses: Vec<String>,
+    /// The namespace of its subjects and streams.
+    pub namespace: Option<String>,
+}
+
+impl BrokerInfo {
+    /// A broker without addresses and without a namespace.
+    pub fn new(kind: impl Into<String>) -> Self {
+        Self {
+            kind: kind.into(),
+            addresses: Vec::new(),
+            namespace: None,
+        }
+    }
+
+    /// Whether both have the same kind and namespace, and a common address or no addresses.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        let is_common = |address| other.addresses.contains(address);
+        self.kind == other.kind
+            && self.namespace == other.namespace
+            && (self.addresses == other.addresses || self.addresses.iter().any(is_common))
+    }
+}
+
+impl fmt::Display for BrokerInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.kind)?;
+        if !self.addresses.is_empty() {
+            write!(f, " at {}", self.addresses.join(", "))?;
+        }
+        match &self.namespace {
+            Some(namespace) => write!(f, " with namespace `{namespace}`"),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Messages for which this build has no handler: another build has one, or the handler was removed.
+
+use std::time::Duration;
+
+use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
+use crate::{
+    broker::{BrokerErrorKind, DeadLetterBroker, DeadReason, DeliveryHandle},
+    policy::Backoff,
+    store::{InboxStore, Process},
+    telemetry::{Chain, one_line},
+};
+
+/// The delay before another process gets the message.
+const REDELIVERY: Backoff =
+    Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
+/// A newer build keeps its subjects for so long after its last heartbeat, because it may only be restarting.
+const NEWER_BUILD: Duration = Duration::from_mins(10);
+
+impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+    /// Settles a message whose type has no handler here.
+    ///
+    /// Each message reads the processes and unsubscribes again. So a build that adds the handler again is either seen
+    /// here, or finds the subject missing, and gets the message by a backfill.
+    pub(super) async fn settle_unhandled<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>) {
+        let (name, flight) = (&*self.settings.name, attempt.flight);
+        let event_type = &attempt.message.envelope.event_type;
+        let delay = REDELIVERY.delay(flight.deliveries());
+        let Some(processes) = self.until_database_works(|| self.store.processes()).await else {
+            return self.nak(flight, Duration::ZERO).await;
+        };
+        let own = processes
+            .iter()
+            .filter(|it| it.service == *self.service_name);
+        let has_handler = |process: &Process| {
+            let mut handlers = process
+                .consumer(name)
+                .into_iter()
+                .flat_map(|it| &it.handlers);
+            handlers.any(|handler| handler.event_type == *event_type)
+        };
+        if own.clone().any(|it| it.is_live() && has_handler(it)) {
+            return self.nak(flight, delay).await;
+        }
+        // An operator has asked for a replayed message, so it is not dropped.
+        if !attempt.message.replayed {
+            let mut spec = self.settings.spec();
+            let mut is_newer = false;
+            for process in own {
+                if process.is_live() || is_newer && process.heartbeat_age < NEWER_BUILD {
+                    let theirs = process
+                        .consumer(name)
+                        .into_iter()
+                        .flat_map(|it| &it.subjects);
+                    spec.subjects.extend(theirs.cloned());
+                }
+                is_newer |= process.id == self.process;
+            }
+            let subject = &flight.delivered.message.subject;
+            match self.broker.unsubscribe(&spec, subject).await {
+                Ok(true) => {
+                    self.retries().remove(attempt.log_id());
+                    tracing::debug!(consumer = name, message_id = %attempt.message.envelope.id, "the message's handler was removed");
+                    return self.ack(flight).await;
+                }
+                Ok(false) => {}
+                Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
+                    return self.nak(flight, delay).await;
+                }
+                Err(error) => {
+                    tracing::warn!(consumer = name, error = %Chain(&error), "the subject of a removed handler could not be unsubscribed");
+                }
+            }
+        }
+        let failure = Failure {
+            class: FailureClass::Unsupported(DeadReason::UnknownType),
+            text: format!(
+                "no handler of consumer `{name}` takes events of type `{}`; it takes {:?}",
+                one_line(event_type, 200),
+                self.settings.handlers.keys().collect::<Vec<_>>()
+            ),
+        };
+        self.fail(attempt, &failure, Duration::ZERO).await;
+    }
+}

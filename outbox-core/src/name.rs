@@ -1,0 +1,15 @@
+//! The names of services and consumers. They become parts of subjects, and of the names of streams and durables.
+
+const LONGEST: usize = 64;
+
+/// Says why a name is not allowed.
+pub(crate) fn check(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if (1..=LONGEST).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    let name: String = name.chars().take(80).collect();
+    Err(format!(
+        "name {name:?} is not allowed: use 1 to {LONGEST} ASCII letters, digits, `-` and `_`"
+    ))
+}

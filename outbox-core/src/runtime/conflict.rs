@@ -1,0 +1,79 @@
+//! Finds services that use one outbox with different brokers.
+//!
+//! One relay publishes the events of all services in a target's outbox. With different brokers, the events of all but one
+//! service would go to the wrong broker.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    broker::BrokerInfo,
+    store::{Process, TargetDescription},
+};
+
+/// Another service of the database has another broker for the same target.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "service `{service}` uses {broker} for target `{target}`, and service `{other_service}` ({other_host}) uses \
+     {other_broker}; one relay publishes the events of both. Give both the same broker, with a common address. Or separate \
+     them with `.target(..)` or `.prefix(..)` in `SeaOrm::builder`. If `{other_service}` is retired or changes its broker, \
+     too, stop it, and run `outbox forget --service {other_service}`"
+)]
+pub struct BrokerConflict {
+    target: String,
+    service: String,
+    broker: Box<BrokerInfo>,
+    other_service: String,
+    other_host: String,
+    other_broker: Box<BrokerInfo>,
+}
+
+/// Compares the targets of a runtime of `service` with those of the other services.
+pub(super) fn find(
+    service: &str,
+    targets: &[TargetDescription],
+    processes: &[Process],
+) -> Option<BrokerConflict> {
+    let mut others: BTreeSet<_> = processes.iter().map(|process| &*process.service).collect();
+    others.remove(service);
+    let mut pairs = targets
+        .iter()
+        .flat_map(|own| others.iter().map(move |other| (own, *other)));
+    pairs.find_map(|(own, other)| {
+        let uses = uses_of(other, &own.name, processes);
+        let agrees = |theirs: &TargetDescription| theirs.broker.is_same(&own.broker);
+        // A runtime without a relay may read a broker that the services are leaving.
+        let is_known = uses.iter().any(|(_, theirs)| agrees(theirs));
+        let (process, theirs) = uses
+            .into_iter()
+            .find(|(_, theirs)| !agrees(theirs) && (!is_known || own.relay && theirs.relay))?;
+        Some(BrokerConflict {
+            target: own.name.clone(),
+            service: service.to_owned(),
+            broker: own.broker.clone().into(),
+            other_service: other.to_owned(),
+            other_host: process.description.host.clone(),
+            other_broker: theirs.broker.clone().into(),
+        })
+    })
+}
+
+/// How the live runtimes of a service use a target. If none is live, its latest runtime counts, because events of the
+/// service can still wait in the outbox.
+fn uses_of<'a>(
+    service: &str,
+    target: &str,
+    processes: &'a [Process],
+) -> Vec<(&'a Process, &'a TargetDescription)> {
+    let mut all = processes
+        .iter()
+        .filter(|process| process.service == service);
+    let mut current: Vec<_> = all.clone().filter(|process| process.is_live()).collect();
+    if current.is_empty() {
+        current.extend(all.next_back());
+    }
+    let with_target = |process: &'a Process| {
+        let mut targets = process.description.targets.iter();
+        Some((process, targets.find(|theirs| theirs.name == target)?))
+    };
+    current.into_iter().filter_map(with_target).collect()
+}

@@ -1,0 +1,161 @@
+//! The runtimes of all services in a database, as they describe themselves.
+
+use std::{
+    future::Future,
+    time::{Duration, SystemTime},
+};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::Store;
+use crate::{broker::BrokerInfo, error::StoreError};
+
+/// A runtime that runs, or that ran.
+///
+/// The entry of an ended runtime is deleted after 15 minutes, unless it is the latest one of its service or of one of its
+/// consumers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct Process {
+    /// Random for each start.
+    pub id: Uuid,
+    /// The name of its service.
+    pub service: String,
+    /// Its host, version, brokers and consumers.
+    pub description: ProcessDescription,
+    /// When it started, by the database's clock.
+    pub started_at: SystemTime,
+    /// The age of its last heartbeat. A runtime sends one every 20 seconds, and one when it stops.
+    pub heartbeat_age: Duration,
+    /// Whether it has stopped gracefully.
+    pub stopped: bool,
+    /// The latest problem that its health report had at a heartbeat. The problem can be over.
+    pub last_error: Option<String>,
+}
+
+impl Process {
+    /// Whether it runs: it has not stopped, and its last heartbeat is less than 50 seconds old.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        !self.stopped && self.heartbeat_age < Duration::from_secs(50)
+    }
+
+    /// Its consumer of this name.
+    #[must_use]
+    pub fn consumer(&self, name: &str) -> Option<&ConsumerDescription> {
+        let mut consumers = self.description.consumers.iter();
+        consumers.find(|consumer| consumer.name == name)
+    }
+}
+
+/// The settings of a runtime. They contain no credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ProcessDescription {
+    /// Its host and process, such as `web-1, process 17`.
+    pub host: String,
+    /// The service's [version](crate::BusBuilder::version).
+    pub version: Option<String>,
+    /// The version of outbox.
+    pub outbox_version: String,
+    /// Its targets. The first one is that of its bus, and its consumers read from that target's broker.
+    pub targets: Vec<TargetDescription>,
+    /// Its consumers.
+    pub consumers: Vec<ConsumerDescription>,
+}
+
+/// A target of a runtime.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TargetDescription {
+    /// The target's name.
+    pub name: String,
+    /// The broker that its events go to.
+    pub broker: BrokerInfo,
+    /// Whether the runtime has a relay for it, as leader or standby.
+    pub relay: bool,
+}
+
+/// A consumer of a runtime.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ConsumerDescription {
+    /// The consumer's name.
+    pub name: String,
+    /// The subjects of its handlers' events.
+    pub subjects: Vec<String>,
+    /// Its handlers.
+    pub handlers: Vec<HandlerDescription>,
+    /// Whether it handles the messages of each ordering key one after the other.
+    pub ordered: bool,
+    /// How many messages or batches the runtime handles at the same time.
+    pub concurrency: usize,
+    /// How long the broker waits for an acknowledgement or a heartbeat.
+    pub ack_wait: Duration,
+}
+
+/// A handler of a consumer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandlerDescription {
+    /// The type of its events.
+    pub event_type: String,
+    /// After how many failed attempts a message becomes a dead letter.
+    pub max_attempts: u32,
+    /// The time-out of one attempt.
+    pub timeout: Duration,
+}
+
+/// Keeps the descriptions of runtimes.
+pub trait ProcessStore: Store {
+    /// Records that a runtime of this service runs. Adds its entry if that is missing. An `error` replaces the last one.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn heartbeat(
+        &self,
+        id: Uuid,
+        description: &ProcessDescription,
+        error: Option<&str>,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Records that a runtime has stopped.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn mark_stopped(&self, id: Uuid) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// The runtimes of all services, in the order of their starts.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn processes(&self) -> impl Future<Output = Result<Vec<Process>, StoreError>> + Send;
+
+    /// Deletes the entry of a runtime.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn delete_process(&self, id: Uuid) -> impl Future<Output = Result<(), StoreError>> + Send;
+}
+
+/// This host and process, such as `web-1, process 17`. Containers have the host's name in `HOSTNAME`.
+#[must_use]
+pub fn this_host() -> &'static str {
+    static HOST: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+        let name = std::env::var("HOSTNAME").or_else(|_| std::fs::read_to_string("/etc/hostname"));
+        let name: String = name.unwrap_or_default().trim().chars().take(200).collect();
+        match name.as_str() {
+            "" => format!("process {}", std::process::id()),
+            name => format!("{name}, process {}", std::process::id()),
+        }
+    });
+    &HOST
+}

@@ -1,0 +1,106 @@
+//! Checks the permissions of a service's NATS user.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_nats::{HeaderMap, Subject, header::NATS_EXPECTED_STREAM};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use outbox_core::broker::{BrokerError, BrokerErrorKind};
+
+use crate::{
+    api::Api,
+    connection::{CallError, violated_subject},
+    dead_letter::DeadLetters,
+    scope::Scope,
+};
+
+/// Acknowledgements are not answered. A refusal comes at once.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What is sent to a subject to find out whether the server accepts it. Nothing that is sent has an effect.
+#[derive(Debug, Clone, Copy)]
+enum Question {
+    /// The message expects a stream that does not exist, so no stream stores it.
+    Message,
+    /// The server cannot read this request.
+    Request,
+    Acknowledgement,
+}
+
+/// Describes each permission that is missing to publish to these subjects, and to read others: each with the name of its consumer.
+pub(crate) async fn missing(
+    api: &Api,
+    scope: &Scope,
+    letters: &DeadLetters,
+    publishes: &[String],
+    reads: &[(String, String)],
+) -> Result<Vec<String>, BrokerError> {
+    let published = publishes
+        .iter()
+        .map(|subject| scope.namespace.subject(subject));
+    let mut questions: BTreeMap<_, _> = published
+        .map(|subject| (subject, Question::Message))
+        .collect();
+    let mut missing = Vec::new();
+    for (consumer, subject) in reads {
+        let (subject, durable) = (&scope.namespace.subject(subject), &scope.durable(consumer));
+        let streams = api.streams_of(subject).await;
+        let streams = streams.map_err(|error| {
+            error.while_doing(format_args!("find the stream of subject `{subject}`"))
+        })?;
+        if streams.is_empty() {
+            missing.push(format!("no stream stores messages for subject `{subject}`"));
+        }
+        let replays = letters.replays(consumer, Duration::ZERO).name;
+        let mut durables = vec![(&letters.stream, &replays)];
+        durables.extend(streams.iter().map(|stream| (stream, durable)));
+        for (stream, durable) in durables {
+            for request in ["INFO", "MSG.NEXT"] {
+                let subject = api.subject(&format!("CONSUMER.{request}.{stream}.{durable}"));
+                questions.insert(subject, Question::Request);
+            }
+            let acknowledgement = format!("$JS.ACK.{stream}.{durable}.outbox-check");
+            questions.insert(acknowledgement, Question::Acknowledgement);
+        }
+        for stream in &streams {
+            questions.insert(letters.example(consumer, stream), Question::Message);
+        }
+    }
+    let asked = questions.iter().map(|(subject, question)| async move {
+        let (headers, payload) = match question {
+            Question::Message => (
+                Some(HeaderMap::from_iter([(
+                    NATS_EXPECTED_STREAM,
+                    "outbox-check".into(),
+                )])),
+                "",
+            ),
+            Question::Request => (None, "{"),
+            Question::Acknowledgement => (None, "+WPI"),
+        };
+        let to = Subject::from(subject.as_str());
+        let answer = api
+            .client
+            .call(&to, headers.as_ref(), &Bytes::from(payload), TIMEOUT)
+            .await;
+        (subject, question, answer)
+    });
+    for (subject, question, answer) in join_all(asked).await {
+        match (question, answer) {
+            (_, Err(CallError::Denied(text))) if violated_subject(&text) == Some(subject) => {
+                missing.push(format!(
+                    "the user has no permission to publish to `{subject}`"
+                ));
+            }
+            (Question::Message, Err(CallError::NoResponders)) => {
+                missing.push(format!("no stream stores messages for subject `{subject}`"));
+            }
+            (_, Err(CallError::Disconnected)) | (Question::Message, Err(CallError::TimedOut)) => {
+                let message = format!("NATS has not answered for subject `{subject}`");
+                return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+            }
+            _ => {}
+        }
+    }
+    Ok(missing)
+}

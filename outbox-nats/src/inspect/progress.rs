@@ -1,0 +1,87 @@
+//! The progress of a service's consumers.
+
+use std::time::Duration;
+
+use outbox_core::broker::{BrokerError, ConsumerProgress};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use crate::{
+    api::{Api, ConsumerInfo},
+    dead_letter::DeadLetters,
+    recovery::position::{Positions, oldest_unsettled},
+    scope::Scope,
+    topology::consumer_settings::filters,
+};
+
+/// The progress of the scope's consumers in all streams. Replayed dead letters count for their consumer.
+pub(crate) async fn progress(
+    api: &Api,
+    scope: &Scope,
+    positions: &Positions,
+    letters: &DeadLetters,
+) -> Result<Vec<ConsumerProgress>, BrokerError> {
+    let streams = scope.streams(api).await;
+    let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
+    // Without the permission to see them, replayed dead letters are not counted.
+    let replays = api.consumers(&letters.stream).await.unwrap_or_default();
+    let mut all = Vec::new();
+    for stream in streams
+        .into_iter()
+        .filter(|stream| *stream != letters.stream)
+    {
+        let durables = match api.consumers(&stream).await {
+            Ok(durables) => durables,
+            Err(error) if error.is_missing() => continue,
+            Err(error) => {
+                return Err(
+                    error.while_doing(format_args!("list the consumers of stream `{stream}`"))
+                );
+            }
+        };
+        for (name, info) in durables {
+            let Some(consumer) = scope.consumer(&name, &info.config) else {
+                continue;
+            };
+            let oldest = match info.num_pending + info.num_ack_pending {
+                0 => None,
+                _ => oldest_unsettled(api, positions, &stream, &name).await?,
+            };
+            let replay = letters.replays(consumer, Duration::ZERO);
+            let replay = replays.iter().find(|(name, info)| {
+                *name == replay.name && replay.check_owner(info, true).is_ok()
+            });
+            let subjects = filters(&info.config).into_iter();
+            all.push(ConsumerProgress {
+                read: is_read(&info),
+                subjects: subjects
+                    .map(|filter| scope.namespace.plain(&filter))
+                    .collect(),
+                name: consumer.to_owned(),
+                stream: stream.clone(),
+                waiting: info.num_pending + replay.map_or(0, |(_, info)| info.num_pending),
+                unsettled: info.num_ack_pending
+                    + replay.map_or(0, |(_, info)| info.num_ack_pending),
+                redelivered: info.num_redelivered,
+                oldest,
+            });
+        }
+    }
+    all.sort_by(|a, b| (&a.stream, &a.name).cmp(&(&b.stream, &b.name)));
+    Ok(all)
+}
+
+/// Whether a process reads a durable; `None` if that is unknown.
+///
+/// A process whose handlers are all busy has no open request. It has unacknowledged messages, or had some a moment ago.
+fn is_read(info: &ConsumerInfo) -> Option<bool> {
+    const RECENTLY: Duration = Duration::from_secs(50);
+    if info.num_waiting > 0 {
+        return Some(true);
+    }
+    let time = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let active = time(&info.delivered.last_active).max(time(&info.ack_floor.last_active));
+    let recently = active
+        .zip(time(&info.ts))
+        .is_some_and(|(active, now)| now - active < RECENTLY);
+    (info.num_ack_pending == 0 && !recently).then_some(false)
+}

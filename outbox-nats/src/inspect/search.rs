@@ -1,0 +1,168 @@
+//! Looking for messages in the streams.
+//!
+//! JetStream has no index on ids or keys. An id contains the time of its creation, so the messages are read that were stored soon
+//! after it. They are read one by one, because headers that async-nats cannot parse would end the connection.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use outbox_core::{
+    broker::{BrokerError, FoundMessage, Wanted, WireMessage},
+    subject, wire,
+};
+use time::OffsetDateTime;
+use uuid::Uuid;
+
+use super::streams::event_streams;
+use crate::{
+    api::{Api, ApiError, ConsumerInfo, Stored, origin},
+    namespace::{self, Namespace},
+    recovery::position::floor,
+    scope::Scope,
+    topology::consumer_settings::filters,
+};
+
+/// How many messages of a stream are read at least and at most, and how many of them at once.
+const MESSAGES: u64 = 2000;
+const MOST: u64 = 20_000;
+const AT_ONCE: usize = 32;
+/// How much the clocks of hosts may differ, and how long an event usually takes to the stream.
+const CLOCKS: Duration = Duration::from_secs(1);
+const UNDER_WAY: Duration = Duration::from_secs(3);
+
+/// Searches the streams of the namespace, except those of dead letters.
+pub(crate) async fn find(
+    api: &Api,
+    scope: &Scope,
+    letters: &str,
+    wanted: &Wanted,
+) -> Result<Vec<FoundMessage>, BrokerError> {
+    let mut found = Vec::new();
+    for (stream, info) in event_streams(api, scope, letters).await? {
+        let messages = search(api, scope, &stream, info.state.last_seq, wanted).await;
+        found.extend(messages.map_err(|error| {
+            error.while_doing(format_args!("look for a message in stream `{stream}`"))
+        })?);
+    }
+    Ok(found)
+}
+
+async fn search(
+    api: &Api,
+    scope: &Scope,
+    stream: &str,
+    last: u64,
+    wanted: &Wanted,
+) -> Result<Vec<FoundMessage>, ApiError> {
+    let created = match wanted {
+        Wanted::Id(id) => created(*id),
+        Wanted::Key(_) => None,
+    };
+    let (first, end) = match created {
+        Some(created) => {
+            let first = first_since(api, stream, created - CLOCKS, last).await?;
+            let end = first_since(api, stream, created + UNDER_WAY, last).await?;
+            (first, end.clamp(first + MESSAGES, first + MOST))
+        }
+        None => (last.saturating_sub(MESSAGES) + 1, last),
+    };
+    let end = end.min(last);
+    let mut messages = stream::iter(first..=end)
+        .map(|sequence| api.message_at(stream, sequence))
+        .buffered(AT_ONCE);
+    let mut found = Vec::new();
+    while let Some(stored) = messages.next().await {
+        if let Some(message) =
+            stored?.and_then(|stored| matching(&scope.namespace, stream, stored, wanted))
+        {
+            found.push(message);
+            if matches!(wanted, Wanted::Id(_)) {
+                break;
+            }
+        }
+    }
+    if found.is_empty() {
+        return Ok(Vec::new());
+    }
+    let consumers = api.consumers(stream).await?;
+    let found = found.into_iter().map(|(subject, message)| {
+        let waiting = consumers
+            .iter()
+            .filter(|(_, info)| may_lack(info, &subject, message.origin.sequence))
+            .filter_map(|(name, info)| scope.consumer(name, &info.config));
+        FoundMessage {
+            waits_for: waiting.map(str::to_owned).collect(),
+            ..message
+        }
+    });
+    Ok(found.collect())
+}
+
+/// When an id was created, if it says so.
+fn created(id: Uuid) -> Option<OffsetDateTime> {
+    let (seconds, nanos) = id.get_timestamp()?.to_unix();
+    let since = Duration::new(seconds, nanos);
+    OffsetDateTime::UNIX_EPOCH.checked_add(since.try_into().ok()?)
+}
+
+/// The first message that was stored at `since` or later.
+async fn first_since(
+    api: &Api,
+    stream: &str,
+    since: OffsetDateTime,
+    last: u64,
+) -> Result<u64, ApiError> {
+    let (mut low, mut high) = (1, last + 1);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match api.next_message(stream, ">", middle).await? {
+            Some(stored) if stored.stored_at < since => low = stored.sequence + 1,
+            _ => high = middle,
+        }
+    }
+    Ok(low)
+}
+
+fn matching(
+    namespace: &Namespace,
+    stream: &str,
+    stored: Stored,
+    wanted: &Wanted,
+) -> Option<(String, FoundMessage)> {
+    let message = WireMessage {
+        id: None,
+        headers: stored.headers(),
+        subject: stored.subject,
+        payload: stored.payload,
+    };
+    // Other programs publish without the header.
+    let is_inside = match message.headers.get(namespace::HEADER) {
+        Some(theirs) => Some(theirs) == namespace.get(),
+        None => namespace.strip(&message.subject).is_some(),
+    };
+    if !is_inside {
+        return None;
+    }
+    let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
+    let envelope = wire::incoming(&message, origin.stored_at).ok()?;
+    let matches = match wanted {
+        Wanted::Id(id) => envelope.id == *id,
+        Wanted::Key(key) => envelope.key.as_deref() == Some(key),
+    };
+    matches.then(|| {
+        let found = FoundMessage {
+            id: envelope.id,
+            source: envelope.source.clone(),
+            event_type: envelope.event_type.clone(),
+            origin,
+            waits_for: Vec::new(),
+        };
+        (message.subject, found)
+    })
+}
+
+/// Whether a consumer has not settled a message, or perhaps not.
+fn may_lack(info: &ConsumerInfo, subject: &str, sequence: u64) -> bool {
+    let mut filters = filters(&info.config).into_iter();
+    sequence > floor(info) && filters.any(|filter| subject::matches(&filter, subject))
+}

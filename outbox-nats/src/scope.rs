@@ -1,0 +1,167 @@
+//! The names that a service has on the server, and the owner that its durables and its dead-letter stream record.
+
+use std::{fmt, sync::Arc};
+
+use outbox_core::broker::{BrokerError, BrokerErrorKind, Owner};
+
+use crate::{
+    api::{Api, ApiError, Settings, metadata},
+    namespace::{self, Namespace},
+    topology::consumer_settings::is_ours,
+};
+
+const INSTALLATION: &str = "outbox.installation";
+const DATABASE: &str = "outbox.database";
+const SERVICE: &str = "outbox.service";
+const CONSUMER: &str = "outbox.consumer";
+
+/// The namespace and the service on whose behalf the broker is used.
+#[derive(Debug, Clone)]
+pub(crate) struct Scope {
+    pub(crate) namespace: Namespace,
+    /// Without an owner, names have no service and no owner is checked.
+    pub(crate) owner: Option<Arc<Owner>>,
+}
+
+/// The owner that a durable or a dead-letter stream records, compared with a [`Scope`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    Own,
+    Unrecorded,
+    /// The same service with another database.
+    OtherInstallation,
+    /// Another namespace, service or consumer, whose names give the same name when they are joined.
+    OtherName,
+}
+
+impl Scope {
+    pub(crate) fn service(&self) -> Option<&str> {
+        self.owner.as_ref().map(|owner| owner.service.as_ref())
+    }
+
+    /// The name of a consumer's durable.
+    pub(crate) fn durable(&self, consumer: &str) -> String {
+        match self.service() {
+            Some(service) => self.namespace.name(&format!("{service}_{consumer}")),
+            None => self.namespace.name(consumer),
+        }
+    }
+
+    /// The name of the consumer that a durable belongs to; `None` if the durable is outside this scope.
+    pub(crate) fn consumer<'a>(&self, durable: &'a str, settings: &Settings) -> Option<&'a str> {
+        let consumer = durable.strip_prefix(&self.durable(""))?;
+        let own = is_ours(settings)
+            && metadata::get(settings, namespace::KEY) == self.namespace.get()
+            && self.ownership(settings, Some(consumer)) == Ownership::Own;
+        own.then_some(consumer)
+    }
+
+    /// The streams that can hold messages of the namespace. Without a namespace, all streams.
+    pub(crate) async fn streams(&self, api: &Api) -> Result<Vec<String>, ApiError> {
+        let mut streams = api.streams().await?;
+        if self.namespace.get().is_some() {
+            let carriers = api.streams_of(&self.namespace.subject(">")).await?;
+            let prefix = self.namespace.name("");
+            streams.retain(|stream| stream.starts_with(&prefix) || carriers.contains(stream));
+        }
+        Ok(streams)
+    }
+
+    /// Records the owner in the settings of a consumer's durable, or of the dead-letter stream.
+    pub(crate) fn stamp(&self, settings: &mut Settings, consumer: Option<&str>) {
+        metadata::set(settings, namespace::KEY, self.namespace.get());
+        if let Some(owner) = &self.owner {
+            metadata::set(
+                settings,
+                INSTALLATION,
+                Some(&owner.installation.to_string()),
+            );
+            metadata::set(settings, DATABASE, Some(&owner.database));
+            metadata::set(settings, SERVICE, self.service());
+            metadata::set(settings, CONSUMER, consumer);
+        }
+    }
+
+    pub(crate) fn ownership(&self, settings: &Settings, consumer: Option<&str>) -> Ownership {
+        let Some(owner) = &self.owner else {
+            return Ownership::Own;
+        };
+        let recorded = |key| metadata::get(settings, key);
+        let Some(installation) = recorded(INSTALLATION) else {
+            return Ownership::Unrecorded;
+        };
+        let names = [namespace::KEY, SERVICE, CONSUMER].map(recorded);
+        if names != [self.namespace.get(), self.service(), consumer] {
+            Ownership::OtherName
+        } else if installation.parse() == Ok(owner.installation) {
+            Ownership::Own
+        } else {
+            Ownership::OtherInstallation
+        }
+    }
+
+    /// Refuses `what` if it has another owner, or if it has none and an owner is `required`.
+    pub(crate) fn check(
+        &self,
+        what: &dyn fmt::Display,
+        settings: &Settings,
+        consumer: Option<&str>,
+        required: bool,
+    ) -> Result<Ownership, BrokerError> {
+        let Some(owner) = &self.owner else {
+            return Ok(Ownership::Own);
+        };
+        let Owner {
+            service,
+            installation,
+            database,
+        } = &**owner;
+        let message = match self.ownership(settings, consumer) {
+            Ownership::Unrecorded if required => format!(
+                "{what} records no owner. To assign it to installation \
+                 {installation} (database `{database}`), run `outbox take-over --service {service}`"
+            ),
+            Ownership::OtherInstallation => format!(
+                "{what} belongs to {}, but this process has installation {installation} (database `{database}`). If \
+                 this database replaces the other one, run `outbox take-over --service {service}`. A second database, \
+                 such as a tenant or staging, needs `JetStream::builder().namespace(..)`",
+                installation_of(settings)
+            ),
+            Ownership::OtherName => format!(
+                "{what} belongs to {} of {}. The same name is needed for {} of installation {installation} (database \
+                 `{database}`). Rename the consumer, the service or the namespace",
+                names(
+                    metadata::get(settings, namespace::KEY),
+                    metadata::get(settings, SERVICE).unwrap_or_default(),
+                    metadata::get(settings, CONSUMER)
+                ),
+                installation_of(settings),
+                names(self.namespace.get(), service, consumer),
+            ),
+            accepted => return Ok(accepted),
+        };
+        Err(BrokerError::new(BrokerErrorKind::Configuration, message))
+    }
+}
+
+/// Whether a stream holds the dead letters of a service. No other stream records a service.
+pub(crate) fn holds_dead_letters(settings: &Settings) -> bool {
+    metadata::get(settings, SERVICE).is_some()
+}
+
+/// The recorded installation, as text for a message.
+pub(crate) fn installation_of(settings: &Settings) -> String {
+    let [installation, database] =
+        [INSTALLATION, DATABASE].map(|key| metadata::get(settings, key).unwrap_or_default());
+    format!("installation {installation} (database `{database}`)")
+}
+
+fn names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> String {
+    let consumer = consumer.map(|consumer| format!("consumer `{consumer}` of "));
+    let namespace = namespace.map(|namespace| format!(" in namespace `{namespace}`"));
+    format!(
+        "{}service `{service}`{}",
+        consumer.unwrap_or_default(),
+        namespace.unwrap_or_default()
+    )
+}

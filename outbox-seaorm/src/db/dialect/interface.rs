@@ -1,0 +1,199 @@
+//! The interface of a dialect: fragments of SQL, and the statements that are written for each database.
+
+use std::{pin::Pin, time::Duration};
+
+use outbox_core::store::ReadQuery;
+use sea_orm::{
+    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, QueryResult, Statement, Value,
+};
+use uuid::Uuid;
+
+use super::{
+    parameters::{Column, Items},
+    types::Types,
+};
+use crate::{
+    db::clock::Clock,
+    schema::tables::{Table, Tables},
+};
+
+/// The columns of a message, in the order in which they are written and read, without `seq` and
+/// the time.
+pub(crate) const MESSAGE: &str =
+    "message_id, event_type, event_version, subject, ordering_key, headers, payload";
+
+/// A boxed future, as these methods must be callable through `dyn`.
+pub(crate) type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, DbErr>> + Send + 'a>>;
+
+/// The SQL of one database.
+pub(crate) trait Dialect: Sync {
+    fn backend(&self) -> DbBackend;
+
+    // ===== Fragments =====
+
+    /// The present.
+    fn now(&self, clock: &Clock) -> String;
+
+    /// The start of the statement. Unlike [`now`](Self::now), it can limit an index scan on every database.
+    fn statement_time(&self, clock: &Clock) -> String {
+        self.now(clock)
+    }
+
+    /// `time` and `micros` microseconds more.
+    fn later(&self, time: &str, micros: &str) -> String;
+
+    /// `time` as microseconds since 1970, as a 64-bit integer and never NULL.
+    fn micros(&self, time: &str) -> String;
+
+    /// `text` as an ordering key, which is compared by bytes.
+    fn key(&self, text: &str) -> String {
+        text.to_owned()
+    }
+
+    /// The size of a row's payload, without reading the payload if that can be avoided.
+    fn payload_size(&self) -> &'static str {
+        "octet_length(payload)"
+    }
+
+    /// What follows the columns of a SELECT that has a condition and no table.
+    fn no_table(&self) -> &'static str {
+        ""
+    }
+
+    /// What locks the rows of a query, on databases that have such locks.
+    fn for_update(&self) -> &'static str {
+        " FOR UPDATE"
+    }
+
+    /// A new id that no other database has.
+    fn random_id(&self) -> &'static str;
+
+    /// The name of the database and schema that have the tables. On SQLite, the path of the file.
+    fn database_name(&self, tables: &Tables) -> String;
+
+    /// The type of a 64-bit integer in a CAST.
+    fn integer(&self) -> &'static str {
+        "BIGINT"
+    }
+
+    /// `number`, or an error outside a transaction, on databases that can end a transaction unnoticed.
+    fn in_transaction(&self, number: &str) -> String {
+        number.to_owned()
+    }
+
+    /// What an INSERT says that gives the numbers itself.
+    fn with_number(&self) -> &'static str {
+        ""
+    }
+
+    /// Rows of parameters as a table `r` with the columns `a`, `b`, `c` and so on. The text is the same for any number of
+    /// rows, since drivers keep a prepared statement for each text.
+    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>);
+
+    /// Joins such rows with a table: first the rows, then the table by its primary key.
+    fn join(&self) -> &'static str;
+
+    // ===== Whole statements =====
+
+    /// Inserts `rows` rows in their order.
+    fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
+
+    /// Reads the outbox.
+    fn read(&self, table: &Table, query: &ReadQuery) -> Statement;
+
+    /// Deletes rows of an outbox by number and id.
+    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
+
+    /// Deletes the `found` rows of `table`, given by message id and consumer, if their `column` is still older than
+    /// `age`: another process may have pruned one since, and it was written again.
+    fn prune(
+        &self,
+        table: &Table,
+        column: &str,
+        now: &str,
+        age: Duration,
+        found: &[(Uuid, String)],
+    ) -> Statement;
+
+    // ===== Limits =====
+
+    /// How many rows go into one statement that moves or deletes them.
+    fn pairs(&self) -> usize {
+        512
+    }
+
+    /// How many of `rows` the next INSERT takes.
+    fn chunk(&self, rows: usize) -> usize;
+
+    /// How many bytes the server accepts in one statement; `None` if that is far more than is ever written.
+    fn packet<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Option<usize>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    // ===== The schema =====
+
+    /// What has to be done once before, outside a transaction.
+    fn prepare(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// The types of columns, and the options of tables.
+    fn types(&self) -> &'static Types;
+
+    /// Lists the columns of the existing tables that have our names, as `table_name` and `column_name`. `other_schema` is
+    /// the table's schema if that is not the connection's default one.
+    fn columns(&self, tables: &Tables) -> Statement;
+
+    /// Takes the lock that keeps migrations apart, on the transaction's connection. Then limits the wait for other locks.
+    fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()>;
+
+    /// Undoes [`lock`](Self::lock), if that does not happen with the end of the transaction.
+    fn unlock<'a>(
+        &'a self,
+        _connection: &'a DatabaseTransaction,
+        _tables: &'a Tables,
+    ) -> Task<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Looks for what the server lacks. The answer is what to do about it.
+    fn requirements<'a>(
+        &'a self,
+        connection: &'a dyn Query,
+        tables: &'a Tables,
+    ) -> Task<'a, Result<(), String>>;
+
+    /// Reads the product and its version.
+    fn version(&self) -> &'static str;
+
+    /// Queries for settings of the server, each with the values that are safe, and what to do about another one.
+    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)];
+
+    // ===== Transactions =====
+
+    /// What guards a transaction, right after it began.
+    fn guard(&self, own: bool) -> &'static str {
+        let _ = own;
+        "SAVEPOINT outbox_guard"
+    }
+
+    /// What a transaction of the framework sets right after it began. The server ends it if its client sends nothing for
+    /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
+    fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
+
+    /// Undoes those settings, if they outlast the transaction.
+    fn reset_settings(&self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// A connection that answers queries, as a trait object.
+pub(crate) trait Query: Sync {
+    fn row<'a>(&'a self, statement: Statement) -> Task<'a, Option<QueryResult>>;
+}
+
+impl<C: ConnectionTrait> Query for C {
+    fn row<'a>(&'a self, statement: Statement) -> Task<'a, Option<QueryResult>> {
+        Box::pin(async move { self.query_one_raw(statement).await })
+    }
+}

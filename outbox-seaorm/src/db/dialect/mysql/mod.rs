@@ -1,0 +1,262 @@
+//! MySQL 8.0 or newer, and MariaDB 10.6 or newer.
+
+mod read;
+mod server;
+
+use std::time::Duration;
+
+use outbox_core::store::ReadQuery;
+use sea_orm::{DatabaseTransaction, DbBackend, Statement, Value};
+use uuid::Uuid;
+
+use super::{
+    interface::{Dialect, Query, Task},
+    parameters::{self, Column, Items, binds, insert_values, json, names, padded, tuples},
+    statement::mysql as statement,
+    types::Types,
+};
+use crate::{
+    db::clock::{Clock, duration_micros},
+    schema::tables::{Table, Tables},
+};
+
+#[derive(Debug)]
+pub(crate) struct MySql;
+
+/// The tables set their character set, so that the server's default does not matter.
+const TABLE: &str =
+    " ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin";
+
+const TYPES: Types = Types {
+    serial: "BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY",
+    number: "BIGINT",
+    count: "INT",
+    id: "BINARY(16)",
+    time: "DATETIME(6)",
+    name: "VARCHAR(64)",
+    long_name: "VARCHAR(255)",
+    state: "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin",
+    message_id: "BINARY(16) NOT NULL",
+    event_type: "VARCHAR(255)",
+    subject: "VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin",
+    // Binary, as the text collations that both MySQL and MariaDB have ignore blanks at the end.
+    key: "VARBINARY(255)",
+    headers: "MEDIUMTEXT",
+    // InnoDB keeps long payloads on pages of their own, and would read those for their size.
+    payload: "LONGBLOB NOT NULL,
+    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED",
+    table: TABLE,
+    keyed_table: TABLE,
+    queue: TABLE,
+};
+
+impl Dialect for MySql {
+    fn backend(&self) -> DbBackend {
+        DbBackend::MySql
+    }
+
+    fn now(&self, clock: &Clock) -> String {
+        match clock {
+            Clock::Database => "UTC_TIMESTAMP(6)".to_owned(),
+            Clock::Manual(clock) => {
+                format!(
+                    "(TIMESTAMP'1970-01-01 00:00:00.000000' + INTERVAL {} MICROSECOND)",
+                    clock.micros()
+                )
+            }
+        }
+    }
+
+    fn later(&self, time: &str, micros: &str) -> String {
+        format!("({time} + INTERVAL {micros} MICROSECOND)")
+    }
+
+    fn micros(&self, time: &str) -> String {
+        format!("COALESCE(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {time}), 0)")
+    }
+
+    fn key(&self, text: &str) -> String {
+        format!("CAST({text} AS BINARY)")
+    }
+
+    fn payload_size(&self) -> &'static str {
+        "payload_size"
+    }
+
+    fn no_table(&self) -> &'static str {
+        " FROM DUAL"
+    }
+
+    fn random_id(&self) -> &'static str {
+        "UNHEX(REPLACE(UUID(), '-', ''))"
+    }
+
+    fn database_name(&self, tables: &Tables) -> String {
+        let schema = tables.schema.as_ref();
+        schema.map_or_else(|| "DATABASE()".to_owned(), |schema| format!("'{schema}'"))
+    }
+
+    fn integer(&self) -> &'static str {
+        "SIGNED"
+    }
+
+    /// MariaDB ends a transaction at a deadlock, and then commits each statement separately: an event would be published
+    /// although its transaction was rolled back. So outside a transaction the number is out of range (error 1690). For
+    /// MySQL, which does not have this variable, it is a comment.
+    fn in_transaction(&self, number: &str) -> String {
+        format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
+    }
+
+    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+        let (mut selected, mut defined) = (Vec::new(), Vec::new());
+        for ((place, items), name) in columns.iter().enumerate().zip(names()) {
+            let (expression, kind) = match items {
+                Items::Numbers(_) => (format!("j.{name}"), "BIGINT"),
+                Items::Ids(_) => (format!("UNHEX(j.{name}) AS {name}"), "CHAR(32)"),
+                Items::Texts(_) | Items::Bytes(_) => (format!("j.{name}"), "LONGTEXT"),
+            };
+            selected.push(expression);
+            defined.push(format!("{name} {kind} PATH '$[{place}]'"));
+        }
+        let table = format!(
+            "(SELECT {} FROM JSON_TABLE(?, '$[*]' COLUMNS ({})) AS j) AS r",
+            selected.join(", "),
+            defined.join(", ")
+        );
+        (table, vec![json(columns).into()])
+    }
+
+    fn join(&self) -> &'static str {
+        "STRAIGHT_JOIN"
+    }
+
+    /// With `VALUES`, the server knows the number of rows, and gives them consecutive numbers in their order.
+    fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
+        let (sql, values) = insert_values(table, columns, rows);
+        statement(sql, values)
+    }
+
+    fn read(&self, table: &Table, query: &ReadQuery) -> Statement {
+        read::read(table, query, &self.micros("o.occurred_at"))
+    }
+
+    /// Point by point through the primary key: a scan would wait for rows that others are inserting.
+    /// The form with a join's syntax is the one in which an index can be forced.
+    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+        let count = padded(rows).count();
+        let sql = format!(
+            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq IN ({}) AND (t.seq, t.message_id) IN ({})",
+            binds(count),
+            tuples(count, 2)
+        );
+        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
+        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
+        statement(sql, values)
+    }
+
+    /// Finds each row by the primary key.
+    fn prune(
+        &self,
+        table: &Table,
+        column: &str,
+        now: &str,
+        age: Duration,
+        found: &[(Uuid, String)],
+    ) -> Statement {
+        let rows = vec!["(t.message_id = ? AND t.consumer = ?)"; padded(found).count()];
+        let sql = format!(
+            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE ({}) AND t.{column} < {now} - INTERVAL ? MICROSECOND",
+            rows.join(" OR ")
+        );
+        let mut values: Vec<Value> = padded(found)
+            .flat_map(|(id, consumer)| [(*id).into(), consumer.as_str().into()])
+            .collect();
+        values.push(duration_micros(age).into());
+        statement(sql, values)
+    }
+
+    fn chunk(&self, rows: usize) -> usize {
+        parameters::chunk(rows)
+    }
+
+    fn packet<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Option<usize>> {
+        Box::pin(async {
+            let sql = "SELECT CAST(@@max_allowed_packet AS SIGNED) AS bytes";
+            let row = connection.row(statement(sql, vec![])).await?;
+            let bytes: Option<i64> = row.map(|row| row.try_get("", "bytes")).transpose()?;
+            Ok(bytes.and_then(|bytes| usize::try_from(bytes).ok()))
+        })
+    }
+
+    fn types(&self) -> &'static Types {
+        &TYPES
+    }
+
+    fn columns(&self, tables: &Tables) -> Statement {
+        let sql = format!(
+            "SELECT table_name AS table_name, column_name AS column_name, NULL AS other_schema \
+             FROM information_schema.columns WHERE table_schema = {} AND table_name IN ({})",
+            self.database_name(tables),
+            tables.literals()
+        );
+        statement(sql, vec![])
+    }
+
+    fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()> {
+        Box::pin(server::lock(connection, tables))
+    }
+
+    fn unlock<'a>(
+        &'a self,
+        connection: &'a DatabaseTransaction,
+        tables: &'a Tables,
+    ) -> Task<'a, ()> {
+        Box::pin(server::unlock(connection, tables))
+    }
+
+    fn requirements<'a>(
+        &'a self,
+        connection: &'a dyn Query,
+        _tables: &'a Tables,
+    ) -> Task<'a, Result<(), String>> {
+        Box::pin(server::requirements(connection))
+    }
+
+    /// A deadlock ends the transaction. On our own connections what follows must not be committed
+    /// statement by statement then.
+    fn guard(&self, own: bool) -> &'static str {
+        if own {
+            "SET autocommit = 0; SAVEPOINT outbox_guard"
+        } else {
+            "SAVEPOINT outbox_guard"
+        }
+    }
+
+    fn version(&self) -> &'static str {
+        "SELECT CAST(CASE WHEN VERSION() LIKE '%Maria%' THEN VERSION() ELSE CONCAT('MySQL ', VERSION()) END AS CHAR) AS value"
+    }
+
+    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
+        &[(
+            "SELECT CAST(@@innodb_flush_log_at_trx_commit AS SIGNED) AS value",
+            &["1"],
+            "the server has `innodb_flush_log_at_trx_commit` other than 1: a crash can lose committed transactions whose events \
+             were published. Set it to 1",
+        )]
+    }
+
+    /// MySQL has no limit for idle transactions, only one for idle sessions.
+    fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
+        Some(format!(
+            "SET @outbox_wait_timeout = @@SESSION.wait_timeout, SESSION wait_timeout = {}",
+            idle.as_secs().max(1)
+        ))
+    }
+
+    fn reset_settings(&self) -> Option<&'static str> {
+        Some(
+            "SET SESSION wait_timeout = CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED), \
+             @outbox_wait_timeout = NULL",
+        )
+    }
+}

@@ -1,0 +1,128 @@
+//! What a MySQL or MariaDB server has, and what it needs.
+
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr};
+
+use super::super::{interface::Query, statement::mysql as statement};
+use crate::schema::tables::Tables;
+
+/// How long to wait for another process's migration.
+const LOCK_SECONDS: i64 = 60;
+/// One second is MySQL's shortest limit.
+const LIMIT_WAIT: &str =
+    "SET @outbox_lock_wait = @@SESSION.lock_wait_timeout, SESSION lock_wait_timeout = 1";
+const RESET_WAIT: &str =
+    "SET SESSION lock_wait_timeout = CAST(@outbox_lock_wait AS UNSIGNED), @outbox_lock_wait = NULL";
+
+/// DDL commits, so the lock has to belong to the connection.
+pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
+    let sql = "SELECT COALESCE(GET_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64), ?), 0) AS locked";
+    let values = vec![
+        tables.schema.clone().into(),
+        tables.migration.name.as_str().into(),
+        LOCK_SECONDS.into(),
+    ];
+    let row = connection.query_one_raw(statement(sql, values)).await?;
+    match row
+        .map(|row| row.try_get::<i64>("", "locked"))
+        .transpose()?
+    {
+        Some(1) => connection.execute_unprepared(LIMIT_WAIT).await.map(drop),
+        _ => Err(DbErr::Exec(RuntimeErr::Internal(
+            "another migration held its lock for a minute".to_owned(),
+        ))),
+    }
+}
+
+pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
+    connection.execute_unprepared(RESET_WAIT).await?;
+    let sql = "SELECT RELEASE_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64))";
+    let values = vec![
+        tables.schema.clone().into(),
+        tables.migration.name.as_str().into(),
+    ];
+    connection
+        .query_one_raw(statement(sql, values))
+        .await
+        .map(drop)
+}
+
+pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
+    let sql = "SELECT CAST(VERSION() AS CHAR) AS version, CAST(@@autocommit AS SIGNED) AS commits, \
+               CAST(@@auto_increment_increment AS SIGNED) AS step";
+    let Some(row) = connection.row(statement(sql, vec![])).await? else {
+        return Ok(Ok(()));
+    };
+    let version: String = row.try_get("", "version")?;
+    if !new_enough(&version) {
+        return Ok(Err(
+            "MySQL 8.0 or MariaDB 10.6, or newer, is needed".to_owned()
+        ));
+    }
+    if row.try_get::<i64>("", "commits")? != 1 {
+        return Ok(Err(
+            "connections must begin with autocommit = 1, or nothing would be committed".to_owned(),
+        ));
+    }
+    let logged = variable(connection, "log_bin").await?;
+    let format = variable(connection, "binlog_format").await?;
+    if logged.as_deref() == Some("ON") && format.as_deref() == Some("STATEMENT") {
+        return Ok(Err(
+            "binlog_format is STATEMENT, with which InnoDB refuses to write in READ COMMITTED: set it to ROW or MIXED"
+                .to_owned(),
+        ));
+    }
+    if variable(connection, "sql_safe_updates").await?.as_deref() == Some("ON") {
+        return Ok(Err(
+            "sql_safe_updates is ON, which refuses deletions by several keys: set it to OFF"
+                .to_owned(),
+        ));
+    }
+    if row.try_get::<i64>("", "step")? != 1 {
+        tracing::warn!(
+            "auto_increment_increment is not 1, as in a cluster with several writing nodes: the order of keyed events \
+             is kept only if all writers use one node"
+        );
+    }
+    Ok(Ok(()))
+}
+
+/// A variable of the server; `None` if its version does not have it.
+async fn variable(connection: &dyn Query, name: &str) -> Result<Option<String>, DbErr> {
+    let sql = format!("SHOW VARIABLES LIKE '{name}'");
+    let row = connection.row(statement(sql, vec![])).await?;
+    row.map(|row| row.try_get("", "Value")).transpose()
+}
+
+fn new_enough(version: &str) -> bool {
+    let mut numbers = version
+        .split(|digit: char| !digit.is_ascii_digit())
+        .map(|number| number.parse().unwrap_or(0));
+    let version_number: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let least = if version.contains("MariaDB") {
+        (10, 6)
+    } else {
+        (8, 0)
+    };
+    version_number >= least
+}
+
+#[cfg(test)]
+mod tests {
+    use super::new_enough;
+
+    #[test]
+    fn old_servers_are_refused() {
+        for version in [
+            "10.11.19-MariaDB-0+deb12u1",
+            "8.0.36",
+            "8.4.0-commercial",
+            "11.4.2-MariaDB",
+            "9.1.0",
+        ] {
+            assert!(new_enough(version), "{version}");
+        }
+        for version in ["10.5.29-MariaDB", "5.7.44-log", "10.3.1-MariaDB", ""] {
+            assert!(!new_enough(version), "{version}");
+        }
+    }
+}

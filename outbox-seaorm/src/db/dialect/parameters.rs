@@ -1,0 +1,238 @@
+//! Parameters of statements with several rows.
+
+use std::iter;
+
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+use outbox_core::store::SeqRuns;
+use sea_orm::Value;
+use uuid::Uuid;
+
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+use crate::schema::tables::Table;
+
+/// `?, ?, ?`.
+pub(crate) fn binds(count: usize) -> String {
+    iter::repeat_n("?", count).collect::<Vec<_>>().join(", ")
+}
+
+/// `(?, ?), (?, ?)`: `count` tuples of `width` parameters.
+pub(crate) fn tuples(count: usize, width: usize) -> String {
+    let tuple = format!("({})", binds(width));
+    iter::repeat_n(tuple.as_str(), count)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// `items`, with the last one repeated up to the next power of two: drivers keep a prepared
+/// statement for each text, and so there are few texts. Only for lists in which a repetition does
+/// no harm.
+pub(crate) fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> + Clone {
+    let length = if items.is_empty() {
+        0
+    } else {
+        items.len().next_power_of_two()
+    };
+    items
+        .iter()
+        .chain(iter::repeat_n(items.last(), length - items.len()).flatten())
+}
+
+/// How many of `rows` the next INSERT takes: all up to eight, then powers of two up to 256, again to
+/// keep the number of prepared statements small on the user's connection.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn chunk(rows: usize) -> usize {
+    match rows {
+        0..=8 => rows,
+        9..=511 => 1 << rows.ilog2(),
+        _ => 256,
+    }
+}
+
+/// The gaps between `runs` above `low_watermark` that a number can lie in, as a JSON array of exclusive
+/// pairs, and the number above which nothing is excluded any more.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> (Option<String>, i64) {
+    let mut low = low_watermark;
+    let mut gaps = Vec::new();
+    for (first, last) in runs.as_slice() {
+        if *first > low.saturating_add(1) {
+            gaps.push(format!("[{low},{first}]"));
+        }
+        low = low.max(*last);
+    }
+    let json = (!gaps.is_empty()).then(|| format!("[{}]", gaps.join(",")));
+    (json, low)
+}
+
+/// The values of a column, one for each row.
+pub(crate) enum Items {
+    Numbers(Vec<i64>),
+    Ids(Vec<Uuid>),
+    Texts(Vec<String>),
+    Bytes(Vec<Vec<u8>>),
+}
+
+impl Items {
+    /// The value of one row.
+    pub(crate) fn value(&self, row: usize) -> Value {
+        match self {
+            Self::Numbers(items) => items.get(row).copied().into(),
+            Self::Ids(items) => items.get(row).copied().into(),
+            Self::Texts(items) => items.get(row).cloned().into(),
+            Self::Bytes(items) => items.get(row).cloned().into(),
+        }
+    }
+
+    #[cfg(any(feature = "mysql", feature = "sqlite"))]
+    fn json(&self, row: usize) -> Option<String> {
+        match self {
+            Self::Numbers(items) => items.get(row).map(ToString::to_string),
+            Self::Ids(items) => items.get(row).map(|id| format!("\"{}\"", id.simple())),
+            Self::Texts(items) => items.get(row).map(|text| json_string(text)),
+            Self::Bytes(_) => None,
+        }
+    }
+}
+
+/// The names of the columns of [`Dialect::rows`](super::Dialect::rows).
+pub(crate) fn names() -> impl Iterator<Item = char> {
+    'a'..='z'
+}
+
+/// Rows as a JSON array of arrays.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn json(columns: &[Items]) -> String {
+    let row = |row| {
+        let items: Option<Vec<_>> = columns.iter().map(|items| items.json(row)).collect();
+        Some(format!("[{}]", items?.join(",")))
+    };
+    let rows: Vec<_> = (0..).map_while(row).collect();
+    format!("[{}]", rows.join(","))
+}
+
+/// A column of an INSERT.
+pub(crate) struct Column {
+    pub(crate) name: &'static str,
+    /// Its expression, in which `?` stands for the value of each row.
+    pub(crate) sql: String,
+    /// `None` if the expression is the same for all rows.
+    pub(crate) items: Option<Items>,
+}
+
+impl Column {
+    pub(crate) fn new(name: &'static str, items: Items) -> Self {
+        Self::with(name, "?", items)
+    }
+
+    pub(crate) fn with(name: &'static str, sql: impl Into<String>, items: Items) -> Self {
+        Self {
+            name,
+            sql: sql.into(),
+            items: Some(items),
+        }
+    }
+
+    pub(crate) fn constant(name: &'static str, sql: impl Into<String>) -> Self {
+        Self {
+            name,
+            sql: sql.into(),
+            items: None,
+        }
+    }
+}
+
+/// The names of the columns, as an INSERT lists them.
+pub(crate) fn listed(columns: &[Column]) -> String {
+    let names: Vec<_> = columns.iter().map(|column| column.name).collect();
+    names.join(", ")
+}
+
+/// An INSERT with `VALUES`, for `rows` rows.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn insert_values(
+    table: &Table,
+    columns: &[Column],
+    rows: usize,
+) -> (String, Vec<Value>) {
+    let places: Vec<_> = columns.iter().map(|column| column.sql.as_str()).collect();
+    let row = format!("({})", places.join(", "));
+    let sql = format!(
+        "INSERT INTO {table} ({}) VALUES {}",
+        listed(columns),
+        vec![row; rows].join(", ")
+    );
+    let values = (0..rows).flat_map(|row| {
+        let items = columns.iter().filter_map(|column| column.items.as_ref());
+        items.map(move |items| items.value(row))
+    });
+    (sql, values.collect())
+}
+
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+fn json_string(text: &str) -> String {
+    let mut json = String::with_capacity(text.len() + 2);
+    json.push('"');
+    for c in text.chars() {
+        match c {
+            '"' | '\\' => json.extend(['\\', c]),
+            c if c.is_control() => json.extend(format!("\\u{:04x}", u32::from(c)).chars()),
+            c => json.push(c),
+        }
+    }
+    json.push('"');
+    json
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists() {
+        assert_eq!(tuples(2, 2), "(?, ?), (?, ?)");
+        assert_eq!(
+            padded(&[1, 2, 3]).copied().collect::<Vec<_>>(),
+            [1, 2, 3, 3]
+        );
+        assert_eq!(padded::<i32>(&[]).count(), 0);
+        assert_eq!(padded(&[1, 2]).count(), 2);
+    }
+
+    #[cfg(any(feature = "mysql", feature = "sqlite"))]
+    #[test]
+    fn rows_as_json() {
+        let columns = [
+            Items::Numbers(vec![1, -3]),
+            Items::Ids(vec![Uuid::from_u128(7); 2]),
+            Items::Texts(vec!["a\"\\\n🦀".to_owned(), String::new()]),
+        ];
+        assert_eq!(
+            json(&columns),
+            r#"[[1,"00000000000000000000000000000007","a\"\\\u000a🦀"],[-3,"00000000000000000000000000000007",""]]"#
+        );
+        assert_eq!(json(&[Items::Numbers(vec![])]), "[]");
+    }
+
+    #[cfg(any(feature = "mysql", feature = "sqlite"))]
+    #[test]
+    fn gaps_lie_between_runs() {
+        let runs = SeqRuns::of([1, 2, 5, 6, 9]);
+        assert_eq!(gaps(0, &runs), (Some("[[2,5],[6,9]]".to_owned()), 9));
+        assert_eq!(gaps(3, &runs), (Some("[[3,5],[6,9]]".to_owned()), 9));
+        assert_eq!(gaps(5, &runs), (Some("[[6,9]]".to_owned()), 9));
+        assert_eq!(gaps(20, &runs), (None, 20));
+        assert_eq!(gaps(-9, &SeqRuns::default()), (None, -9));
+    }
+
+    #[cfg(any(feature = "mysql", feature = "sqlite"))]
+    #[test]
+    fn chunks_add_up() {
+        for mut rows in 1..1_500 {
+            while rows > 0 {
+                let chunk = chunk(rows);
+                assert!(chunk > 0 && chunk <= rows && chunk <= 256);
+                rows -= chunk;
+            }
+        }
+    }
+}

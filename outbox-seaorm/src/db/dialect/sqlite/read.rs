@@ -1,0 +1,40 @@
+//! Reading the outbox on SQLite.
+
+use outbox_core::store::ReadQuery;
+use sea_orm::Statement;
+
+use super::super::{interface::MESSAGE, parameters::gaps, statement::sqlite as statement};
+use crate::schema::tables::Table;
+
+/// What is not excluded are the gaps between the runs, and all that comes after the last one. The
+/// gaps come as one JSON parameter and are looked up one by one, so their number has no limit.
+/// The running sum goes over numbers and sizes only; a size is in a row's head.
+pub(super) fn read(table: &Table, query: &ReadQuery) -> Statement {
+    let (gaps, low) = gaps(query.low_watermark, &query.exclude);
+    let columns = MESSAGE.replace(", ", ", o.");
+    let sql = format!(
+        "SELECT o.seq, o.{columns}, COALESCE(o.occurred_at, 0), o.attempts FROM (\
+           SELECT *, SUM(size) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) AS total FROM (\
+             SELECT * FROM (\
+               SELECT t.seq AS seq, length(t.payload) AS size FROM json_each(?) AS gap CROSS JOIN {table} AS t \
+               WHERE t.seq > json_extract(gap.value, '$[0]') AND t.seq < json_extract(gap.value, '$[1]')\
+             ) UNION ALL SELECT * FROM (\
+               SELECT seq, length(payload) AS size FROM {table} WHERE seq > ? ORDER BY seq LIMIT ?\
+             ) ORDER BY seq LIMIT ?\
+           )\
+         ) AS r CROSS JOIN {table} AS o ON o.seq = r.seq \
+         WHERE r.total <= ? OR r.total = r.size"
+    );
+    let limit = i64::from(query.limit);
+    let max_bytes = i64::try_from(query.max_bytes).unwrap_or(i64::MAX);
+    statement(
+        sql,
+        vec![
+            gaps.unwrap_or_else(|| "[]".to_owned()).into(),
+            low.into(),
+            limit.into(),
+            limit.into(),
+            max_bytes.into(),
+        ],
+    )
+}

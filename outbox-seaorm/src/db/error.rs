@@ -1,0 +1,318 @@
+//! What the database said, without what it said about data; and what kind of error it is.
+
+use std::{error::Error, fmt};
+
+use outbox_core::{
+    HandlerError,
+    error::{BoxError, StoreError, StoreErrorKind},
+};
+use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr, TransactionError};
+
+use crate::db::text::clip;
+
+/// sqlx hides why it could not connect.
+const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
+    at its connection limit (`max_connections`, `CONNECTION LIMIT`)";
+
+/// What the database or its driver reported, as the source of a
+/// [`StoreError`](outbox_core::error::StoreError).
+///
+/// Databases quote values in their messages. So messages about data are replaced, and the details and the statement are
+/// left out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DatabaseError {
+    code: Option<String>,
+    message: String,
+    duplicate: bool,
+    /// As [`is_outdated`].
+    outdated: bool,
+    /// As [`classify`].
+    kind: Option<StoreErrorKind>,
+}
+
+impl DatabaseError {
+    pub(crate) fn text(message: impl Into<String>) -> Self {
+        Self {
+            code: None,
+            message: message.into(),
+            duplicate: false,
+            outdated: false,
+            kind: None,
+        }
+    }
+
+    /// Whether a unique key refused the row.
+    pub(crate) const fn is_duplicate(&self) -> bool {
+        self.duplicate
+    }
+
+    /// The database's own code: PostgreSQL's SQLSTATE, MySQL's number, SQLite's extended code.
+    #[must_use]
+    pub fn code(&self) -> Option<&str> {
+        self.code.as_deref()
+    }
+}
+
+impl fmt::Display for DatabaseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.code {
+            Some(code) => write!(f, "{} (code {code})", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+impl Error for DatabaseError {}
+
+impl From<&DbErr> for DatabaseError {
+    fn from(error: &DbErr) -> Self {
+        let mut told = match error {
+            DbErr::Conn(RuntimeErr::SqlxError(error))
+            | DbErr::Exec(RuntimeErr::SqlxError(error))
+            | DbErr::Query(RuntimeErr::SqlxError(error)) => Self::of_driver(error.as_ref()),
+            DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => Self::text(NO_CONNECTION),
+            DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed) => {
+                Self::text("the pool is closed")
+            }
+            DbErr::Conn(_) => Self::text("not connected"),
+            // Texts of this crate, and of SeaORM about itself.
+            DbErr::Exec(RuntimeErr::Internal(message)) => Self::text(message.as_str()),
+            DbErr::Type(_) | DbErr::TryIntoErr { .. } => {
+                Self::text("a column has an unexpected type")
+            }
+            _ => Self::text("an error of the database library"),
+        };
+        told.kind = classify(error);
+        told
+    }
+}
+
+impl DatabaseError {
+    /// Not `From`, which would show the driver's type in the public interface.
+    fn of_driver(error: &sqlx::Error) -> Self {
+        match error {
+            sqlx::Error::Database(error) => {
+                let code = Code::of(error.as_ref());
+                let message = if code.may_quote_data() {
+                    code.description().to_owned()
+                } else {
+                    clip(Some(error.message())).unwrap_or_default()
+                };
+                Self {
+                    code: code.text(),
+                    message,
+                    duplicate: error.is_unique_violation(),
+                    outdated: code.is_outdated(),
+                    kind: Some(code.kind()),
+                }
+            }
+            sqlx::Error::Io(error) => Self::text(format!("connection: {error}")),
+            sqlx::Error::Tls(_) => Self::text("TLS with the database failed"),
+            sqlx::Error::Protocol(_) => {
+                Self::text("the connection is out of step with its protocol")
+            }
+            sqlx::Error::PoolTimedOut => Self::text(NO_CONNECTION),
+            sqlx::Error::PoolClosed => Self::text("the pool is closed"),
+            sqlx::Error::WorkerCrashed => Self::text("the connection's thread ended"),
+            sqlx::Error::BeginFailed => Self::text("BEGIN did not begin a transaction"),
+            sqlx::Error::ColumnDecode { index, .. } => {
+                Self::text(format!("column {index} has an unexpected type"))
+            }
+            sqlx::Error::ColumnNotFound(name) => Self::text(format!("column {name} is missing")),
+            sqlx::Error::Decode(_) => Self::text("a column has an unexpected type"),
+            _ => Self::text("an error of the database driver"),
+        }
+    }
+}
+
+/// Makes the store's error of `error`.
+pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
+    let kind = kind(error).unwrap_or(StoreErrorKind::Other);
+    let mut cause = DatabaseError::from(error);
+    if kind == StoreErrorKind::Schema {
+        cause
+            .message
+            .push_str("; `bus.migrate()` creates the tables");
+    }
+    StoreError::new(kind, operation, cause)
+}
+
+/// An error without a database error behind it.
+pub(crate) fn refused(
+    kind: StoreErrorKind,
+    operation: &'static str,
+    message: impl Into<String>,
+) -> StoreError {
+    let mut cause = DatabaseError::text(message);
+    cause.kind = Some(kind);
+    StoreError::new(kind, operation, cause)
+}
+
+/// What the database reported behind `error`.
+pub(crate) fn cause(error: &StoreError) -> Option<&DatabaseError> {
+    error.source().and_then(|cause| cause.downcast_ref())
+}
+
+/// The kind of the first database error among `error` and its sources.
+///
+/// This is asked about the errors of handlers, when the database is known to answer. A pool that gives no
+/// connection in time is busy then.
+///
+/// Some wrappers return the source of the error that they wrap, so that error itself is missing in the chain: `Box<E>`,
+/// `Arc<E>`, thiserror's `transparent`, `anyhow::Error` without context. So each error is also recognised by its
+/// source.
+pub(crate) fn classify(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
+    links(error).find_map(known)
+}
+
+/// Whether a statement was refused because a table was changed after its connection had prepared it.
+pub(crate) fn is_outdated(error: &(dyn Error + 'static)) -> bool {
+    links(error).any(|error| match error.downcast_ref::<DatabaseError>() {
+        Some(error) => error.outdated,
+        None => answer(error).is_some_and(|error| Code::of(error).is_outdated()),
+    })
+}
+
+/// `error` and its sources.
+fn links<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error: &&'e (dyn Error + 'static)| {
+        let error = *error;
+        error.source().or_else(|| in_transaction(error))
+    })
+}
+
+fn known(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
+    if is_exhausted(error) {
+        return Some(StoreErrorKind::Busy);
+    }
+    if let Some(error) = error.downcast_ref::<StoreError>() {
+        let busy = cause(error).is_some_and(|cause| cause.kind == Some(StoreErrorKind::Busy));
+        return Some(if busy {
+            StoreErrorKind::Busy
+        } else {
+            error.kind()
+        });
+    }
+    if let Some(error) = error.downcast_ref::<DatabaseError>() {
+        return error.kind;
+    }
+    if let Some(error) = error.downcast_ref::<DbErr>() {
+        return kind(error);
+    }
+    if let Some(error) = error.downcast_ref::<RuntimeErr>() {
+        return runtime_kind(error);
+    }
+    if let Some(error) = error.downcast_ref::<sqlx::Error>() {
+        return Some(sqlx_kind(error));
+    }
+    answer(error).map(|error| Code::of(error).kind())
+}
+
+/// What the database answered, if `error` itself holds that.
+fn answer<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e dyn sqlx::error::DatabaseError> {
+    if let Some(error) = error.downcast_ref::<DbErr>() {
+        return database_error(error);
+    }
+    if let Some(RuntimeErr::SqlxError(error)) = error.downcast_ref() {
+        return error.as_database_error();
+    }
+    if let Some(error) = error.downcast_ref::<sqlx::Error>() {
+        return error.as_database_error();
+    }
+    // The source of `sqlx::Error::Database`.
+    let hidden = error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>();
+    hidden.map(|error| error.as_ref())
+}
+
+/// Whether a pool had no free connection in time. These errors have no code, and sqlx's has no source: behind a wrapper
+/// it is recognised by its text.
+fn is_exhausted(error: &(dyn Error + 'static)) -> bool {
+    const SEAORM: DbErr = DbErr::ConnectionAcquire(ConnAcquireErr::Timeout);
+    if let Some(DbErr::ConnectionAcquire(error)) = error.downcast_ref() {
+        return *error == ConnAcquireErr::Timeout;
+    }
+    if let Some(error) = error.downcast_ref::<ConnAcquireErr>() {
+        return *error == ConnAcquireErr::Timeout;
+    }
+    error.source().is_none() && {
+        let text = error.to_string();
+        text == SEAORM.to_string() || text == sqlx::Error::PoolTimedOut.to_string()
+    }
+}
+
+/// The error inside SeaORM's `TransactionError`, which returns no source. It is found only for these types.
+fn in_transaction<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e (dyn Error + 'static)> {
+    if let Some(error) = error.downcast_ref::<TransactionError<DbErr>>() {
+        return Some(match error {
+            TransactionError::Connection(error) | TransactionError::Transaction(error) => error,
+        });
+    }
+    if let Some(error) = error.downcast_ref::<TransactionError<HandlerError>>() {
+        return Some(match error {
+            TransactionError::Connection(error) => error,
+            TransactionError::Transaction(error) => error.source(),
+        });
+    }
+    let error = error.downcast_ref::<TransactionError<BoxError>>()?;
+    Some(match error {
+        TransactionError::Connection(error) => error,
+        TransactionError::Transaction(error) => error.as_ref() as _,
+    })
+}
+
+/// The kind of an error of SeaORM; `None` if it does not come from the database.
+pub(crate) fn kind(error: &DbErr) -> Option<StoreErrorKind> {
+    match error {
+        DbErr::ConnectionAcquire(_) | DbErr::Conn(RuntimeErr::Internal(_)) => {
+            Some(StoreErrorKind::Unavailable)
+        }
+        DbErr::Conn(error) | DbErr::Exec(error) | DbErr::Query(error) => runtime_kind(error),
+        _ => None,
+    }
+}
+
+fn runtime_kind(error: &RuntimeErr) -> Option<StoreErrorKind> {
+    match error {
+        RuntimeErr::SqlxError(error) => Some(sqlx_kind(error)),
+        RuntimeErr::Internal(_) => Some(StoreErrorKind::Other),
+    }
+}
+
+fn sqlx_kind(error: &sqlx::Error) -> StoreErrorKind {
+    match error {
+        sqlx::Error::Database(error) => Code::of(error.as_ref()).kind(),
+        sqlx::Error::Io(_)
+        | sqlx::Error::Tls(_)
+        | sqlx::Error::Protocol(_)
+        | sqlx::Error::PoolTimedOut
+        | sqlx::Error::PoolClosed
+        | sqlx::Error::WorkerCrashed => StoreErrorKind::Unavailable,
+        _ => StoreErrorKind::Other,
+    }
+}
+
+/// Whether a unique key refused the row. By code: messages come in the server's language.
+pub(crate) fn is_duplicate(error: &DbErr) -> bool {
+    database_error(error).is_some_and(|error| error.is_unique_violation())
+}
+
+/// Whether the server answered, so that the statement certainly failed.
+pub(crate) fn was_answered(error: &DbErr) -> bool {
+    database_error(error).is_some()
+}
+
+/// The database's own code of the error.
+pub(crate) fn code(error: &DbErr) -> Option<Code> {
+    database_error(error).map(Code::of)
+}
+
+fn database_error(error: &DbErr) -> Option<&dyn sqlx::error::DatabaseError> {
+    match error {
+        DbErr::Conn(RuntimeErr::SqlxError(error))
+        | DbErr::Exec(RuntimeErr::SqlxError(error))
+        | DbErr::Query(RuntimeErr::SqlxError(error)) => error.as_database_error(),
+        _ => None,
+    }
+}
+
+pub(crate) use crate::db::code::Code;

@@ -1,0 +1,20 @@
+//! Access to the database: connections, transactions, errors, and the SQL that differs by database.
+
+pub(crate) mod batches;
+pub(crate) mod clock;
+mod code;
+pub(crate) mod connection_limit;
+pub(crate) mod dialect;
+pub(crate) mod error;
+pub(crate) mod guard;
+pub(crate) mod monitor;
+pub(crate) mod notify;
+pub(crate) mod packet;
+pub(crate) mod pools;
+pub(crate) mod retry;
+pub(crate) mod rollback;
+pub(crate) mod rows;
+pub(crate) mod system_transaction;
+pub(crate) mod text;
+pub(crate) mod transaction;
+mod uncancelled;

@@ -1,0 +1,32 @@
+//! The size of statements. MySQL closes the connection after a statement above `max_allowed_packet`.
+
+use sea_orm::DbErr;
+
+use crate::{SeaOrm, db::dialect::Query};
+
+/// One statement carries at most this many bytes, or one row.
+const MAX_BYTES: usize = 4 << 20;
+/// Up to this many bytes are written without asking for the server's limit.
+const SMALL: usize = 256 << 10;
+
+/// The server's limit in bytes. `None` if it has none, or the rows are small.
+#[derive(Clone, Copy)]
+pub(crate) struct PacketLimit(pub(crate) Option<usize>);
+
+impl PacketLimit {
+    /// The limit for writing rows that have `bytes` together.
+    pub(crate) async fn read(
+        store: &SeaOrm,
+        connection: &dyn Query,
+        bytes: usize,
+    ) -> Result<Self, DbErr> {
+        if bytes <= SMALL {
+            return Ok(Self(None));
+        }
+        store.dialect().packet(connection).await.map(Self)
+    }
+
+    pub(crate) fn per_statement(self) -> usize {
+        self.0.map_or(MAX_BYTES, |packet| packet.min(MAX_BYTES))
+    }
+}

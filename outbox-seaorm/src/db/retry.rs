@@ -1,0 +1,43 @@
+//! Statements that are transactions of their own, run again if they failed for a reason that passes.
+
+use std::time::Duration;
+
+use outbox_core::error::StoreErrorKind;
+use sea_orm::{DatabaseConnection, DbErr};
+
+use crate::db::{
+    error::{is_outdated, kind},
+    guard::lost_its_connection,
+    pools::Pools,
+};
+
+/// How often one is tried in all.
+const TRIES: u32 = 4;
+
+/// Runs a statement on the system's connections, and again after a deadlock, if the database was busy, if the
+/// statement has to be prepared again, or if the connection was dead. Then it may have run already, so it must be one
+/// that does no harm twice. An operator may be told that a dead letter was gone.
+pub(crate) async fn retried<T, F>(
+    connections: &Pools,
+    mut run: impl FnMut(DatabaseConnection) -> F,
+) -> Result<T, DbErr>
+where
+    F: Future<Output = Result<T, DbErr>>,
+{
+    let (mut tries, mut dead) = (0, 0);
+    loop {
+        tries += 1;
+        match run(connections.system()).await {
+            Err(error) if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) => {
+                if is_outdated(&error) {
+                    connections.renew();
+                }
+                tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
+            }
+            Err(error) if dead < connections.most_system() && lost_its_connection(&error) => {
+                dead += 1
+            }
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Rolls back a guarded transaction, and leaves its connection outside any transaction.
+//!
+//! SeaORM's `rollback()` is not enough. While a nested transaction is alive, it only goes back to a savepoint, and keeps
+//! the locks. After the `begin` of a nested transaction was cancelled, it sends nothing.
+
+use outbox_core::error::StoreErrorKind;
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, TransactionTrait};
+
+use crate::db::error::{kind, was_answered};
+
+/// The errors of a cancelled statement and of a dropped savepoint arrive as the results of the next statements.
+const LATE_ERRORS: usize = 2;
+
+/// The state of a transaction before its rollback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Open,
+    /// The driver or a deadlock had ended it, after a statement was cancelled.
+    Interrupted,
+    /// A statement had ended it.
+    Ended,
+}
+
+pub(crate) async fn end(tx: DatabaseTransaction) -> Result<State, DbErr> {
+    let placeholder = placeholder(tx.get_database_backend());
+    let if_open = format!("ROLLBACK TO SAVEPOINT outbox_guard; ROLLBACK; {placeholder}");
+    let mut state = State::Ended;
+    for _ in 0..=LATE_ERRORS {
+        match refusal(&tx, &if_open).await? {
+            None => return tx.rollback().await.map(|()| State::Open),
+            Some(error) if kind(&error) == Some(StoreErrorKind::Busy) => state = State::Interrupted,
+            Some(_) => {}
+        }
+    }
+    // SQLite refuses a ROLLBACK without a transaction.
+    refusal(&tx, "ROLLBACK").await?;
+    refusal(&tx, &placeholder).await?;
+    if !is_counted(&tx).await? {
+        refusal(&tx, "ROLLBACK").await?;
+        state = State::Interrupted;
+    }
+    tx.rollback().await.map(|()| state)
+}
+
+/// Runs `sql`. Returns the database's error as a value, and fails only if the connection does.
+async fn refusal(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
+    match tx.execute_unprepared(sql).await {
+        Err(error) if !was_answered(&error) => Err(error),
+        result => Ok(result.err()),
+    }
+}
+
+/// Whether the driver still counts `tx` as open. If not, a nested transaction is refused, or ends the placeholder.
+async fn is_counted(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+    let Ok(nested) = tx.begin().await else {
+        return Ok(false);
+    };
+    nested.rollback().await?;
+    Ok(refusal(tx, "ROLLBACK TO SAVEPOINT _sqlx_savepoint_8")
+        .await?
+        .is_none())
+}
+
+/// Begins an empty transaction in place of the one that was ended, so that SeaORM's count of
+/// transactions still fits, with the savepoints that nested ones may still ask for. Read-only, as
+/// a nested one that lives on must not commit its writes; SQLite has no such transactions.
+fn placeholder(backend: DbBackend) -> String {
+    let begin = match backend {
+        DbBackend::Postgres => "BEGIN READ ONLY",
+        DbBackend::MySql => "START TRANSACTION READ ONLY",
+        _ => "BEGIN",
+    };
+    let savepoints = (1..=8).map(|depth| format!("; SAVEPOINT _sqlx_savepoint_{depth}"));
+    savepoints.fold(begin.to_owned(), |sql, savepoint| sql + &savepoint)
+}

@@ -1,0 +1,113 @@
+//! Reads the columns of a row by their names. A missing column or a wrong type is an error.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use sea_orm::{DbErr, QueryResult};
+use uuid::Uuid;
+
+use super::clock::{moment, to_duration};
+
+/// A row of a query.
+#[derive(Clone, Copy)]
+pub(crate) struct Row<'a>(pub(crate) &'a QueryResult);
+
+impl Row<'_> {
+    /// Reads a column. NULL is an error, unless `T` is an `Option`.
+    pub(crate) fn get<T: Decode>(self, column: &str) -> Result<T, DbErr> {
+        T::decode(self.0, column)?.ok_or_else(|| DbErr::Type(format!("`{column}` is NULL")))
+    }
+}
+
+/// Converts each row with `read`.
+pub(crate) fn read_all<T>(
+    rows: &[QueryResult],
+    read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+) -> Result<Vec<T>, DbErr> {
+    rows.iter().map(Row).map(read).collect()
+}
+
+/// A value of a column, whose SQL type differs by database.
+pub(crate) trait Decode: Sized {
+    /// `None` for NULL.
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr>;
+}
+
+/// SeaORM's own `Option` also hides a missing column.
+fn nullable<T: sea_orm::TryGetable>(row: &QueryResult, column: &str) -> Result<Option<T>, DbErr> {
+    match T::try_get_by(row, column) {
+        Ok(value) => Ok(Some(value)),
+        Err(sea_orm::TryGetError::Null(_)) => Ok(None),
+        Err(sea_orm::TryGetError::DbErr(error)) => Err(error),
+    }
+}
+
+impl<T: Decode> Decode for Option<T> {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        T::decode(row, column).map(Some)
+    }
+}
+
+impl Decode for i64 {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        nullable(row, column).or_else(|_| Ok(nullable::<i32>(row, column)?.map(Self::from)))
+    }
+}
+
+/// A count. The narrow type is tried first, because a failed attempt builds an error.
+impl Decode for u32 {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        let narrow = nullable::<i32>(row, column).map(|count| count.map(i64::from));
+        let count = narrow.or_else(|_| nullable::<i64>(row, column))?;
+        Ok(count.map(|count| count.max(0).try_into().unwrap_or(Self::MAX)))
+    }
+}
+
+impl Decode for u64 {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        Ok(i64::decode(row, column)?.map(|count| count.max(0).cast_unsigned()))
+    }
+}
+
+/// From 0 or 1.
+impl Decode for bool {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        Ok(u32::decode(row, column)?.map(|flag| flag > 0))
+    }
+}
+
+/// Also from a binary column, as MySQL has for keys, and from text that is not UTF-8, which SQLite allows.
+impl Decode for String {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        nullable(row, column).or_else(|_| {
+            let bytes = nullable::<Vec<u8>>(row, column)?;
+            Ok(bytes.map(|bytes| Self::from_utf8_lossy(&bytes).into_owned()))
+        })
+    }
+}
+
+impl Decode for Bytes {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        Ok(nullable::<Vec<u8>>(row, column)?.map(Self::from))
+    }
+}
+
+impl Decode for Uuid {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        nullable(row, column)
+    }
+}
+
+/// From microseconds since 1970.
+impl Decode for SystemTime {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        Ok(i64::decode(row, column)?.map(moment))
+    }
+}
+
+/// From microseconds. Zero if they are negative.
+impl Decode for Duration {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        Ok(i64::decode(row, column)?.map(to_duration))
+    }
+}

@@ -1,0 +1,11 @@
+//! What is known of the messages of each consumer: the inbox, the attempt log, tombstones and entity versions.
+
+mod attempt_log;
+mod coalesce;
+pub(crate) mod discard;
+mod handler_commit;
+pub(crate) mod prune;
+mod record;
+mod shared_transaction;
+mod tombstones;
+mod versions;

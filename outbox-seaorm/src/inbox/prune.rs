@@ -1,0 +1,147 @@
+//! Deletes old rows of the inbox and the attempt log, and all rows of a removed consumer.
+
+use std::time::{Duration, SystemTime};
+
+use outbox_core::{error::StoreError, store::Pruned};
+use sea_orm::Value;
+use uuid::Uuid;
+
+use crate::{
+    SeaOrm,
+    db::{
+        clock::{duration_micros, time_micros},
+        dialect::{binds, padded},
+    },
+    schema::tables::{Table, Tables},
+};
+
+const PRUNE: &str = "prune the inbox";
+const FORGET: &str = "delete the rows of a removed consumer";
+const PAGE: usize = 512;
+
+pub(super) async fn prune(
+    store: &SeaOrm,
+    consumers: &[String],
+    age: Duration,
+    limit: u32,
+    pruned: &mut Pruned,
+) -> Result<(), StoreError> {
+    let Tables { inbox, attempt, .. } = store.tables();
+    let consumers: Vec<_> = consumers
+        .iter()
+        .map(|name| store.service.qualify(name))
+        .collect();
+    let mut complete = true;
+    for (table, column, reached) in [
+        (inbox, "processed_at", &mut pruned.inbox),
+        (attempt, "changed_at", &mut pruned.attempts),
+    ] {
+        let page = old_rows(store, table, column, age, limit, reached.as_ref()).await?;
+        complete &= page.len() < limit as usize;
+        let last = page.last().cloned();
+        let own: Vec<_> = page
+            .into_iter()
+            .map(|(_, id, consumer)| (id, consumer))
+            .filter(|(_, consumer)| consumers.contains(consumer))
+            .collect();
+        if !own.is_empty() {
+            let statement = store
+                .dialect()
+                .prune(table, column, &store.now(), age, &own);
+            pruned.rows += store.execute(PRUNE, statement).await?.rows_affected();
+        }
+        *reached = last.or(reached.take());
+    }
+    pruned.complete = complete;
+    Ok(())
+}
+
+/// A row's place in the order of pruning: its time, message id and consumer.
+type Place = (SystemTime, Uuid, String);
+
+/// Up to `limit` rows after `reached` that are older than `age`, the oldest first. Reads without locks: a DELETE by
+/// time would wait for a handler that has just written the next row.
+async fn old_rows(
+    store: &SeaOrm,
+    table: &Table,
+    column: &str,
+    age: Duration,
+    limit: u32,
+    reached: Option<&Place>,
+) -> Result<Vec<Place>, StoreError> {
+    let (from, until) = (
+        store.time_parameter(),
+        store.dialect().later(&store.statement_time(), "?"),
+    );
+    let Tables {
+        inbox, tombstone, ..
+    } = store.tables();
+    let not_dead = if table == inbox {
+        format!(
+            "AND NOT EXISTS (SELECT 1 FROM {tombstone} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
+        )
+    } else {
+        String::new()
+    };
+    let sql = format!(
+        "SELECT message_id, consumer, {} AS written FROM {table} AS t WHERE {column} >= {from} AND {column} < {until} \
+         AND ({column} > {from} OR (message_id, consumer) > (?, ?)) {not_dead} \
+         ORDER BY {column}, message_id, consumer LIMIT ?",
+        store.micros(column),
+    );
+    let (from, id, consumer) = match reached {
+        Some((time, id, consumer)) => (time_micros(*time), *id, consumer.as_str()),
+        None => (0, Uuid::nil(), ""),
+    };
+    let values = vec![
+        from.into(),
+        (-duration_micros(age)).into(),
+        from.into(),
+        id.into(),
+        consumer.into(),
+        i64::from(limit).into(),
+    ];
+    let places = store.fetch(PRUNE, store.sql(&sql, values), |row| {
+        Ok((
+            row.get("written")?,
+            row.get("message_id")?,
+            row.get("consumer")?,
+        ))
+    });
+    places.await
+}
+
+/// Deletes all rows of a consumer, a page at a time. Returns whether it had any.
+pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
+    let (tables, consumer) = (store.tables(), store.service.qualify(consumer));
+    let mut deleted = 0;
+    for (table, key) in [
+        (&tables.inbox, "message_id"),
+        (&tables.attempt, "message_id"),
+        (&tables.tombstone, "fingerprint"),
+    ] {
+        let select = format!(
+            "SELECT {key} AS id FROM {table} WHERE consumer = ? AND {key} >= ? ORDER BY {key} LIMIT {PAGE}"
+        );
+        let mut from = Uuid::nil();
+        loop {
+            let page = store.sql(&select, vec![consumer.as_str().into(), from.into()]);
+            let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
+            let Some(last) = ids.last() else { break };
+            from = *last;
+            let mut values: Vec<Value> = padded(&ids).map(|id| (*id).into()).collect();
+            let sql = format!(
+                "DELETE FROM {table} WHERE {key} IN ({}) AND consumer = ?",
+                binds(values.len())
+            );
+            values.push(consumer.as_str().into());
+            deleted += store
+                .execute(FORGET, store.sql(&sql, values))
+                .await?
+                .rows_affected();
+        }
+    }
+    let sql = format!("DELETE FROM {} WHERE consumer = ?", tables.version);
+    let versions = store.execute(FORGET, store.sql(&sql, vec![consumer.into()]));
+    Ok(deleted + versions.await?.rows_affected() > 0)
+}

@@ -1,0 +1,469 @@
+//! Records messages in the inbox, and looks them up.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    time::Duration,
+};
+
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    failpoint::Failpoint,
+    store::{CallFailure, Identity, InboxStore, InboxWriter, MessageKey, Pruned, Recorded},
+};
+use sea_orm::{
+    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
+    QueryResult, Statement,
+};
+use uuid::Uuid;
+
+use super::{coalesce::Step, handler_commit, prune};
+use crate::{
+    SeaOrm,
+    db::{
+        clock::duration_micros,
+        connection_limit,
+        dialect::{Column, Items, binds, literal},
+        error::{DatabaseError, cause, failed, is_duplicate},
+        guard,
+        rollback::State,
+        rows::read_all,
+    },
+};
+
+pub(crate) const RECORD: &str = "record a message in the inbox";
+const RECORD_AFTER: &str = "record a handled message in the inbox";
+const LOOK_UP: &str = "look messages up in the inbox";
+const HANDLED: &str = "look for what a consumer has handled";
+
+impl InboxStore for SeaOrm {
+    async fn record(
+        &self,
+        tx: &DatabaseTransaction,
+        writer: &InboxWriter,
+        messages: &[MessageKey],
+    ) -> Result<Vec<Recorded>, StoreError> {
+        let recorded = record(self, tx, writer, messages).await;
+        let recorded = recorded.map_err(|error| failed(RECORD, &error))?;
+        Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
+        Ok(recorded)
+    }
+
+    async fn begin_recorded(
+        &self,
+        writer: &InboxWriter,
+        messages: &[MessageKey],
+    ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+        begin(self, None, writer, messages).await
+    }
+
+    async fn commit_recorded(
+        &self,
+        tx: DatabaseTransaction,
+        writer: &InboxWriter,
+    ) -> Result<(), StoreError> {
+        let last = handler_commit::before_commit(self, writer);
+        self.committed(guard::commit(tx, last)).await
+    }
+
+    async fn abort(
+        &self,
+        tx: DatabaseTransaction,
+        failure: CallFailure,
+    ) -> Result<bool, StoreError> {
+        Ok(match (self.roll_back(tx).await?, failure) {
+            (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
+            // The other databases end a transaction at some errors.
+            (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
+            _ => self.has_autocommit(),
+        })
+    }
+
+    fn is_autocommit(&self, error: &StoreError) -> bool {
+        let code = cause(error).and_then(DatabaseError::code);
+        // The codes of PostgreSQL, MySQL and SQLite for a savepoint that does not exist.
+        let is_guard_gone = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
+        is_guard_gone && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
+    }
+
+    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+        self.coalesced(
+            RECORD_AFTER,
+            Step::Record,
+            consumer,
+            messages.iter().map(row).collect::<Vec<_>>(),
+        )
+        .await
+    }
+
+    fn handler_connections(&self) -> usize {
+        self.inner.connections.handler_budget() as usize
+    }
+
+    fn has_single_writer(&self) -> bool {
+        self.dialect().backend() == DbBackend::Sqlite
+    }
+
+    async fn check_connection_limit(&self) -> Result<Option<String>, StoreError> {
+        connection_limit::check(self).await
+    }
+
+    async fn look_up(
+        &self,
+        consumer: &str,
+        messages: &[MessageKey],
+    ) -> Result<Vec<Recorded>, StoreError> {
+        let rows: Vec<_> = messages.iter().map(row).collect();
+        if self.coalesced(LOOK_UP, Step::IsNew, consumer, rows).await {
+            return Ok(vec![Recorded::New; messages.len()]);
+        }
+        let ids = messages
+            .iter()
+            .flat_map(|message| [message.id(), message.id_in_source()]);
+        let Some(statement) = self.fingerprints(consumer, ids) else {
+            return Ok(Vec::new());
+        };
+        let found = by_id(&self.query(LOOK_UP, statement).await?)
+            .map_err(|error| failed(LOOK_UP, &error))?;
+        let known = |message: &MessageKey| {
+            let under = |id| {
+                found
+                    .get(&id)
+                    .map_or(Some(Recorded::New), |row| row.compare(message))
+            };
+            under(message.id())
+                .or_else(|| under(message.id_in_source()))
+                .unwrap_or(Recorded::ReusedId)
+        };
+        Ok(messages.iter().map(known).collect())
+    }
+
+    async fn prune(
+        &self,
+        consumers: &[String],
+        age: Duration,
+        limit: u32,
+        pruned: &mut Pruned,
+    ) -> Result<(), StoreError> {
+        prune::prune(self, consumers, age, limit, pruned).await
+    }
+
+    /// Looks for the latest row first, which is found at once if the consumer was active recently.
+    async fn handled(&self, consumer: &str) -> Result<Option<(Duration, Duration)>, StoreError> {
+        let (tables, consumer) = (self.tables(), self.service.qualify(consumer));
+        let mut ages: Vec<Duration> = Vec::new();
+        for (table, column) in [
+            (&tables.inbox, "processed_at"),
+            (&tables.attempt, "first_failed_at"),
+        ] {
+            for order in ["DESC", "ASC"] {
+                let sql = format!(
+                    "SELECT {} AS age FROM {table} WHERE consumer = ? AND {column} IS NOT NULL \
+                     ORDER BY {column} {order} LIMIT 1",
+                    self.age(column)
+                );
+                let statement = self.sql(&sql, vec![consumer.as_str().into()]);
+                let Some(age) = self
+                    .fetch_one(HANDLED, statement, |row| row.get("age"))
+                    .await?
+                else {
+                    break;
+                };
+                ages.push(age);
+            }
+        }
+        Ok(ages.iter().max().copied().zip(ages.iter().min().copied()))
+    }
+}
+
+impl SeaOrm {
+    /// Whether a handler's statements commit after its transaction has ended. Our own MySQL connections have autocommit off.
+    fn has_autocommit(&self) -> bool {
+        self.dialect().backend() != DbBackend::MySql || self.inner.connections.shared()
+    }
+
+    /// The query for the fingerprints of those `ids` that the inbox has; `None` if there are no `ids`.
+    fn fingerprints(
+        &self,
+        consumer: &str,
+        ids: impl IntoIterator<Item = Uuid>,
+    ) -> Option<Statement> {
+        let ids: Vec<Uuid> = ids.into_iter().collect();
+        if ids.is_empty() {
+            return None;
+        }
+        let sql = format!(
+            "SELECT message_id, fingerprint, unfinished FROM {} WHERE consumer = ? AND message_id IN ({})",
+            self.tables().inbox,
+            binds(ids.len())
+        );
+        let ids = ids.into_iter().map(Into::into);
+        Some(
+            self.sql(
+                &sql,
+                std::iter::once(self.service.qualify(consumer).into())
+                    .chain(ids)
+                    .collect(),
+            ),
+        )
+    }
+}
+
+/// An inbox row that exists.
+#[derive(Clone, Copy)]
+struct Existing {
+    fingerprint: Uuid,
+    unfinished: bool,
+}
+
+impl Existing {
+    /// What the row says about a message with its id. `None` if the row is of another source.
+    fn compare(self, message: &MessageKey) -> Option<Recorded> {
+        match message.compare(self.fingerprint) {
+            Identity::Same if self.unfinished => Some(Recorded::Unfinished),
+            Identity::Same => Some(Recorded::Duplicate),
+            Identity::OtherContent => Some(Recorded::ReusedId),
+            Identity::OtherSource => None,
+        }
+    }
+}
+
+fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, Existing>, DbErr> {
+    let rows = read_all(rows, |row| {
+        let existing = Existing {
+            fingerprint: row.get("fingerprint")?,
+            unfinished: row.get("unfinished")?,
+        };
+        Ok((row.get("message_id")?, existing))
+    });
+    Ok(rows?.into_iter().collect())
+}
+
+/// Begins an inbox transaction. The guard and the row of a single message take one round trip.
+pub(crate) async fn begin(
+    store: &SeaOrm,
+    isolation: Option<IsolationLevel>,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+    let tx = store.begin_handling(isolation).await?;
+    let guard = handler_commit::after_begin(store, writer);
+    let [message] = messages else {
+        let tx = guard::set(tx, &guard).await?;
+        let recorded = store.record(&tx, writer, messages).await?;
+        return Ok((tx, recorded));
+    };
+    let recorded = record_guarded(store, &tx, &guard, writer, *message);
+    let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
+    Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
+    Ok((tx, vec![recorded]))
+}
+
+/// The value of the column `unfinished` in a new row.
+fn unfinished(store: &SeaOrm) -> u8 {
+    u8::from(!handler_commit::is_prevented(store))
+}
+
+fn note_inserted(store: &SeaOrm, writer: &InboxWriter, id: Uuid) {
+    if !handler_commit::is_prevented(store) {
+        writer.add_unfinished(id);
+    }
+}
+
+/// Inserts the rows of those messages that are new.
+///
+/// Most are, so the rows are inserted first, and only those that are there already are compared. A message
+/// whose id another source has used is recorded under its [`id_in_source`](MessageKey::id_in_source).
+async fn record(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+) -> Result<Vec<Recorded>, DbErr> {
+    let mut recorded = vec![None; messages.len()];
+    for id in [MessageKey::id, MessageKey::id_in_source] {
+        let open: Vec<_> = (messages.iter().copied().enumerate())
+            .filter(|(index, _)| recorded[*index].is_none())
+            .collect();
+        // In ascending order, so that two transactions with several of the same ids wait for each other
+        // instead of getting into a deadlock.
+        let mut rows: Vec<_> = open
+            .iter()
+            .map(|(_, message)| (id(message), message.fingerprint()))
+            .collect();
+        rows.sort_by_key(|(id, _)| *id);
+        rows.dedup_by_key(|(id, _)| *id);
+        if rows.is_empty() {
+            break;
+        }
+        let fresh = insert(store, tx, writer, &rows).await?;
+        let old = rows.iter().zip(&fresh).filter(|(_, fresh)| !**fresh);
+        let mut there = match store.fingerprints(writer.consumer(), old.map(|((id, _), _)| *id)) {
+            Some(statement) => by_id(&tx.query_all_raw(statement).await?)?,
+            None => HashMap::new(),
+        };
+        let mut fresh: HashMap<_, _> = rows.into_iter().zip(fresh).collect();
+        let mut others = BTreeSet::new();
+        for (index, message) in open {
+            let row = (id(&message), message.fingerprint());
+            // Removed when it is first found: a message that is listed twice is new only once.
+            if fresh.remove(&row) == Some(true) {
+                recorded[index] = Some(Recorded::New);
+                note_inserted(store, writer, row.0);
+                there.insert(
+                    row.0,
+                    Existing {
+                        fingerprint: row.1,
+                        unfinished: false,
+                    },
+                );
+                continue;
+            }
+            // A row that was pruned since the INSERT was one of this message.
+            recorded[index] = there
+                .get(&row.0)
+                .map_or(Some(Recorded::Duplicate), |row| row.compare(&message));
+            if matches!(recorded[index], None | Some(Recorded::ReusedId)) {
+                others.insert(row.0);
+            }
+        }
+        keep(store, tx, writer.consumer(), &others).await?;
+    }
+    let unknown = Recorded::ReusedId;
+    Ok(recorded
+        .into_iter()
+        .map(|recorded| recorded.unwrap_or(unknown))
+        .collect())
+}
+
+/// Inserts rows of message id and fingerprint, and tells for each whether its id is new. The ids ascend, without
+/// duplicates.
+///
+/// A concurrent transaction with the same id is waited for.
+async fn insert(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    writer: &InboxWriter,
+    rows: &[(Uuid, Uuid)],
+) -> Result<Vec<bool>, DbErr> {
+    let (ids, fingerprints): (Vec<Uuid>, Vec<Uuid>) = rows.iter().copied().unzip();
+    let columns = [
+        Column::new("message_id", Items::Ids(ids)),
+        Column::new("fingerprint", Items::Ids(fingerprints)),
+        Column::new(
+            "consumer",
+            Items::Texts(vec![store.service.qualify(writer.consumer()); rows.len()]),
+        ),
+        Column::constant("unfinished", unfinished(store).to_string()),
+        Column::constant("processed_at", store.now()),
+    ];
+    let (dialect, inbox) = (store.dialect(), &store.tables().inbox);
+    let mut statement = dialect.insert(inbox, &columns, rows.len());
+    if dialect.backend() != DbBackend::MySql {
+        statement
+            .sql
+            .push_str(" ON CONFLICT DO NOTHING RETURNING message_id");
+        let inserted = tx.query_all_raw(statement).await?;
+        let fresh: HashSet<Uuid> = read_all(&inserted, |row| row.get("message_id"))?
+            .into_iter()
+            .collect();
+        return Ok(rows.iter().map(|(id, _)| fresh.contains(id)).collect());
+    }
+    // MySQL tells a duplicate by an error: `INSERT IGNORE` would hide other errors, and `ON DUPLICATE KEY UPDATE` counts a
+    // duplicate as inserted. A failed INSERT leaves the transaction as it was, so all are tried together first.
+    if is_new(tx.execute_raw(statement).await)? {
+        return Ok(vec![true; rows.len()]);
+    }
+    let mut fresh = Vec::with_capacity(rows.len());
+    if let [_] = rows {
+        fresh.push(false);
+    } else {
+        for row in rows {
+            fresh.extend(Box::pin(insert(store, tx, writer, &[*row])).await?);
+        }
+    }
+    Ok(fresh)
+}
+
+fn is_new(inserted: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
+    match inserted {
+        Ok(done) => Ok(done.rows_affected() > 0),
+        Err(error) if is_duplicate(&error) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Runs the statements of `guard`, and records one message.
+pub(crate) async fn record_guarded(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    guard: &str,
+    writer: &InboxWriter,
+    message: MessageKey,
+) -> Result<Recorded, DbErr> {
+    if insert_guarded(store, tx, guard, writer, row(&message)).await? {
+        note_inserted(store, writer, message.id());
+        return Ok(Recorded::New);
+    }
+    let recorded = record(store, tx, writer, &[message]).await?;
+    Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
+}
+
+fn row(message: &MessageKey) -> (Uuid, Uuid) {
+    (message.id(), message.fingerprint())
+}
+
+/// Sets the guard of a transaction and inserts a row, in one round trip: statements without parameters can go together.
+async fn insert_guarded(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    guard: &str,
+    writer: &InboxWriter,
+    (id, fingerprint): (Uuid, Uuid),
+) -> Result<bool, DbErr> {
+    let backend = store.dialect().backend();
+    let conflict = match backend {
+        DbBackend::Postgres => "ON CONFLICT DO NOTHING",
+        DbBackend::MySql => "",
+        // SQLite has no round trip to save.
+        _ => {
+            tx.execute_unprepared(guard).await?;
+            return Ok(insert(store, tx, writer, &[(id, fingerprint)]).await? == [true]);
+        }
+    };
+    let (inbox, now) = (&store.tables().inbox, store.now());
+    let sql = format!(
+        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
+         VALUES ({}, {}, {}, {}, {now}) {conflict}",
+        literal::id(backend, id),
+        literal::id(backend, fingerprint),
+        literal::text(backend, &store.service.qualify(writer.consumer())),
+        unfinished(store)
+    );
+    is_new(tx.execute_unprepared(&sql).await)
+}
+
+/// Lets rows live longer than those that are recorded now. A message with the id of another one is recorded under a
+/// second id, because the first one is taken. Without the row that takes it, the next copy would be new.
+async fn keep(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    consumer: &str,
+    ids: &BTreeSet<Uuid>,
+) -> Result<(), DbErr> {
+    const LONGER: Duration = Duration::from_secs(1);
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let sql = format!(
+        "UPDATE {} SET processed_at = {} WHERE consumer = ? AND message_id IN ({})",
+        store.tables().inbox,
+        store.later(),
+        binds(ids.len())
+    );
+    let mut values = vec![
+        duration_micros(LONGER).into(),
+        store.service.qualify(consumer).into(),
+    ];
+    values.extend(ids.iter().map(|id| (*id).into()));
+    tx.execute_raw(store.sql(&sql, values)).await.map(drop)
+}

@@ -1,0 +1,215 @@
+//! The source of an ordered consumer: a subscription whose messages are returned in the order of their stream.
+//!
+//! A broker delivers messages in order, but those that another process has received and not acknowledged come again later. So
+//! messages are returned only when this process holds all that are delivered and not acknowledged. After a crash, it waits for
+//! the others until the ack wait has passed.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use outbox_core::broker::{
+    BrokerError, ConsumerSpec, Delivered, DeliveryHandle, Pending, Subscription,
+};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::source::{Received, Source};
+
+/// How often an idle source asks the broker. A pull waits for a lost connection without an error.
+const ASK_EVERY: Duration = Duration::from_millis(3400);
+/// Without an answer for so long, another process gets the chance.
+const UNREACHABLE: Duration = Duration::from_secs(10);
+/// The pause before the next look for messages that another process has received and not acknowledged.
+const MISSING: Duration = Duration::from_millis(100);
+
+pub(super) struct InOrder<S: Subscription> {
+    subscription: S,
+    consumer: String,
+    ack_wait: Duration,
+    /// Messages that were received and are not acknowledged.
+    held: Vec<Delivered<S::Handle>>,
+    /// `held` has all unacknowledged messages, in their order.
+    is_complete: bool,
+    /// How many of them the last `receive` has returned.
+    returned: usize,
+    /// The broker's last answer, and its time. `None` until the transfer begins.
+    answer: Option<(Pending, Instant)>,
+    /// When `held` was last empty.
+    empty_at: Instant,
+}
+
+impl<S: Subscription> InOrder<S> {
+    pub(super) fn new(subscription: S, spec: &ConsumerSpec) -> Self {
+        Self {
+            subscription,
+            consumer: spec.name.clone(),
+            ack_wait: spec.ack_wait,
+            held: Vec::new(),
+            is_complete: false,
+            returned: 0,
+            answer: None,
+            empty_at: Instant::now(),
+        }
+    }
+
+    /// Receives what waits, and checks whether `held` is complete.
+    async fn collect(&mut self, max: usize) -> Result<(), BrokerError> {
+        if self.held.is_empty() {
+            self.held = self.subscription.pull(1).await?;
+            self.empty_at = Instant::now();
+        }
+        let room = max.saturating_sub(self.held.len());
+        if room > 0 {
+            let more = self.subscription.pull_waiting(room).await?;
+            self.hold(more);
+        }
+        if self
+            .ask_broker()
+            .await
+            .is_some_and(|pending| pending.unsettled <= self.held.len() as u64)
+        {
+            self.held.sort_by_key(|delivered| delivered.origin.sequence);
+            self.is_complete = true;
+            return Ok(());
+        }
+        sleep(MISSING).await;
+        // Redeliveries come first. New messages would only fill the memory while others are missing.
+        let mut demand = 1;
+        loop {
+            let (before, more) = (
+                self.held.len(),
+                self.subscription.pull_waiting(demand).await?,
+            );
+            let has_new = more.iter().any(|delivered| delivered.deliveries == 1);
+            self.hold(more);
+            if has_new || self.held.len() == before {
+                return Ok(());
+            }
+            demand = max.min(demand * 2);
+        }
+    }
+
+    fn hold(&mut self, deliveries: Vec<Delivered<S::Handle>>) {
+        for delivered in deliveries {
+            // It comes again if it has been held for long.
+            match self
+                .held
+                .iter_mut()
+                .find(|held| held.origin == delivered.origin)
+            {
+                Some(held) => *held = delivered,
+                None => self.held.push(delivered),
+            }
+        }
+    }
+
+    async fn ask_broker(&mut self) -> Option<Pending> {
+        let pending = timeout(ASK_EVERY, self.subscription.pending())
+            .await
+            .ok()?
+            .ok()?;
+        self.answer = Some((pending, Instant::now()));
+        Some(pending)
+    }
+
+    fn next_page(&mut self, max: usize) -> Received {
+        self.returned = self.held.len().min(max);
+        let page = self.held.iter().take(max);
+        let has_no_more = self.answer.is_some_and(|(pending, _)| pending.waiting == 0);
+        Received::Messages {
+            messages: page
+                .map(|held| (held.message.clone(), held.origin.clone()))
+                .collect(),
+            caught_up: has_no_more && self.returned == self.held.len(),
+        }
+    }
+
+    /// The result if no page became complete for some seconds.
+    async fn idle(&mut self) -> Received {
+        let pending = self.ask_broker().await;
+        let consumer = &self.consumer;
+        if self
+            .answer
+            .is_some_and(|(_, at)| at.elapsed() > UNREACHABLE)
+        {
+            tracing::warn!(
+                consumer,
+                "the broker does not answer; another process can take over the ordered consumer"
+            );
+            return Received::Stalled;
+        }
+        if !self.held.is_empty() && self.empty_at.elapsed() > self.ack_wait * 2 {
+            tracing::warn!(
+                consumer,
+                "the ordered consumer waits, because another process has messages that it has not acknowledged: stop the \
+                 processes that run this consumer without `.ordered()`"
+            );
+            return Received::Stalled;
+        }
+        Received::Messages {
+            messages: Vec::new(),
+            caught_up: pending
+                .is_some_and(|it| it.waiting + it.unsettled == 0 && !it.needs_backfill),
+        }
+    }
+}
+
+#[async_trait]
+impl<S: Subscription> Source for InOrder<S> {
+    async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
+        if self.answer.is_none() {
+            self.answer = Some((Pending::default(), Instant::now()));
+            self.ask_broker().await;
+        }
+        let began = Instant::now();
+        let mut heartbeat = began;
+        loop {
+            // Older messages of an added subject come before those that are held.
+            if let Some((pending, _)) = self
+                .answer
+                .as_mut()
+                .filter(|(pending, _)| pending.needs_backfill)
+            {
+                let messages = self.subscription.backfill(max, true).await?;
+                pending.needs_backfill = !messages.is_empty();
+                (self.returned, self.is_complete, self.empty_at) = (0, false, Instant::now());
+                return Ok(Received::Messages {
+                    messages,
+                    caught_up: false,
+                });
+            }
+            if self.is_complete {
+                return Ok(self.next_page(max));
+            }
+            let due = (heartbeat + self.ack_wait / 3).min(began + ASK_EVERY);
+            if Instant::now() < due {
+                timeout_at(due, self.collect(max)).await.unwrap_or(Ok(()))?;
+                continue;
+            }
+            heartbeat = Instant::now();
+            join_all(self.held.iter().map(|held| held.handle.in_progress())).await;
+            if began.elapsed() >= ASK_EVERY {
+                return Ok(self.idle().await);
+            }
+        }
+    }
+
+    async fn ack(&mut self) {
+        let stored: Vec<_> = self
+            .held
+            .drain(..std::mem::take(&mut self.returned))
+            .collect();
+        self.is_complete &= !self.held.is_empty();
+        let confirmed = join_all(stored.iter().map(|stored| stored.handle.ack())).await;
+        for error in confirmed.into_iter().filter_map(Result::err) {
+            tracing::debug!(consumer = self.consumer, %error, "a message is moved twice; the inbox drops the copy");
+        }
+    }
+
+    async fn close(&mut self) {
+        (self.is_complete, self.returned, self.answer) = (false, 0, None);
+        let mut rest = self.subscription.close().await;
+        rest.append(&mut self.held);
+        join_all(rest.iter().map(|held| held.handle.nak(Duration::ZERO))).await;
+    }
+}

@@ -1,0 +1,210 @@
+//! Moves the messages of a [`Source`] into the queue of their consumer. A lease chooses the process that does so.
+//!
+//! A crash between the commit and the acknowledgement moves messages twice. The inbox drops the copies.
+
+use std::{fmt, future::pending, time::Duration};
+
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    error::{StoreError, StoreErrorKind},
+    store::{Lease, LeaseStore},
+};
+use tokio::time::{sleep, timeout};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use uuid::Uuid;
+
+use super::source::{Received, Source};
+use crate::{SeaOrm, outbox::lease, queue};
+
+const LEASE: Duration = Duration::from_secs(10);
+/// How often the other processes check whether the lease is free.
+const STANDBY: Duration = Duration::from_secs(1);
+/// Messages that are moved with one transaction.
+const MESSAGES: usize = 100;
+/// How long a stop waits for the broker and the database.
+const STOP: Duration = Duration::from_secs(1);
+
+/// The transfer of one consumer in this process.
+pub(super) struct Transfer {
+    /// `None` while the task has it, and after the source has ended.
+    idle: Option<Worker>,
+    task: Option<AbortOnDropHandle<(Worker, Result<End, BrokerError>)>>,
+    stop: CancellationToken,
+}
+
+impl fmt::Debug for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transfer").finish_non_exhaustive()
+    }
+}
+
+impl Transfer {
+    pub(super) fn new(store: &SeaOrm, consumer: &str, source: impl Source) -> Self {
+        let worker = Worker {
+            store: store.clone(),
+            consumer: consumer.to_owned(),
+            queue: store.service.qualify(consumer),
+            source: Box::new(source),
+        };
+        Self {
+            idle: Some(worker),
+            task: None,
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// Moves messages, and returns when that fails. The transfer goes on when this future is dropped.
+    pub(super) async fn failed(&mut self) -> BrokerError {
+        loop {
+            if let Some(worker) = self.idle.take() {
+                self.stop = CancellationToken::new();
+                let running = tokio::spawn(worker.run(self.stop.clone()));
+                self.task = Some(AbortOnDropHandle::new(running));
+            }
+            let Some(task) = &mut self.task else {
+                return pending().await;
+            };
+            let ended = task.await;
+            self.task = None;
+            match ended {
+                Ok((_, Ok(End::Finished))) => {}
+                Ok((worker, ended)) => {
+                    self.idle = Some(worker);
+                    if let Err(error) = ended {
+                        return error;
+                    }
+                }
+                Err(_) => {
+                    let message = "moving messages into a queue in the database ended unexpectedly";
+                    return BrokerError::new(BrokerErrorKind::Unavailable, message);
+                }
+            }
+        }
+    }
+
+    /// Returns the messages that were not moved, and releases the lease.
+    pub(super) async fn stop(&mut self) {
+        self.stop.cancel();
+        if let Some(task) = &mut self.task
+            && let Ok(ended) = timeout(STOP, task).await
+        {
+            self.task = None;
+            self.idle = ended.ok().map(|(worker, _)| worker);
+        }
+    }
+}
+
+/// Why a worker is no longer the leader.
+#[derive(PartialEq, Eq)]
+enum End {
+    /// It has lost the lease, or was told to stop.
+    Interrupted,
+    Stalled,
+    Finished,
+}
+
+struct Worker {
+    store: SeaOrm,
+    consumer: String,
+    queue: String,
+    source: Box<dyn Source>,
+}
+
+impl Worker {
+    async fn run(mut self, stop: CancellationToken) -> (Self, Result<End, BrokerError>) {
+        loop {
+            match self.lead(&stop).await {
+                Ok(End::Interrupted) if !stop.is_cancelled() => {}
+                // The other processes get the first chance.
+                Ok(End::Stalled) => drop(stop.run_until_cancelled(sleep(STANDBY * 3)).await),
+                ended => return (self, ended),
+            }
+        }
+    }
+
+    /// Waits for the lease, and moves messages while it has the lease.
+    async fn lead(&mut self, stop: &CancellationToken) -> Result<End, BrokerError> {
+        let Some(lease) = stop
+            .run_until_cancelled(take_lease(&self.store, &self.queue))
+            .await
+        else {
+            return Ok(End::Interrupted);
+        };
+        let lease = lease.map_err(|error| self.failed(error))?;
+        let ended = self.transfer(&lease, stop).await;
+        self.source.close().await;
+        if let Err(error) = self.store.release(&lease).await {
+            tracing::debug!(consumer = self.consumer, %error, "the lease of a transfer could not be released; another process takes over when it expires");
+        }
+        ended
+    }
+
+    async fn transfer(
+        &mut self,
+        lease: &Lease,
+        stop: &CancellationToken,
+    ) -> Result<End, BrokerError> {
+        let error = loop {
+            let received = tokio::select! {
+                received = self.source.receive(MESSAGES) => received?,
+                error = keep_renewing(&self.store, lease) => break error,
+                () = stop.cancelled() => return Ok(End::Interrupted),
+            };
+            let (messages, caught_up) = match received {
+                Received::Messages {
+                    messages,
+                    caught_up,
+                } => (messages, caught_up),
+                Received::Stalled => return Ok(End::Stalled),
+                Received::Ended => return Ok(End::Finished),
+            };
+            let stored = match messages.as_slice() {
+                [] => lease::renew(&self.store, lease, caught_up).await,
+                messages => queue::add(&self.store, &self.queue, messages, lease, caught_up).await,
+            };
+            if let Err(error) = stored {
+                break error;
+            }
+            self.source.ack().await;
+        };
+        match error.kind() {
+            StoreErrorKind::Fenced => Ok(End::Interrupted),
+            _ => Err(self.failed(error)),
+        }
+    }
+
+    fn failed(&self, error: StoreError) -> BrokerError {
+        let message = format!(
+            "the messages of consumer `{}` cannot be moved into its queue in the database",
+            self.consumer
+        );
+        BrokerError::new(BrokerErrorKind::Unavailable, message).with_source(error)
+    }
+}
+
+/// Keeps the lease while a source is slow.
+async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
+    loop {
+        sleep(LEASE / 2).await;
+        if let Err(error) = store.renew(lease).await {
+            return error;
+        }
+    }
+}
+
+/// Waits until the queue has its older messages from the database, and until no other process has the lease.
+async fn take_lease(store: &SeaOrm, queue: &str) -> Result<Lease, StoreError> {
+    while queue::is_backfilling(store, queue).await? {
+        sleep(STANDBY / 5).await;
+    }
+    let (target, owner) = (queue::transfer_lease(queue), Uuid::new_v4());
+    while !lease::acquire(store, &target, owner, LEASE).await? {
+        sleep(STANDBY).await;
+    }
+    Ok(Lease {
+        target,
+        owner,
+        length: LEASE,
+        per_minute: 0,
+    })
+}

@@ -1,0 +1,185 @@
+//! Events that the broker has confirmed, kept for a while in case it loses them.
+
+use std::time::Duration;
+
+use outbox_core::{
+    error::StoreError,
+    store::{Lease, Settled},
+};
+use sea_orm::{Statement, Value};
+use uuid::Uuid;
+
+use super::reinsert::{Origin, reinsert};
+use crate::{
+    SeaOrm,
+    db::{
+        clock::duration_micros,
+        dialect::{Items, MESSAGE, binds, padded},
+        system_transaction::SystemTransaction,
+    },
+    schema::tables::Table,
+};
+
+const KEEP: &str = "keep confirmed events";
+const PRUNE: &str = "delete events that were kept for long enough";
+const LOOK: &str = "look for confirmed events";
+const RETURN: &str = "return lost events to the outbox";
+
+pub(super) async fn keep(
+    store: &SeaOrm,
+    target: &str,
+    settled: &[Settled],
+) -> Result<u64, StoreError> {
+    let table = store.outbox(target, KEEP)?;
+    let mut rows: Vec<&Settled> = settled.iter().collect();
+    // A row that is listed twice would be copied twice and deleted once.
+    rows.sort_by_key(|row| row.seq);
+    rows.dedup_by_key(|row| row.seq);
+    let mut moved = 0;
+    for chunk in rows.chunks(store.dialect().pairs()) {
+        let tx = SystemTransaction::begin(store, KEEP).await?;
+        let copied = tx.execute(copy(store, table, target, chunk)).await?;
+        let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
+        let deleted = tx.execute(store.dialect().delete(table, &pairs)).await?;
+        // Some may be gone before: another relay has deleted them.
+        tx.all_moved(copied, copied, deleted)
+            .await?
+            .commit()
+            .await?;
+        moved += copied;
+    }
+    Ok(moved)
+}
+
+fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
+    let dialect = store.dialect();
+    let (rows, values) = dialect.rows(&[
+        Items::Numbers(rows.iter().map(|row| row.seq).collect()),
+        Items::Ids(rows.iter().map(|row| row.id).collect()),
+        Items::Texts(rows.iter().map(|row| row.stream.to_string()).collect()),
+        Items::Numbers(rows.iter().map(|row| number(row.stream_seq)).collect()),
+    ]);
+    let sql = format!(
+        "INSERT INTO {confirmed} (target, stream, stream_seq, confirmed_at, seq, {MESSAGE}, occurred_at, service) \
+         SELECT ?, r.c, r.d, {now}, t.seq, t.{message}, t.occurred_at, t.service \
+         FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b",
+        confirmed = store.tables().confirmed,
+        now = store.now(),
+        message = MESSAGE.replace(", ", ", t."),
+        join = dialect.join(),
+    );
+    let target = std::iter::once(Value::from(target));
+    store.sql(&sql, target.chain(values).collect())
+}
+
+fn number(sequence: u64) -> i64 {
+    i64::try_from(sequence).unwrap_or(i64::MAX)
+}
+
+/// The lowest sequences of a stream are its oldest, so no index by time is needed.
+pub(super) async fn prune(
+    store: &SeaOrm,
+    target: &str,
+    stream: &str,
+    age: Duration,
+    limit: u32,
+) -> Result<u64, StoreError> {
+    let confirmed = &store.tables().confirmed;
+    let mut deleted = 0;
+    let sql = format!(
+        "SELECT id FROM (SELECT id, confirmed_at FROM {confirmed} WHERE target = ? AND stream = ? \
+             ORDER BY stream_seq LIMIT ?) AS oldest WHERE confirmed_at < {}",
+        store.later()
+    );
+    let values = vec![
+        target.into(),
+        stream.into(),
+        i64::from(limit).into(),
+        (-duration_micros(age)).into(),
+    ];
+    let ids = store
+        .fetch(PRUNE, store.sql(&sql, values), |row| {
+            row.get::<i64>("id").map(Value::from)
+        })
+        .await?;
+    for chunk in ids.chunks(512) {
+        let list = binds(padded(chunk).count());
+        let sql = format!("DELETE FROM {confirmed} WHERE id IN ({list})");
+        let statement = store.sql(&sql, padded(chunk).cloned().collect());
+        deleted += store.execute(PRUNE, statement).await?.rows_affected();
+    }
+    Ok(deleted)
+}
+
+/// Goes from one to the next through the index, however many events each has.
+pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>, StoreError> {
+    let sql = format!(
+        "SELECT MIN(stream) AS stream FROM {} WHERE target = ? AND stream > ?",
+        store.tables().confirmed
+    );
+    let mut streams: Vec<String> = Vec::new();
+    loop {
+        let last = streams.last().cloned().unwrap_or_default();
+        let statement = store.sql(&sql, vec![target.into(), last.into()]);
+        match store
+            .fetch_one(LOOK, statement, |row| row.get("stream"))
+            .await?
+            .flatten()
+        {
+            Some(next) => streams.push(next),
+            None => return Ok(streams),
+        }
+    }
+}
+
+pub(super) async fn last(
+    store: &SeaOrm,
+    target: &str,
+    stream: &str,
+    up_to: u64,
+) -> Result<Option<(u64, Uuid)>, StoreError> {
+    let sql = format!(
+        "SELECT stream_seq, message_id FROM {} WHERE target = ? AND stream = ? AND stream_seq <= ? \
+         ORDER BY stream_seq DESC LIMIT 1",
+        store.tables().confirmed
+    );
+    let values = vec![target.into(), stream.into(), number(up_to).into()];
+    store
+        .fetch_one(LOOK, store.sql(&sql, values), |row| {
+            Ok((row.get("stream_seq")?, row.get("message_id")?))
+        })
+        .await
+}
+
+pub(super) async fn return_to_outbox(
+    store: &SeaOrm,
+    lease: &Lease,
+    stream: &str,
+    from: u64,
+    limit: u32,
+) -> Result<u64, StoreError> {
+    let confirmed = &store.tables().confirmed;
+    let sql = format!(
+        "SELECT id, seq FROM {confirmed} WHERE target = ? AND stream = ? AND stream_seq >= ? ORDER BY stream_seq LIMIT ?"
+    );
+    let values = vec![
+        lease.target.as_str().into(),
+        stream.into(),
+        number(from).into(),
+        i64::from(limit).into(),
+    ];
+    let rows = store
+        .fetch(RETURN, store.sql(&sql, values), |row| {
+            Ok((row.get("id")?, row.get("seq")?))
+        })
+        .await?;
+    let columns = format!("{MESSAGE}, occurred_at, service");
+    let origin = Origin {
+        table: confirmed,
+        values: columns.clone(),
+        columns,
+        order: "stream_seq",
+    };
+    reinsert(store, RETURN, lease, &origin, &rows).await?;
+    Ok(rows.len() as u64)
+}

@@ -1,0 +1,148 @@
+//! Writing events in transactions, and what else each process asks of its store.
+
+use std::{convert::Infallible, error::Error, time::Duration};
+
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    store::{OpenTx, OutboxRecord, Pool, Store},
+};
+use sea_orm::{DatabaseTransaction, DbBackend};
+
+use super::insert;
+use crate::{
+    db::{
+        error::{self, failed, is_outdated, refused},
+        guard,
+        notify::Notification,
+        transaction::Transaction,
+    },
+    queue::{self, DatabaseBroker},
+    schema::migrate,
+    service::Service,
+    store::{SeaOrm, overdue},
+};
+
+impl Store for SeaOrm {
+    type Tx = DatabaseTransaction;
+    type Transaction = Transaction;
+    type Broker = DatabaseBroker;
+
+    fn for_service(&self, service: &str) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            service: Service::new(service),
+        }
+    }
+
+    fn broker(&self) -> DatabaseBroker {
+        DatabaseBroker::new(self.clone())
+    }
+
+    fn notify(&self) {
+        self.send_notification(Notification::Events);
+    }
+
+    async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
+        self.hear(wake).await
+    }
+
+    async fn prune_messages(&self) -> Result<(), StoreError> {
+        queue::delete_old(self).await
+    }
+
+    async fn insert(
+        &self,
+        tx: &DatabaseTransaction,
+        target: &str,
+        records: &[OutboxRecord],
+    ) -> Result<(), StoreError> {
+        // On MySQL, the answer may never come after a statement that was cancelled.
+        let insert = insert::insert(self, tx, target, records);
+        let done = self.inner.connections.bounded(Duration::ZERO, insert).await;
+        done.unwrap_or_else(|| Err(overdue("write events")))
+    }
+
+    async fn begin(&self, pool: Pool) -> Result<DatabaseTransaction, StoreError> {
+        self.check_connection(guard::BEGIN)?;
+        if pool != Pool::Consumer {
+            let (db, guard) = (
+                self.inner.connections.user().clone(),
+                self.dialect().guard(false),
+            );
+            return self.in_turn(move || guard::begin(db.clone(), guard)).await;
+        }
+        let tx = self.begin_handling(None).await?;
+        let guarded = guard::set(tx, self.handling_guard());
+        let guarded = self
+            .inner
+            .connections
+            .bounded(Duration::ZERO, guarded)
+            .await;
+        guarded.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
+    }
+
+    async fn commit(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
+        self.committed(guard::commit(tx, guard::RELEASE.to_owned()))
+            .await
+    }
+
+    async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
+        self.roll_back(tx).await.map(drop)
+    }
+
+    async fn ping(&self) -> Result<u64, StoreError> {
+        const TIMEOUT: Duration = Duration::from_secs(5);
+        const OPERATION: &str = "reach the database";
+        let connections = &self.inner.connections;
+        if connections.shared() || self.dialect().backend() == DbBackend::Sqlite {
+            let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
+            return match tokio::time::timeout(TIMEOUT, answer).await {
+                Ok(answer) => answer.map(|_| self.epoch()),
+                Err(_) => Err(refused(
+                    StoreErrorKind::Unavailable,
+                    OPERATION,
+                    "no answer within five seconds",
+                )),
+            };
+        }
+        let answer = self.inner.monitor.ask(connections.user(), TIMEOUT).await;
+        answer.map_err(|error| {
+            connections.abandon();
+            failed(OPERATION, &error)
+        })
+    }
+
+    fn epoch(&self) -> u64 {
+        self.inner.monitor.epoch()
+    }
+
+    fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
+        if is_outdated(error) {
+            self.inner.connections.renew();
+        }
+        error::classify(error)
+    }
+
+    fn targets(&self) -> Vec<String> {
+        let targets = self.tables().outboxes();
+        targets.map(|(target, _)| target.to_owned()).collect()
+    }
+
+    async fn migrate(&self) -> Result<(), StoreError> {
+        Self::migrate(self).await
+    }
+
+    async fn check_schema(&self) -> Result<(), StoreError> {
+        let connections = &self.inner.connections;
+        let check = migrate::check(self);
+        let checked = connections.bounded(connections.acquire_timeout(), check);
+        let checked = checked.await;
+        checked.unwrap_or_else(|| Err(overdue("check the tables")))
+    }
+}
+
+impl OpenTx<SeaOrm> for DatabaseTransaction {
+    fn open_tx(&self) -> Result<&Self, StoreError> {
+        Ok(self)
+    }
+}

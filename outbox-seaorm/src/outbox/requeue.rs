@@ -1,0 +1,154 @@
+//! Finding the held rows that may come back to the outbox, and moving them there.
+
+use outbox_core::{
+    error::StoreError,
+    store::{HeldFrom, HeldHead, HeldReason, Lease},
+};
+use sea_orm::{DbErr, Value};
+
+use super::reinsert::{Origin, reinsert};
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{Items, MESSAGE, binds, padded},
+        rows::Row,
+    },
+};
+
+const REQUEUE: &str = "return held rows to the outbox";
+/// The reasons of held events that return at their time.
+pub(super) const TIMED: [&str; 2] = ["retrying", "scheduled"];
+
+const DUE: &str = "look for held rows that are due";
+const WALK: &str = "look through the held rows";
+const LOWEST: &str = "look for earlier rows that are held";
+
+/// The columns that [`head`] reads.
+fn columns(store: &SeaOrm) -> String {
+    let (size, now) = (store.dialect().payload_size(), store.now());
+    format!(
+        "id, seq, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
+         CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
+        store.dialect().integer()
+    )
+}
+
+fn head(row: Row<'_>) -> Result<HeldHead, DbErr> {
+    Ok(HeldHead {
+        id: row.get("id")?,
+        seq: row.get("seq")?,
+        key: row.get("ordering_key")?,
+        subject: row.get("subject")?,
+        // An unknown reason is a newer build's. Nothing is done to dead rows unasked.
+        reason: row
+            .get::<String>("reason")?
+            .parse()
+            .unwrap_or(HeldReason::Dead),
+        attempts: row.get("attempts")?,
+        size: row.get::<u32>("size")? as usize,
+        due: row.get("due")?,
+    })
+}
+
+pub(super) async fn due(
+    store: &SeaOrm,
+    target: &str,
+    except: &[String],
+    limit: u32,
+) -> Result<Vec<HeldHead>, StoreError> {
+    let (columns, held) = (columns(store), &store.tables().held);
+    let except: Vec<Value> = except
+        .iter()
+        .map(|subject| subject.as_str().into())
+        .collect();
+    let others = match binds(padded(&except).count()) {
+        list if list.is_empty() => String::new(),
+        list => format!("AND subject NOT IN ({list})"),
+    };
+    let mut values = Vec::new();
+    let parts = TIMED.map(|reason| {
+        values.push(target.into());
+        values.extend(padded(&except).cloned());
+        values.push(i64::from(limit).into());
+        format!(
+            "SELECT * FROM (SELECT {columns} FROM {held} WHERE target = ? AND reason = '{reason}' AND due_at <= {} \
+             {others} ORDER BY due_at LIMIT ?) AS {reason}",
+            store.statement_time()
+        )
+    });
+    let sql = parts.join(" UNION ALL ");
+    store.fetch(DUE, store.sql(&sql, values), head).await
+}
+
+pub(super) async fn from(
+    store: &SeaOrm,
+    target: &str,
+    from: &HeldFrom,
+    limit: u32,
+) -> Result<Vec<HeldHead>, StoreError> {
+    let (place, order, value) = match from {
+        HeldFrom::Number(seq) => (
+            "ordering_key IS NULL AND seq >= ?".to_owned(),
+            "seq",
+            Value::from(*seq),
+        ),
+        HeldFrom::Key(key) => (
+            format!(
+                "ordering_key >= {} AND seq IS NOT NULL",
+                store.dialect().key("?")
+            ),
+            "ordering_key, seq",
+            key.as_str().into(),
+        ),
+    };
+    let sql = format!(
+        "SELECT {} FROM {} WHERE target = ? AND {place} ORDER BY {order} LIMIT ?",
+        columns(store),
+        store.tables().held
+    );
+    let values = vec![target.into(), value, i64::from(limit).into()];
+    store.fetch(WALK, store.sql(&sql, values), head).await
+}
+
+/// One step into an index for each key, however many rows of it are held.
+pub(super) async fn lowest(
+    store: &SeaOrm,
+    target: &str,
+    keys: &[&str],
+) -> Result<Vec<(String, i64)>, StoreError> {
+    let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
+    let (keys, values) = store.dialect().rows(&[keys]);
+    let sql = format!(
+        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.ordering_key = {} AND h.seq IS NOT NULL \
+         ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
+        store.tables().held,
+        store.dialect().key("r.a"),
+        store.plan_hint()
+    );
+    let target = std::iter::once(Value::from(target));
+    let statement = store.sql(&sql, target.chain(values).collect());
+    let lowest = store.fetch(LOWEST, statement, |row| {
+        Ok(row
+            .get::<Option<String>>("ordering_key")?
+            .zip(row.get("seq")?))
+    });
+    Ok(lowest.await?.into_iter().flatten().collect())
+}
+
+pub(super) async fn requeue(
+    store: &SeaOrm,
+    lease: &Lease,
+    rows: &[HeldHead],
+) -> Result<(), StoreError> {
+    let origin = Origin {
+        table: &store.tables().held,
+        columns: format!("{MESSAGE}, occurred_at, attempts, first_error, service"),
+        // A scheduled row counts as written when it was due: before that it was not late.
+        values: format!(
+            "{MESSAGE}, CASE WHEN reason = 'scheduled' THEN due_at ELSE occurred_at END, attempts, first_error, service"
+        ),
+        order: "due_at, id",
+    };
+    let rows: Vec<_> = rows.iter().map(|row| (row.id, row.seq)).collect();
+    reinsert(store, REQUEUE, lease, &origin, &rows).await
+}

@@ -1,0 +1,172 @@
+//! Counts the messages of a queue.
+
+use std::time::Duration;
+
+use outbox_core::{
+    broker::{ConsumerProgress, Pending},
+    error::StoreError,
+    store::Backlog,
+};
+
+use super::{
+    consumer_queue::Queue,
+    head::{self, Head, State, replays_of},
+    watermark::{Watermark, low_due_at, low_seq},
+};
+use crate::SeaOrm;
+
+const COUNT: &str = "count the messages of a queue";
+
+/// What a queue has. Claims are counted up to [`Backlog::COUNT_LIMIT`].
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) pending: Pending,
+    redelivered: u64,
+    /// Messages that wait for an earlier one of their key.
+    pub(super) blocked: u64,
+    /// The age of the oldest message, and of the oldest one that is not dead.
+    pub(super) oldest: Option<Duration>,
+    oldest_not_dead: Option<Duration>,
+    /// The number of the first message, if it was delivered and its claim was deleted by hand.
+    pub(super) unclaimed: Option<i64>,
+    /// The present watermark and a better one.
+    watermarks: Option<(Watermark, Watermark)>,
+}
+
+/// All zeros if the queue does not exist.
+pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
+    let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
+    let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
+    let own = format!("queue = ? AND seq >= {}", low_seq(store));
+    let sql = format!(
+        "SELECT {}, c.*, low_seq, {} AS low_due, {} AS read_at, \
+         (SELECT {} FROM {claims} WHERE queue = ? AND state = 'active' AND due_at >= {} ORDER BY due_at LIMIT 1) AS next_due, \
+         (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
+         (SELECT {age} FROM {messages} WHERE {own} ORDER BY seq LIMIT 1) AS oldest, \
+         (SELECT {age} FROM {messages} AS m WHERE {own} AND (\
+            SELECT d.seq FROM {claims} AS d WHERE d.queue = m.queue AND d.seq = m.seq AND d.state = 'dead') IS NULL \
+          ORDER BY seq LIMIT 1) AS oldest_not_dead, \
+         (SELECT COUNT(*) FROM (SELECT seq FROM {claims} WHERE {own} AND state = 'dead' LIMIT {limit}) AS d) AS dead \
+         FROM (\
+           SELECT MIN(seq) AS first_claim, {} AS first_due, COUNT(CASE WHEN state = 'blocked' THEN 1 END) AS blocked, \
+           COUNT(CASE WHEN deliveries = 0 THEN 1 END) AS undelivered, \
+           COUNT(CASE WHEN state = 'active' AND deliveries > 0 THEN 1 END) AS unsettled, \
+           COUNT(CASE WHEN state = 'active' AND deliveries > 1 THEN 1 END) AS redelivered \
+           FROM (SELECT seq, state, deliveries, due_at FROM {claims} WHERE {own} ORDER BY seq LIMIT {limit}) AS w\
+         ) AS c CROSS JOIN {} AS q WHERE q.name = ?",
+        head::COLUMNS,
+        store.micros("low_due_at"),
+        store.dialect().micros(&store.now()),
+        store.micros("due_at"),
+        low_due_at(store),
+        store.micros("MIN(due_at)"),
+        store.tables().queue,
+        age = store.age("stored_at"),
+    );
+    let values = vec![queue.name.as_ref().into(); sql.matches('?').count()];
+    let found = store.fetch_one(COUNT, store.sql(&sql, values), |row| {
+        let head = Head::read(row)?;
+        let first_delivered = row
+            .get::<Option<i64>>("first_seq")?
+            .filter(|seq| *seq <= head.delivered_seq);
+        let first_claim: Option<i64> = row.get("first_claim")?;
+        // `first_due` also finds a claim below the watermark, whose transaction has committed very late.
+        let due: [Option<i64>; 2] = [row.get("first_due")?, row.get("next_due")?];
+        let low = Watermark {
+            seq: row.get("low_seq")?,
+            due_at: row.get("low_due")?,
+        };
+        let first_seq = first_delivered.unwrap_or(head.delivered_seq + 1);
+        let next = low.next(
+            first_seq,
+            head.delivered_seq,
+            due.into_iter().flatten().min(),
+            row.get("read_at")?,
+        );
+        let unread = (head.last_seq - head.delivered_seq).max(0).cast_unsigned();
+        let progress = Progress {
+            pending: Pending {
+                waiting: unread + row.get::<u64>("undelivered")?,
+                unsettled: row.get("unsettled")?,
+                blocked_keys: row.get("dead")?,
+                ..Pending::default()
+            },
+            redelivered: row.get("redelivered")?,
+            blocked: row.get("blocked")?,
+            oldest: row.get("oldest")?,
+            oldest_not_dead: row.get("oldest_not_dead")?,
+            watermarks: next.map(|next| (low, next)),
+            unclaimed: first_delivered.filter(|seq| first_claim.is_none_or(|claim| *seq < claim)),
+        };
+        Ok((head.state, progress))
+    });
+    match found.await? {
+        Some((State::Live, progress)) => Ok(progress),
+        Some((_, progress)) => with_backfill(queue, progress).await,
+        None => Ok(Progress::default()),
+    }
+}
+
+/// The same for a subscription, which also moves the queue's watermarks.
+pub(super) async fn track(queue: &Queue) -> Result<Progress, StoreError> {
+    let progress = of(queue).await?;
+    if let Some((old, new)) = progress.watermarks {
+        new.store(queue, old).await?;
+    }
+    Ok(progress)
+}
+
+/// Adds the messages of the stream that are not copied yet. Their number includes those of other subjects.
+async fn with_backfill(queue: &Queue, mut progress: Progress) -> Result<Progress, StoreError> {
+    let (store, tables) = (&queue.store, queue.store.tables());
+    let sql = format!(
+        "SELECT (SELECT MAX(last_seq) FROM {}) - seq + 1 AS uncopied, {} AS age FROM {} \
+         WHERE seq > (SELECT MIN(copied_seq) FROM {} WHERE queue = ?) ORDER BY seq LIMIT 1",
+        tables.stream,
+        store.age("stored_at"),
+        tables.stream_message,
+        tables.queue_backfill
+    );
+    let rest = store.fetch_one(
+        COUNT,
+        store.sql(&sql, vec![queue.name.as_ref().into()]),
+        |row| Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?)),
+    );
+    let (uncopied, age) = rest.await?.unwrap_or_default();
+    progress.pending.waiting += uncopied.unwrap_or(0);
+    progress.pending.needs_backfill = true;
+    progress.oldest = progress.oldest.max(age);
+    progress.oldest_not_dead = progress.oldest_not_dead.max(age);
+    Ok(progress)
+}
+
+/// How far the service's consumers are, replayed dead letters included.
+pub(super) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
+    let sql = format!(
+        "SELECT consumer, {} FROM {} WHERE subjects <> '' AND {} ORDER BY name",
+        head::COLUMNS,
+        store.tables().queue,
+        store.service.owns("service")
+    );
+    let heads = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
+        Ok((row.get("consumer")?, Head::read(row)?))
+    });
+    let mut consumers = Vec::new();
+    for (consumer, head) in heads.await? {
+        let replays = of(&Queue::named(store, replays_of(&head.name)))
+            .await?
+            .pending;
+        let own = of(&Queue::named(store, head.name)).await?;
+        consumers.push(ConsumerProgress {
+            name: consumer,
+            stream: "the database".to_owned(),
+            subjects: head.subjects,
+            waiting: own.pending.waiting + replays.waiting,
+            unsettled: own.pending.unsettled + replays.unsettled,
+            redelivered: own.redelivered,
+            oldest: own.oldest_not_dead,
+            read: None,
+        });
+    }
+    Ok(consumers)
+}

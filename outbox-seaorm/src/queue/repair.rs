@@ -1,0 +1,57 @@
+//! Finds messages that nothing would deliver again, and delivers them.
+
+use std::time::Duration;
+
+use outbox_core::error::StoreError;
+use tokio::time::{Instant, sleep};
+
+use super::{consumer_queue::Queue, head, ordering, progress};
+use crate::db::system_transaction::SystemTransaction;
+
+const REPAIR: &str = "deliver messages whose claims are missing";
+const EVERY: Duration = Duration::from_secs(55);
+/// How often all blocked messages are read, although the queue moves or has a dead message.
+const THOROUGHLY: Duration = Duration::from_mins(10);
+
+/// Checks the queue at the start, and then about once per minute.
+pub(super) async fn run(queue: Queue) {
+    let mut thorough = None;
+    loop {
+        if let Err(error) = check(&queue, &mut thorough).await {
+            tracing::debug!(queue = %queue.name, %error, "the queue could not be checked");
+        }
+        sleep(EVERY).await;
+    }
+}
+
+async fn check(queue: &Queue, thorough: &mut Option<Instant>) -> Result<(), StoreError> {
+    let progress = progress::track(queue).await?;
+    if let Some(first) = progress.unclaimed {
+        return deliver_from(queue, first).await;
+    }
+    // A process without `.ordered()` settles messages and does not release the next ones.
+    let has_no_cause =
+        queue.order.is_none() || progress.pending.unsettled + progress.pending.blocked_keys == 0;
+    if progress.blocked > 0 && (has_no_cause || thorough.is_none_or(|at| at.elapsed() > THOROUGHLY))
+    {
+        ordering::release_forgotten(queue).await?;
+        *thorough = Some(Instant::now());
+    }
+    Ok(())
+}
+
+/// Treats the messages from `first` on as not delivered. The inbox drops those that are being handled.
+async fn deliver_from(queue: &Queue, first: i64) -> Result<(), StoreError> {
+    let store = &queue.store;
+    tracing::warn!(queue = %queue.name, "rows of {} are missing; the messages are delivered again", store.tables().queue_claim);
+    let tx = SystemTransaction::begin(store, REPAIR).await?;
+    if let Some(mut head) = head::lock(&tx, &queue.name).await? {
+        head.delivered_seq = head.delivered_seq.min(first - 1);
+        let sql = format!("DELETE FROM {} WHERE queue = ?", store.tables().queue_claim);
+        let delete = store.sql(&sql, vec![queue.name.as_ref().into()]);
+        tx.execute_all(vec![delete, head.update(store)]).await?;
+    }
+    tx.commit().await?;
+    queue.notify();
+    Ok(())
+}

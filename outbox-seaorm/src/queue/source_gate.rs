@@ -1,0 +1,96 @@
+//! Keeps the order of keys when a service changes from another broker to the database.
+//!
+//! The other broker can still have earlier events of an ordered consumer. So a new leader of the relay holds back that
+//! consumer's subjects until the transfer has moved those events into the queue.
+//!
+//! The transfer counts in its lease each time that it finds the other broker empty. The first count after the takeover can
+//! be of an earlier check. The second one cannot.
+
+use std::collections::HashMap;
+
+use outbox_core::{
+    error::StoreError,
+    store::{Process, ProcessStore},
+    subject,
+};
+
+use crate::SeaOrm;
+
+/// The kind of the broker in the database.
+pub(super) const KIND: &str = "the database";
+
+const READ: &str = "check whether ordered consumers have left their other broker";
+
+/// The name of the lease of the transfer into a queue.
+pub(crate) fn transfer_lease(queue: &str) -> String {
+    format!("transfer {queue}")
+}
+
+/// The gate of one leader.
+#[derive(Debug, Default)]
+pub(super) struct SourceGate {
+    is_open: bool,
+    /// The counts at the takeover, by queue.
+    first_counts: HashMap<String, i64>,
+    /// The queues that still wait, with their subjects.
+    waiting: Vec<(String, Vec<String>)>,
+}
+
+impl SourceGate {
+    /// Needs no statement once all transfers have caught up.
+    pub(super) async fn refresh(&mut self, store: &SeaOrm) -> Result<(), StoreError> {
+        if self.is_open {
+            return Ok(());
+        }
+        let sql = format!(
+            "SELECT times_caught_up FROM {} WHERE name = ?",
+            store.tables().lease
+        );
+        let mut waiting = Vec::new();
+        for (queue, subjects) in store.processes().await?.iter().flat_map(transfers) {
+            let statement = store.sql(&sql, vec![transfer_lease(&queue).into()]);
+            let count = store.fetch_one(READ, statement, |row| row.get("times_caught_up"));
+            let count = count.await?.unwrap_or(0);
+            let first = self.first_counts.entry(queue.clone()).or_insert(count);
+            // The lease's row may have been deleted.
+            *first = count.min(*first);
+            if count < *first + 2 {
+                waiting.push((queue, subjects));
+            }
+        }
+        (self.is_open, self.waiting) = (waiting.is_empty(), waiting);
+        Ok(())
+    }
+
+    /// The consumer for which events of this subject have to wait.
+    pub(super) fn holder_of(&self, subject: &str) -> Option<&str> {
+        let holds = |subjects: &[String]| {
+            subjects
+                .iter()
+                .any(|filter| subject::matches(filter, subject))
+        };
+        let mut waiting = self.waiting.iter();
+        waiting
+            .find(|(_, subjects)| holds(subjects))
+            .map(|(queue, _)| queue.as_str())
+    }
+}
+
+/// The queues and subjects of the ordered consumers with which a process reads another broker.
+fn transfers(process: &Process) -> Vec<(String, Vec<String>)> {
+    let description = &process.description;
+    let has_source = description
+        .targets
+        .first()
+        .is_some_and(|target| target.broker.kind != KIND);
+    let consumers = description.consumers.iter();
+    consumers
+        .filter(|consumer| consumer.ordered && has_source && process.is_live())
+        .map(|consumer| {
+            (
+                format!("{}.{}", process.service, consumer.name),
+                consumer.subjects.clone(),
+            )
+        })
+        .collect()
+}

@@ -1,0 +1,74 @@
+//! The stream: all messages within the retention, for consumers and handlers that are added later.
+
+use outbox_core::error::{StoreError, StoreErrorKind};
+
+use crate::{
+    SeaOrm,
+    db::{error::refused, system_transaction::SystemTransaction},
+};
+
+/// The numbers of the stream.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stream {
+    pub(super) last_seq: i64,
+    /// The messages up to this number are deleted.
+    pub(super) pruned_seq: i64,
+    /// The database's time when the row was read, in microseconds.
+    pub(super) read_at: i64,
+}
+
+/// Begins a transaction that has locked the stream. Meanwhile no message is stored or pruned, and no queue changes its
+/// subjects.
+///
+/// The first call creates the stream's row. So does a call after somebody has deleted it.
+pub(super) async fn lock<'a>(
+    store: &'a SeaOrm,
+    operation: &'static str,
+) -> Result<(SystemTransaction<'a>, Stream), StoreError> {
+    let sql = format!(
+        "SELECT last_seq, pruned_seq, {} AS read_at FROM {} WHERE singleton = 1{}",
+        store.dialect().micros(&store.now()),
+        store.tables().stream,
+        store.dialect().for_update()
+    );
+    for _ in 0..2 {
+        let tx = SystemTransaction::begin(store, operation).await?;
+        let found = tx.fetch(store.sql(&sql, vec![]), |row| {
+            Ok(Stream {
+                last_seq: row.get("last_seq")?,
+                pruned_seq: row.get("pruned_seq")?,
+                read_at: row.get("read_at")?,
+            })
+        });
+        if let Some(stream) = found.await?.pop() {
+            return Ok((tx, stream));
+        }
+        tx.rollback().await;
+        create(store, operation).await?;
+    }
+    let message = format!("the row of {} was deleted meanwhile", store.tables().stream);
+    Err(refused(StoreErrorKind::Busy, operation, message))
+}
+
+/// The numbers continue after all those that other rows still have.
+async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreError> {
+    let tables = store.tables();
+    // Not one INSERT with a SELECT: on MySQL, it would lock messages before the stream.
+    let sql = format!(
+        "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM (\
+           SELECT MAX(seq) AS seq FROM {} UNION ALL SELECT MAX(copied_seq) FROM {}) AS used",
+        tables.stream_message, tables.queue_backfill
+    );
+    let last = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
+        row.get::<i64>("last_seq")
+    });
+    let last = last.await?.unwrap_or(0);
+    let sql = format!(
+        "INSERT INTO {} (singleton, last_seq, pruned_seq) VALUES (1, ?, 0)",
+        tables.stream
+    );
+    store
+        .insert_new(operation, store.sql(&sql, vec![last.into()]))
+        .await
+        .map(drop)
+}

@@ -1,0 +1,374 @@
+//! The tables in version 1.
+
+use sea_orm::DbBackend;
+
+use super::tables::{Table, Tables, quote};
+use crate::db::dialect::{Dialect, Types};
+
+/// A table with its columns and indexes.
+pub(super) struct Definition<'a> {
+    pub(super) table: &'a Table,
+    /// One per line.
+    columns: String,
+    constraint: Option<&'static str>,
+    /// The suffixes of the indexes' names, and their columns.
+    indexes: Vec<(&'static str, &'static str)>,
+    options: &'static str,
+}
+
+impl<'a> Definition<'a> {
+    fn new(table: &'a Table, options: &'static str, columns: String) -> Self {
+        Self {
+            table,
+            columns,
+            constraint: None,
+            indexes: Vec::new(),
+            options,
+        }
+    }
+
+    fn constraint(mut self, constraint: &'static str) -> Self {
+        self.constraint = Some(constraint);
+        self
+    }
+
+    fn index(mut self, suffix: &'static str, columns: &'static str) -> Self {
+        self.indexes.push((suffix, columns));
+        self
+    }
+
+    pub(super) fn column_names(&self) -> impl Iterator<Item = &str> {
+        let lines = self.columns.lines();
+        lines.filter_map(|line| line.split_whitespace().next())
+    }
+
+    /// The statement that creates the table, and those that create its indexes. All can be repeated.
+    pub(super) fn statements(&self, backend: DbBackend) -> (String, Vec<String>) {
+        let Self { table, options, .. } = self;
+        let mut parts = vec![self.columns.clone()];
+        parts.extend(self.constraint.map(str::to_owned));
+        let mut indexes = Vec::new();
+        for (suffix, columns) in &self.indexes {
+            let name = quote(backend, &format!("{}_{suffix}", table.name));
+            let create = format!("CREATE INDEX IF NOT EXISTS {name} ON {table} ({columns})");
+            match (backend, *suffix) {
+                // MySQL cannot create an index only if it is missing.
+                (DbBackend::MySql, _) => parts.push(format!("KEY {name} ({columns})")),
+                // Only ordered consumers use it.
+                (_, "chain") => indexes.push(format!("{create} WHERE chain IS NOT NULL")),
+                _ => indexes.push(create),
+            }
+        }
+        let parts = parts.join(",\n    ");
+        let create = format!("CREATE TABLE IF NOT EXISTS {table} (\n    {parts}\n){options}");
+        (create, indexes)
+    }
+}
+
+/// All tables. The table of versions is the first.
+pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let groups = [installation, outbox, inbox, stream, queues, administration];
+    let groups = groups.into_iter();
+    groups
+        .flat_map(|group| group(dialect.types(), tables))
+        .collect()
+}
+
+#[rustfmt::skip]
+fn installation<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { count, id, time, name, .. } = types;
+    vec![
+        Definition::new(&tables.migration, types.keyed_table, format!(
+   "table_name {name} NOT NULL,
+    version {count} NOT NULL,
+    applied_at {time} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (table_name, version)"),
+        Definition::new(&tables.installation, types.table, format!(
+   "singleton {count} NOT NULL PRIMARY KEY,
+    id {id} NOT NULL"
+        )),
+        Definition::new(&tables.process, types.keyed_table, format!(
+   "id {id} NOT NULL PRIMARY KEY,
+    service {name} NOT NULL,
+    description {} NOT NULL,
+    started_at {time} NOT NULL,
+    heartbeat_at {time} NOT NULL,
+    stopped_at {time},
+    last_error TEXT", types.headers
+        )),
+    ]
+}
+
+#[rustfmt::skip]
+fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types {
+        serial, number, count, id, time, name, long_name, state, message_id, event_type, subject, key, headers, payload, ..
+    } = types;
+    let event = format!(
+   "message_id {message_id},
+    event_type {event_type} NOT NULL,
+    event_version {count} NOT NULL,
+    subject {subject} NOT NULL,
+    ordering_key {key},
+    headers {headers} NOT NULL,
+    payload {payload},
+    occurred_at {time} NOT NULL,
+    service {name}"
+    );
+    let outboxes = tables.outboxes().map(|(_, table)| {
+        Definition::new(table, types.queue, format!(
+   "seq {serial},
+    {event},
+    attempts {count},
+    first_error TEXT"
+        ))
+    });
+    let others = [
+        // `seq` is the event's place in the order of its key. A scheduled event has none, nor has a dead one that later
+        // events pass.
+        Definition::new(&tables.held, types.table, format!(
+   "id {serial},
+    target {name} NOT NULL,
+    seq {number},
+    reason {state} NOT NULL,
+    due_at {time} NOT NULL,
+    attempts {count} NOT NULL,
+    first_error TEXT,
+    last_error TEXT,
+    held_at {time} NOT NULL,
+    changed_at {time} NOT NULL,
+    {event}"
+        ))
+        .index("due", "target, reason, due_at")
+        .index("key", "target, ordering_key, seq"),
+        // The lowest sequences of a stream are its oldest.
+        Definition::new(&tables.confirmed, types.table, format!(
+   "id {serial},
+    target {name} NOT NULL,
+    stream {long_name} NOT NULL,
+    stream_seq {number} NOT NULL,
+    confirmed_at {time} NOT NULL,
+    seq {number} NOT NULL,
+    {event}"
+        ))
+        .index("stream", "target, stream, stream_seq"),
+        Definition::new(&tables.lease, types.table, format!(
+   "name {long_name} NOT NULL PRIMARY KEY,
+    owner {id},
+    leased_until {time} NOT NULL,
+    lease_ms {number} NOT NULL,
+    holder {long_name},
+    taken_at {time},
+    per_minute {number} NOT NULL DEFAULT 0,
+    times_caught_up {number} NOT NULL DEFAULT 0"
+        )),
+    ];
+    outboxes.chain(others).collect()
+}
+
+#[rustfmt::skip]
+fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { number, count, id, time, long_name, key, .. } = types;
+    vec![
+        // The inbox is pruned through a B-tree of 22 bytes per row, which costs an INSERT about 5 µs (PostgreSQL 15).
+        // BRIN would be smaller, but its ranges do not narrow when rows are deleted.
+        Definition::new(&tables.inbox, types.keyed_table, format!(
+   "message_id {id} NOT NULL,
+    consumer {long_name} NOT NULL,
+    processed_at {time} NOT NULL,
+    fingerprint {id} NOT NULL,
+    unfinished {count} NOT NULL DEFAULT 0,
+    discarded {count} NOT NULL DEFAULT 0"
+        ))
+        .constraint("PRIMARY KEY (message_id, consumer)")
+        .index("processed", "processed_at"),
+        Definition::new(&tables.attempt, types.keyed_table, format!(
+   "message_id {id} NOT NULL,
+    consumer {long_name} NOT NULL,
+    attempts {count} NOT NULL,
+    open_starts {count} NOT NULL,
+    isolated_starts {count} NOT NULL,
+    uncounted {count} NOT NULL,
+    waits {count},
+    transaction_ended {count},
+    first_error TEXT,
+    last_error TEXT,
+    last_start {id},
+    last_end {id},
+    exclusive_until {time},
+    waiting_since {time},
+    first_failed_at {time},
+    last_failed_at {time},
+    changed_at {time} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (message_id, consumer)")
+        .index("changed", "changed_at"),
+        Definition::new(&tables.version, types.keyed_table, format!(
+   "consumer {long_name} NOT NULL,
+    entity {key} NOT NULL,
+    version {number} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (consumer, entity)"),
+        Definition::new(&tables.tombstone, types.keyed_table, format!(
+   "consumer {long_name} NOT NULL,
+    fingerprint {id} NOT NULL,
+    origin_stream {long_name} NOT NULL,
+    origin_seq {number} NOT NULL,
+    stored_at {time} NOT NULL,
+    dead_at {time} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (consumer, fingerprint)")
+        .index("dead", "consumer, dead_at"),
+    ]
+}
+
+/// The columns of a message of the broker in the database.
+#[rustfmt::skip]
+fn message(types: &Types) -> String {
+    let Types { id, subject, headers, payload, time, .. } = types;
+    format!(
+   "message_id {id},
+    subject {subject} NOT NULL,
+    headers {headers} NOT NULL,
+    payload {payload},
+    stored_at {time} NOT NULL"
+    )
+}
+
+#[rustfmt::skip]
+fn stream<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { number, count, .. } = types;
+    vec![
+        Definition::new(&tables.stream, types.table, format!(
+   "singleton {count} NOT NULL PRIMARY KEY,
+    last_seq {number} NOT NULL,
+    pruned_seq {number} NOT NULL"
+        )),
+        Definition::new(&tables.stream_message, types.queue, format!(
+   "seq {number} NOT NULL PRIMARY KEY,
+    {}", message(types)
+        )),
+    ]
+}
+
+#[rustfmt::skip]
+fn queues<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { serial, number, count, time, name, long_name, state, subject, .. } = types;
+    let copy = format!(
+   "{},
+    origin_stream {long_name} NOT NULL,
+    origin_seq {number} NOT NULL,
+    replays {count} NOT NULL", message(types)
+    );
+    vec![
+        Definition::new(&tables.queue, types.table, format!(
+   "name {long_name} NOT NULL PRIMARY KEY,
+    service {name},
+    consumer {long_name} NOT NULL,
+    subjects TEXT NOT NULL,
+    state {state} NOT NULL,
+    last_seq {number} NOT NULL,
+    delivered_seq {number} NOT NULL,
+    low_seq {number} NOT NULL,
+    low_due_at {time} NOT NULL"
+        )),
+        Definition::new(&tables.queue_backfill, types.keyed_table, format!(
+   "queue {long_name} NOT NULL,
+    subject {subject} NOT NULL,
+    copied_seq {number} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (queue, subject)"),
+        Definition::new(&tables.queue_message, types.queue, format!(
+   "queue {long_name} NOT NULL,
+    seq {number} NOT NULL,
+    {copy}"
+        ))
+        .constraint("PRIMARY KEY (queue, seq)"),
+        // Only an active claim has `due_at`.
+        Definition::new(&tables.queue_claim, types.queue, format!(
+   "queue {long_name} NOT NULL,
+    seq {number} NOT NULL,
+    state {state} NOT NULL,
+    deliveries {number} NOT NULL,
+    due_at {time},
+    chain {number}"
+        ))
+        .constraint("PRIMARY KEY (queue, seq)")
+        .index("due", "queue, state, due_at")
+        .index("chain", "chain, seq"),
+        // `blocking_seq` is the number of the message in its queue, while it blocks its key there.
+        Definition::new(&tables.dead_letter, types.table, format!(
+   "number {serial},
+    service {name},
+    consumer {long_name} NOT NULL,
+    {copy},
+    reason {state} NOT NULL,
+    error TEXT NOT NULL,
+    first_error TEXT,
+    attempts {number} NOT NULL,
+    deliveries {number} NOT NULL,
+    first_failed_at {time},
+    dead_at {time} NOT NULL,
+    blocking_seq {number}"
+        ))
+        .constraint("UNIQUE (consumer, origin_seq, stored_at)")
+        .index("service", "service, number")
+        .index("consumer", "consumer, number"),
+    ]
+}
+
+#[rustfmt::skip]
+fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { serial, number, count, id, time, name, long_name, state, payload, .. } = types;
+    vec![
+        Definition::new(&tables.journal, types.table, format!(
+   "id {serial},
+    service {name},
+    at {time} NOT NULL,
+    operator {long_name} NOT NULL,
+    action {name} NOT NULL,
+    subject {long_name} NOT NULL,
+    reason TEXT NOT NULL"
+        ))
+        .index("subject", "action, subject, id")
+        .index("at", "at"),
+        Definition::new(&tables.journal_letter, types.keyed_table, format!(
+   "entry {number} NOT NULL,
+    letter {name} NOT NULL,
+    at {time} NOT NULL,
+    message_id {id},
+    attempt_id {id},
+    consumer {long_name},
+    payload {payload}"
+        ))
+        .constraint("PRIMARY KEY (entry, letter)")
+        .index("message", "message_id"),
+        // All services share the pause of a relay, which has no `service`.
+        Definition::new(&tables.pause, types.table, format!(
+   "part {long_name} NOT NULL PRIMARY KEY,
+    service {name},
+    entry {number} NOT NULL"
+        )),
+        // `selection` is a hash of service, target, consumer and cause.
+        Definition::new(&tables.replay, types.keyed_table, format!(
+   "selection {id} NOT NULL PRIMARY KEY,
+    entry {number} NOT NULL,
+    target {name} NOT NULL,
+    consumer {long_name},
+    cause {long_name},
+    dead_until {time},
+    trial {count} NOT NULL,
+    per_second {count} NOT NULL,
+    found {number} NOT NULL,
+    replayed {number} NOT NULL,
+    after_outbox {number} NOT NULL,
+    after_consumer {number} NOT NULL,
+    state {state} NOT NULL,
+    stop_reason TEXT,
+    process {id},
+    claimed_until {time} NOT NULL,
+    changed_at {time} NOT NULL"
+        )),
+    ]
+}

@@ -1,0 +1,12 @@
+//! The tables: their names and columns, migrations, and the id of the installation.
+
+mod definitions;
+mod inspect;
+mod installation;
+pub(crate) mod migrate;
+mod steps;
+pub(crate) mod tables;
+
+#[cfg(feature = "testing")]
+pub use steps::Upgrade;
+pub use steps::migration_sql;

@@ -1,0 +1,274 @@
+//! The names of the tables, checked once and quoted everywhere.
+
+use std::{collections::BTreeMap, fmt};
+
+use sea_orm::DbBackend;
+
+/// The target whose outbox is called `outbox_event`.
+pub(crate) const DEFAULT_TARGET: &str = "default";
+
+/// PostgreSQL cuts names after 63 bytes; the rest is for the suffixes of indexes.
+const MAX_NAME: usize = 48;
+
+/// A name of a table, schema or target is not allowed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the name {name:?} is not allowed: {why}")]
+pub struct NameError {
+    name: String,
+    why: &'static str,
+}
+
+impl NameError {
+    pub(crate) fn new(name: &str, why: &'static str) -> Self {
+        Self {
+            name: name.chars().take(80).collect(),
+            why,
+        }
+    }
+}
+
+/// Checks a name of a table or schema: `[A-Za-z_][A-Za-z0-9_]*`, at most 48 bytes. Mixed case and
+/// reserved words are fine, since names are always quoted.
+fn check(name: &str) -> Result<(), NameError> {
+    let first = name.bytes().next();
+    if !first.is_some_and(|byte| byte.is_ascii_alphabetic() || byte == b'_') {
+        return Err(NameError::new(name, "it must begin with a letter or `_`"));
+    }
+    if !name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    {
+        return Err(NameError::new(
+            name,
+            "it must consist of ASCII letters, digits and `_`",
+        ));
+    }
+    if name.len() > MAX_NAME {
+        return Err(NameError::new(name, "it is longer than 48 bytes"));
+    }
+    Ok(())
+}
+
+/// A table's name, plain and as it stands in statements.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Table {
+    /// The bare name.
+    pub(crate) name: String,
+    /// The name without prefix and target.
+    pub(crate) kind: &'static str,
+    /// Quoted, with its schema in front.
+    quoted: String,
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.quoted)
+    }
+}
+
+/// What the tables are to be called.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Names {
+    pub(crate) schema: Option<String>,
+    pub(crate) prefix: String,
+    pub(crate) targets: Vec<String>,
+}
+
+/// The tables of one store.
+#[derive(Debug, Clone)]
+pub(crate) struct Tables {
+    pub(crate) schema: Option<String>,
+    pub(crate) held: Table,
+    pub(crate) lease: Table,
+    pub(crate) inbox: Table,
+    pub(crate) attempt: Table,
+    pub(crate) version: Table,
+    pub(crate) tombstone: Table,
+    pub(crate) confirmed: Table,
+    pub(crate) stream: Table,
+    pub(crate) stream_message: Table,
+    pub(crate) queue: Table,
+    pub(crate) queue_backfill: Table,
+    pub(crate) queue_message: Table,
+    pub(crate) queue_claim: Table,
+    pub(crate) dead_letter: Table,
+    pub(crate) journal: Table,
+    pub(crate) journal_letter: Table,
+    pub(crate) replay: Table,
+    pub(crate) pause: Table,
+    pub(crate) process: Table,
+    pub(crate) installation: Table,
+    pub(crate) migration: Table,
+    outboxes: BTreeMap<String, Table>,
+}
+
+impl Tables {
+    pub(crate) fn new(names: &Names, backend: DbBackend) -> Result<Self, NameError> {
+        if let Some(schema) = &names.schema {
+            check(schema)?;
+            if backend == DbBackend::Sqlite {
+                return Err(NameError::new(
+                    schema,
+                    "SQLite has no schemas; use a prefix",
+                ));
+            }
+        }
+        let with_suffix = |kind: &'static str, suffix: &str| {
+            let name = format!("{}{kind}{suffix}", names.prefix);
+            check(&name)?;
+            let schema = names.schema.as_deref();
+            let quoted = match schema {
+                Some(schema) => format!("{}.{}", quote(backend, schema), quote(backend, &name)),
+                None => quote(backend, &name),
+            };
+            Ok(Table { name, kind, quoted })
+        };
+        let table = |kind| with_suffix(kind, "");
+        let outbox = table("outbox_event")?;
+        let mut outboxes = BTreeMap::new();
+        for target in &names.targets {
+            outboxes.insert(
+                target.clone(),
+                with_suffix("outbox_event", &format!("_{target}"))?,
+            );
+        }
+        outboxes.insert(DEFAULT_TARGET.to_owned(), outbox);
+        let tables = Self {
+            schema: names.schema.clone(),
+            held: table("outbox_held")?,
+            lease: table("outbox_lease")?,
+            inbox: table("outbox_inbox")?,
+            attempt: table("outbox_attempt")?,
+            version: table("outbox_entity_version")?,
+            tombstone: table("outbox_tombstone")?,
+            confirmed: table("outbox_confirmed")?,
+            stream: table("outbox_stream")?,
+            stream_message: table("outbox_stream_message")?,
+            queue: table("outbox_queue")?,
+            queue_backfill: table("outbox_queue_backfill")?,
+            queue_message: table("outbox_queue_message")?,
+            queue_claim: table("outbox_queue_claim")?,
+            dead_letter: table("outbox_dead_letter")?,
+            journal: table("outbox_journal")?,
+            journal_letter: table("outbox_journal_letter")?,
+            replay: table("outbox_replay")?,
+            pause: table("outbox_pause")?,
+            process: table("outbox_process")?,
+            installation: table("outbox_installation")?,
+            migration: table("outbox_migration")?,
+            outboxes,
+        };
+        tables.all_differ()?;
+        Ok(tables)
+    }
+
+    /// The outbox of `target`, if the store was built with that target.
+    pub(crate) fn outbox(&self, target: &str) -> Option<&Table> {
+        self.outboxes.get(target)
+    }
+
+    /// Every target and its outbox.
+    pub(crate) fn outboxes(&self) -> impl Iterator<Item = (&str, &Table)> {
+        self.outboxes
+            .iter()
+            .map(|(target, table)| (target.as_str(), table))
+    }
+
+    /// Every table, and one of its columns that can be written.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&Table, &'static str)> {
+        let others = [
+            (&self.held, "target"),
+            (&self.lease, "name"),
+            (&self.inbox, "consumer"),
+            (&self.attempt, "consumer"),
+            (&self.version, "consumer"),
+            (&self.tombstone, "consumer"),
+            (&self.confirmed, "target"),
+            (&self.stream, "last_seq"),
+            (&self.stream_message, "subject"),
+            (&self.queue, "name"),
+            (&self.queue_backfill, "queue"),
+            (&self.queue_message, "queue"),
+            (&self.queue_claim, "queue"),
+            (&self.dead_letter, "consumer"),
+            (&self.journal, "at"),
+            (&self.journal_letter, "letter"),
+            (&self.replay, "target"),
+            (&self.pause, "part"),
+            (&self.process, "service"),
+            (&self.installation, "id"),
+            (&self.migration, "version"),
+        ];
+        let outboxes = self.outboxes.values().map(|table| (table, "message_id"));
+        outboxes.chain(others)
+    }
+
+    /// The names of all tables, as a list of SQL strings.
+    pub(crate) fn literals(&self) -> String {
+        let names: Vec<_> = self.all().map(|(table, _)| table.name.as_str()).collect();
+        format!("'{}'", names.join("', '"))
+    }
+
+    /// MySQL and SQLite may compare names without case.
+    fn all_differ(&self) -> Result<(), NameError> {
+        let mut seen = Vec::new();
+        for (table, _) in self.all() {
+            let name = table.name.to_ascii_lowercase();
+            if seen.contains(&name) {
+                return Err(NameError::new(&table.name, "two tables have this name"));
+            }
+            seen.push(name);
+        }
+        Ok(())
+    }
+}
+
+/// Quotes a name that [`check`] accepted, so that case is kept and reserved words are names.
+pub(crate) fn quote(backend: DbBackend, name: &str) -> String {
+    match backend {
+        DbBackend::MySql => format!("`{name}`"),
+        _ => format!("\"{name}\""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_checked_and_quoted() {
+        let names = Names {
+            schema: Some("MySchema".into()),
+            prefix: "Msg".into(),
+            ..Names::default()
+        };
+        let tables = Tables::new(&names, DbBackend::Postgres).unwrap();
+        assert_eq!(tables.held.to_string(), r#""MySchema"."Msgoutbox_held""#);
+        for name in [
+            "",
+            "1a",
+            "a b",
+            "a\"b",
+            "a`b",
+            "a.b",
+            "ä",
+            "a;--",
+            &"x".repeat(49),
+        ] {
+            assert!(check(name).is_err(), "{name}");
+        }
+        assert!(
+            Tables::new(&names, DbBackend::Sqlite).is_err(),
+            "SQLite has no schemas"
+        );
+    }
+
+    #[test]
+    fn two_tables_of_one_name_are_refused() {
+        let names = Names {
+            targets: vec!["partner".into(), "Partner".into()],
+            ..Names::default()
+        };
+        assert!(Tables::new(&names, DbBackend::Postgres).is_err());
+    }
+}

@@ -1,0 +1,125 @@
+//! What a test sees of a store, and the faults that it can cause. No part of the public interface: the module `testing` of the
+//! crate `outbox` is.
+
+pub(crate) mod faults;
+
+use std::time::Duration;
+
+use outbox_core::{broker::WireMessage, error::StoreError};
+use sea_orm::DbErr;
+
+pub use self::faults::Faults;
+pub use crate::schema::Upgrade;
+use crate::{
+    SeaOrm,
+    db::{error::failed, rows::Row},
+    queue,
+};
+
+const LOOK: &str = "look for unfinished work";
+
+/// What is not done yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "it is read by one crate")]
+pub struct Unfinished {
+    /// Events in the outboxes.
+    pub events: i64,
+    /// Events that are held, except dead ones and those that wait for a dead one.
+    pub held: i64,
+    /// Messages that wait for their consumers, except those that wait for a dead one.
+    pub messages: i64,
+    /// Whether a message is being handled.
+    pub running: bool,
+    /// How long until the next delayed event or retry is due.
+    pub next_due: Option<Duration>,
+}
+
+impl SeaOrm {
+    /// The faults that a test has caused.
+    #[must_use]
+    pub fn faults(&self) -> &Faults {
+        &self.inner.faults
+    }
+
+    /// Reads with one statement, since events move from one table to the next.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`].
+    pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
+        let tables = self.tables();
+        let outboxes: Vec<_> = tables
+            .outboxes()
+            .map(|(_, table)| format!("(SELECT COUNT(*) FROM {table})"))
+            .collect();
+        let sql = format!(
+            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason <> 'dead' AND NOT EXISTS (\
+               SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
+               AND d.reason = 'dead' AND d.seq IS NOT NULL)) AS held, \
+             (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
+               SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
+               WHERE c.queue = m.queue AND c.seq = m.seq)) AS messages, \
+             (SELECT -MAX({}) FROM (\
+               SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') \
+               UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due",
+            outboxes.join(" + "),
+            tables.queue,
+            tables.queue_message,
+            self.age("due_at"),
+            held = tables.held,
+            claim = tables.queue_claim,
+        );
+        let found = self.query(LOOK, self.sql(&sql, vec![])).await?;
+        let unfinished = found
+            .first()
+            .map(Row)
+            .ok_or(DbErr::RecordNotFound(String::new()))
+            .and_then(|row| {
+                Ok(Unfinished {
+                    events: row.get("events")?,
+                    held: row.get("held")?,
+                    messages: row.get("messages")?,
+                    running: self.inner.in_flight.any(),
+                    next_due: row.get("next_due")?,
+                })
+            });
+        unfinished.map_err(|error| failed(LOOK, &error))
+    }
+
+    /// Migrates as a later release would that has these upgrades.
+    ///
+    /// # Errors
+    ///
+    /// As [`migrate`](Self::migrate).
+    pub async fn migrate_with_upgrades(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
+        self.migrate_to(upgrades).await
+    }
+
+    /// The latest error of a handler whose message is not given up.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`].
+    pub async fn last_failure(&self) -> Result<Option<String>, StoreError> {
+        let sql = format!(
+            "SELECT last_error FROM {} WHERE last_error IS NOT NULL ORDER BY last_failed_at DESC LIMIT 1",
+            self.tables().attempt
+        );
+        self.fetch_one(LOOK, self.sql(&sql, vec![]), |row| row.get("last_error"))
+            .await
+    }
+
+    /// All messages that the broker in the database has stored, in their order.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`].
+    pub async fn published(&self) -> Result<Vec<WireMessage>, StoreError> {
+        queue::all(self).await
+    }
+
+    /// Lets all consumers look for messages now, because the clock was changed.
+    pub fn look(&self) {
+        self.inner.subscriptions.look();
+    }
+}

@@ -1,0 +1,483 @@
+//! Missing permissions are named at once, and few are needed.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use outbox::{
+    Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
+    Topology, handler, handlers,
+};
+use outbox_core::broker::{
+    BrokerErrorKind, DeadLetterBroker, DeliveryHandle, FailureKind, Owner, Publisher,
+    SubscribingBroker, Subscription,
+};
+use outbox_tests::{Database, NatsConfig, NatsServer, chain, create_stream, eventually};
+use sea_orm::TransactionTrait;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text,
+};
+
+const ALL: &str = r#"{ publish: ">", subscribe: ">" }"#;
+
+async fn server(permissions: &str) -> NatsServer {
+    let config = NatsConfig::default()
+        .user_with_permissions("admin", "admin", ALL)
+        .user_with_permissions("app", "app", permissions);
+    NatsServer::start_with(config).await
+}
+
+fn url(server: &NatsServer, user: &str) -> String {
+    server
+        .nats()
+        .url()
+        .replace("nats://", &format!("nats://{user}:{user}@"))
+}
+
+async fn admin(server: &NatsServer) -> async_nats::jetstream::Context {
+    let options =
+        async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+    async_nats::jetstream::new(server.nats().connect_with(options).await)
+}
+
+#[tokio::test]
+async fn a_subject_that_may_not_be_published_to_is_rejected_at_once() {
+    let server = server(r#"{ publish: ["shop.good"], subscribe: ["_INBOX.>"] }"#).await;
+    create_stream(&admin(&server).await, "SHOP", &["shop.>"]).await;
+    let broker = JetStream::connect(url(&server, "app"))
+        .await
+        .expect("connect");
+    let publisher = publisher(&broker).await;
+    for _ in 0..3 {
+        let (bad, good) = tokio::join!(
+            publisher.publish(message("shop.bad", "a")),
+            publisher.publish(message("shop.good", "a")),
+        );
+        let failure = bad.expect_err("refused");
+        assert_eq!(failure.kind(), FailureKind::Rejected);
+        assert!(
+            failure
+                .to_string()
+                .contains("Permissions Violation for Publish to \"shop.bad\""),
+            "{failure}"
+        );
+        good.expect("published");
+    }
+}
+
+#[tokio::test]
+async fn an_inbox_that_may_not_be_read_is_named() {
+    let server = server(r#"{ publish: [">"], subscribe: ["_INBOX_app.>"] }"#).await;
+    create_stream(&admin(&server).await, "SHOP", &["shop.>"]).await;
+    let error = JetStream::connect(url(&server, "app")).await.map(drop);
+    if let Err(error) = &error {
+        assert!(
+            chain(&error).contains("Permissions Violation for Subscription"),
+            "{error}"
+        );
+    }
+    let broker = JetStream::builder().connect(url(&server, "app")).await;
+    if let Ok(broker) = broker {
+        let publisher = publisher(&broker).await;
+        let failure = publisher
+            .publish(message("shop.a", "a"))
+            .await
+            .expect_err("never confirmed");
+        assert_eq!(failure.kind(), FailureKind::Unavailable);
+        assert!(
+            failure
+                .to_string()
+                .contains("Permissions Violation for Subscription"),
+            "{failure}"
+        );
+    }
+    // With the prefix that the user has, it works.
+    let broker = JetStream::builder()
+        .inbox_prefix("_INBOX_app")
+        .connect(url(&server, "app"))
+        .await
+        .expect("connect");
+    publish(&publisher(&broker).await, "shop.a", "a").await;
+}
+
+/// The permissions of some rows of the table in the crate's documentation.
+fn documented(rows: &[&str]) -> String {
+    let page = include_str!("../../outbox-nats/docs/crate.md");
+    let (_, page) = page
+        .split_once("# Permissions")
+        .expect("a chapter of permissions");
+    let mut subjects = Vec::new();
+    for row in rows {
+        let line = page.lines().find_map(|line| {
+            let (who, permissions) = line.strip_prefix("| ")?.split_once(" | ")?;
+            (who == *row).then_some(permissions)
+        });
+        let permissions = line.unwrap_or_else(|| panic!("no row {row:?}"));
+        subjects.extend(permissions.split('`').skip(1).step_by(2));
+    }
+    format!(r#"{{ publish: {subjects:?}, subscribe: ["_INBOX_app.>"] }}"#)
+}
+
+const CONSUMING: [&str; 6] = [
+    "everyone",
+    "every runtime",
+    "consumer",
+    "consumer, to look into its stream",
+    "consumer, for its dead letters",
+    "consumer, for its replays",
+];
+
+/// A server with a user for each role, on which somebody with all permissions has put everything in place.
+async fn server_with_roles(owner: &Owner) -> NatsServer {
+    let config = NatsConfig::default()
+        .user_with_permissions("admin", "admin", ALL)
+        .user_with_permissions(
+            "relay",
+            "relay",
+            &documented(&["everyone", "every runtime", "relay"]),
+        )
+        .user_with_permissions("consumer", "consumer", &documented(&CONSUMING))
+        .user_with_permissions(
+            "operator",
+            "operator",
+            &documented(&["everyone", "operator of dead letters"]),
+        );
+    let server = NatsServer::start_with(config).await;
+    let spec = spec("shipping", &["shop.a"]);
+    let setup = shop()
+        .connect(url(&server, "admin"))
+        .await
+        .expect("connect")
+        .owned_by(owner);
+    drop(setup.subscribe(&spec).await.expect("subscribe"));
+    drop(setup.subscribe_replays(&spec).await.expect("subscribe"));
+    server
+}
+
+async fn bound(server: &NatsServer, user: &str, owner: &Owner) -> JetStream {
+    let builder = JetStream::builder()
+        .topology(Topology::Verify)
+        .inbox_prefix("_INBOX_app")
+        .stream(StreamSpec::new("SHOP", ["shop.>"]));
+    builder
+        .connect(url(server, user))
+        .await
+        .expect("connect")
+        .owned_by(owner)
+}
+
+/// The table in the crate's documentation, as a server sees it.
+#[tokio::test]
+async fn the_documented_permissions_are_enough() {
+    let owner = owner("shop", "production");
+    let server = server_with_roles(&owner).await;
+    let spec = spec("shipping", &["shop.a"]);
+    let start = Instant::now();
+    let broker = bound(&server, "relay", &owner).await;
+    publish(&publisher(&broker).await, "shop.a", "a").await;
+
+    let broker = bound(&server, "consumer", &owner).await;
+    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
+    let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
+    let delivered = pull(&mut subscription, SOON).await;
+    delivered.handle.in_progress().await.expect("sent");
+    let letter = dead_letter("shipping", &delivered);
+    broker.dead_letter(&letter).await.expect("stored");
+    broker.dead_letter(&letter).await.expect("stored again");
+    assert_eq!(
+        broker.redelivery_horizon(&spec).await.expect("a horizon"),
+        None
+    );
+    delivered
+        .handle
+        .terminate("given up")
+        .await
+        .expect("terminated");
+
+    let operator = bound(&server, "operator", &owner).await;
+    assert_eq!(operator.dead_letter_count().await.expect("a count"), 1);
+    let letters = operator.dead_letters(None, 0, 10).await.expect("letters");
+    assert!(operator.replay(letters[0].0).await.expect("replayed"));
+    let replayed = pull(&mut replays, SOON).await;
+    assert_eq!(text(&replayed), "a");
+    replayed.handle.ack().await.expect("acknowledged");
+    assert!(
+        start.elapsed() < SOON,
+        "something timed out: {:?}",
+        start.elapsed()
+    );
+    let stored = outbox_tests::count_messages(&admin(&server).await, "OUTBOX_DLQ_shop").await;
+    assert_eq!(stored, 0);
+}
+
+#[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.a")]
+struct OrderPlaced {
+    number: i64,
+}
+
+/// Rejects each order once, so that it comes from the dead letters the second time.
+#[handler(consumer = "shipping")]
+async fn ship(order: OrderPlaced, seen: State<Arc<Mutex<Vec<i64>>>>) -> Result<(), HandlerError> {
+    let mut seen = seen.lock().expect("no panic");
+    let again = seen.contains(&order.number);
+    seen.push(order.number);
+    if again {
+        Ok(())
+    } else {
+        Err(HandlerError::reject("not this time"))
+    }
+}
+
+/// `outbox check --contract` asks this with the service's user. Nothing is stored, delivered or acknowledged by it.
+#[tokio::test]
+async fn missing_permissions_are_found_without_any_effect() {
+    let owner = owner("shop", "production");
+    let server = server_with_roles(&owner).await;
+    let relay = bound(&server, "relay", &owner).await;
+    publish(&publisher(&relay).await, "shop.a", "a").await;
+    let publishes = ["shop.a".to_owned(), "cellar.b".to_owned()];
+    let reads = [("shipping".to_owned(), "shop.a".to_owned())];
+    let missing = async |user, publishes, reads| {
+        let broker = bound(&server, user, &owner).await;
+        broker
+            .missing_rights(publishes, reads)
+            .await
+            .expect("checked")
+    };
+
+    assert!(missing("relay", &publishes[..1], &[]).await.is_empty());
+    assert!(missing("consumer", &[], &reads).await.is_empty());
+    let nowhere = missing("admin", &publishes, &reads).await;
+    assert_eq!(
+        nowhere,
+        ["no stream stores messages for subject `cellar.b`"]
+    );
+    let of_the_relay = missing("relay", &publishes, &reads).await;
+    let wanted = [
+        "$JS.ACK.OUTBOX_DLQ_shop.shop_shipping-replay.outbox-check",
+        "$JS.ACK.SHOP.shop_shipping.outbox-check",
+        "$JS.API.CONSUMER.INFO.OUTBOX_DLQ_shop.shop_shipping-replay",
+        "$JS.API.CONSUMER.INFO.SHOP.shop_shipping",
+        "$JS.API.CONSUMER.MSG.NEXT.OUTBOX_DLQ_shop.shop_shipping-replay",
+        "$JS.API.CONSUMER.MSG.NEXT.SHOP.shop_shipping",
+        "cellar.b",
+        "outbox.dlq.shop.letter.shipping.SHOP.0.0",
+    ];
+    let wanted =
+        wanted.map(|subject| format!("the user has no permission to publish to `{subject}`"));
+    assert_eq!(of_the_relay, wanted);
+
+    let jetstream = admin(&server).await;
+    for (stream, messages) in [("SHOP", 1), ("OUTBOX_DLQ_shop", 0)] {
+        assert_eq!(
+            outbox_tests::count_messages(&jetstream, stream).await,
+            messages
+        );
+    }
+    let consumer = bound(&server, "consumer", &owner).await;
+    let mut subscription = consumer
+        .subscribe(&spec("shipping", &["shop.a"]))
+        .await
+        .expect("subscribe");
+    let delivered = pull(&mut subscription, SOON).await;
+    assert_eq!((text(&delivered), delivered.deliveries), ("a", 1));
+}
+
+#[tokio::test]
+async fn permissions_are_not_called_missing_while_nats_does_not_answer() {
+    let owner = owner("shop", "production");
+    let server = server_with_roles(&owner).await;
+    let relay = bound(&server, "relay", &owner).await;
+    server.freeze();
+    let error = relay.missing_rights(&["shop.a".to_owned()], &[]).await;
+    let error = error.expect_err("the server is frozen");
+    assert_eq!(error.kind(), BrokerErrorKind::Unavailable);
+    assert!(error.to_string().contains("shop.a"), "{error}");
+}
+
+/// A relay and a consumer work, lose their connection and go on, and the server has refused nothing.
+#[tokio::test]
+async fn the_documented_permissions_cause_no_violation() {
+    let db = Database::Sqlite.fresh().await;
+    let store = SeaOrm::new(db.connection.clone());
+    store.migrate().await.expect("migrate");
+    let bus = Bus::new("shop", store);
+    let server = server_with_roles(&owner("shop", "earlier")).await;
+    let setup = shop()
+        .connect(url(&server, "admin"))
+        .await
+        .expect("connect");
+    bus.take_over(&setup, "test", "new database")
+        .await
+        .expect("taken over");
+    let letters = admin(&server).await.get_stream("OUTBOX_DLQ_shop").await;
+    let metadata = letters
+        .expect("the stream")
+        .cached_info()
+        .config
+        .metadata
+        .clone();
+    let owner = Owner {
+        installation: metadata["outbox.installation"].parse().expect("an id"),
+        ..owner("shop", "")
+    };
+    let seen = Arc::<Mutex<Vec<i64>>>::default();
+    let relay = bus
+        .runtime()
+        .broker(bound(&server, "relay", &owner).await)
+        .relay(RelayOptions::default());
+    let consumer = bus
+        .runtime()
+        .without_relay()
+        .broker(bound(&server, "consumer", &owner).await)
+        .state(seen.clone())
+        .consumer(handlers![ship]);
+    let health = consumer.health();
+    let running = [
+        relay.start().await.expect("the relay starts"),
+        consumer.start().await.expect("the consumer starts"),
+    ];
+    let operator = bound(&server, "operator", &owner).await;
+    for number in [1, 2] {
+        let tx = db.connection.begin().await.expect("begin");
+        bus.publish(&tx, &OrderPlaced { number })
+            .await
+            .expect("published");
+        tx.commit().await.expect("commit");
+        let letters = eventually("a dead letter", RECOVERY, async || {
+            let letters = operator.dead_letters(None, 0, 10).await.ok()?;
+            (letters.len() == 1 && health.report().dead_letters == Some(1)).then_some(letters)
+        })
+        .await;
+        assert!(operator.replay(letters[0].0).await.expect("replayed"));
+        eventually("a replay", RECOVERY, async || {
+            let seen = seen.lock().expect("no panic").clone();
+            seen.ends_with(&[number, number]) && health.report().dead_letters == Some(0)
+        })
+        .await;
+        server.restart().await;
+    }
+    for running in running {
+        running.stop().await.expect("it had started");
+    }
+    let log = server.log();
+    let refused: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("Violation"))
+        .collect();
+    assert!(refused.is_empty(), "{refused:#?}");
+}
+
+/// What is asked every few seconds is refused once a minute.
+#[tokio::test]
+async fn a_missing_permission_does_not_fill_the_log() {
+    let server = server(r#"{ publish: ["shop.>"], subscribe: ["_INBOX.>"] }"#).await;
+    let broker = JetStream::connect(url(&server, "app"))
+        .await
+        .expect("connect");
+    for _ in 0..5 {
+        let error = broker.dead_letter_count().await.expect_err("refused");
+        assert_eq!(error.kind(), BrokerErrorKind::Configuration);
+        assert!(
+            chain(&error).contains("$JS.API.STREAM.INFO.OUTBOX_DLQ"),
+            "{error}"
+        );
+    }
+    let question = "$JS.API.STREAM.INFO.OUTBOX_DLQ";
+    assert_eq!(
+        server.log().matches(question).count(),
+        1,
+        "{}",
+        server.log()
+    );
+}
+
+#[tokio::test]
+async fn the_error_names_the_missing_permission() {
+    let all_but = |deny: &str| {
+        format!(r#"{{ publish: {{ allow: ">", deny: ["{deny}"] }}, subscribe: ">" }}"#)
+    };
+    for (deny, topology) in [
+        ("$JS.API.CONSUMER.INFO.SHOP.c", Topology::Verify),
+        ("$JS.API.CONSUMER.INFO.SHOP.c", Topology::Ensure),
+        ("$JS.API.CONSUMER.CREATE.>", Topology::Ensure),
+    ] {
+        let server = server(&all_but(deny)).await;
+        create_stream(&admin(&server).await, "SHOP", &["shop.>"]).await;
+        let builder = JetStream::builder().topology(topology);
+        let broker = builder.connect(url(&server, "app")).await.expect("connect");
+        let error = broker
+            .subscribe(&spec("c", &["shop.a"]))
+            .await
+            .expect_err("refused");
+        assert_eq!(error.kind(), BrokerErrorKind::Configuration);
+        let right = deny.trim_end_matches('>');
+        assert!(chain(&error).contains(right), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_pull_and_a_refused_acknowledgement_show() {
+    let all_but = |deny: &str| {
+        format!(r#"{{ publish: {{ allow: ">", deny: ["{deny}"] }}, subscribe: ">" }}"#)
+    };
+
+    let server = server(&all_but("$JS.API.CONSUMER.MSG.NEXT.>")).await;
+    let broker = shop().connect(url(&server, "app")).await.expect("connect");
+    let mut subscription = broker
+        .subscribe(&spec("c", &["shop.a"]))
+        .await
+        .expect("subscribe");
+    let pulled = tokio::time::timeout(Duration::from_secs(5), subscription.pull(1)).await;
+    let error = pulled.expect("in time").expect_err("refused");
+    assert_eq!(error.kind(), BrokerErrorKind::Configuration);
+    assert!(
+        chain(&error).contains("Permissions Violation for Publish to"),
+        "{error}"
+    );
+
+    let server = self::server(&all_but("$JS.ACK.>")).await;
+    let broker = shop().connect(url(&server, "app")).await.expect("connect");
+    let mut subscription = broker
+        .subscribe(&spec("c", &["shop.a"]))
+        .await
+        .expect("subscribe");
+    publish(&publisher(&broker).await, "shop.a", "a").await;
+    let delivered = pull(&mut subscription, SOON).await;
+    for _ in 0..2 {
+        let error = delivered.handle.ack().await.expect_err("refused");
+        assert_eq!(error.kind(), BrokerErrorKind::Configuration);
+        assert!(chain(&error).contains("Permissions Violation"), "{error}");
+    }
+    delivered
+        .handle
+        .in_progress()
+        .await
+        .expect_err("refused before");
+}
+
+/// Acknowledgements in the newer form reach the server as well.
+#[tokio::test]
+async fn newer_acknowledgements_work() {
+    let flag = "feature_flags { js_ack_fc_v2: true }";
+    let server = NatsServer::start_with(NatsConfig::default().extra(flag)).await;
+    let broker = shop().connect(server.nats().url()).await.expect("connect");
+    let mut subscription = broker
+        .subscribe(&spec("c", &["shop.a"]))
+        .await
+        .expect("subscribe");
+    publish(&publisher(&broker).await, "shop.a", "a").await;
+    let delivered = pull(&mut subscription, SOON).await;
+    eprintln!("{:?}", delivered.handle);
+    assert_eq!(
+        (delivered.origin.stream.as_str(), delivered.origin.sequence),
+        ("SHOP", 1)
+    );
+    delivered.handle.ack().await.expect("acknowledged");
+    let pending = subscription.pending().await.expect("pending");
+    assert_eq!(pending.unsettled, 0);
+}

@@ -1,0 +1,79 @@
+//! Releases add and remove handlers and consumers.
+
+use outbox::{AdminError, handlers};
+
+use crate::consume::{
+    cell::{Cell, Mode, matrix},
+    service::{Mail, of_one_key, redos, send},
+    world::World,
+};
+
+matrix!(
+    an_added_handler_gets_the_events_that_were_published_before,
+    a_removed_handler_and_a_removed_consumer_leave_nothing_behind,
+);
+
+async fn an_added_handler_gets_the_events_that_were_published_before(cell: Cell) {
+    let world = World::open(cell).await;
+    // The publisher is deployed first, and the old worker passes the new events.
+    let old = world.start().await;
+    world.publish(&redos(1..=3)).await;
+    world.publish(&of_one_key([100])).await;
+    world.until_effects(1).await;
+    // The publisher continues while no worker runs.
+    old.stop().await.unwrap();
+    for number in [4, 6] {
+        world.publish(&of_one_key([number])).await;
+        world.publish(&redos([number + 1])).await;
+    }
+    let new = world.start_consumer(cell.mode.larger_consumer()).await;
+    world.until_effects(8).await;
+    // An old worker restarts beside the new one.
+    let old = world.start().await;
+    world.publish(&redos(8..=15)).await;
+    world.until_effects(16).await;
+    old.stop().await.unwrap();
+    world.finish(new, (1..=15).chain([100]), &[]).await;
+    let effects = world.effects().await;
+    assert!(
+        cell.mode != Mode::Ordered || effects[1..].is_sorted(),
+        "{effects:?}"
+    );
+}
+
+async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cell) {
+    let world = World::open(cell).await;
+    let runtime = world.bus.runtime().consumer(cell.mode.larger_consumer());
+    let old = world.start_runtime(runtime.consumer(handlers![send])).await;
+    world.publish(&redos([1])).await;
+    world.publish(&[Mail(Default::default())]).await;
+    world.settle(&old).await;
+    let refused = world.remove_consumer("mailer").await;
+    assert!(
+        matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still runs")),
+        "{refused:?}"
+    );
+    old.stop().await.unwrap();
+
+    world.publish(&redos(2..=4)).await;
+    world
+        .publish(&[Mail(std::time::Duration::from_millis(1))])
+        .await;
+    world.publish(&of_one_key([5])).await;
+    let new = world.start().await;
+    world.remove_consumer("mailer").await.unwrap();
+    assert!(matches!(
+        world.remove_consumer("mailer").await,
+        Err(AdminError::Refused(_))
+    ));
+    world.finish(new, [1, 5], &[]).await;
+    let consumers = world.consumers().await;
+    assert_eq!(consumers.len(), 1, "{consumers:?}");
+    assert_eq!(consumers[0].subjects, ["shop.jobs.added"]);
+    assert_eq!(world.count("outbox_inbox").await, 2);
+
+    // The deploy is rolled back.
+    let old = world.start_consumer(cell.mode.larger_consumer()).await;
+    world.until_effects(5).await;
+    world.finish(old, 1..=5, &[]).await;
+}

@@ -1,0 +1,171 @@
+//! An ordered consumer keeps its order through the procedures of the documentation, and reports what a plain one reports.
+
+use std::sync::Arc;
+
+use outbox::{DeadKeyPolicy, Running};
+use outbox_tests::{Database, eventually};
+
+use super::{
+    cell::{Broker, Cell, Mode},
+    service::{Step, of_one_key},
+    world::{World, problems},
+};
+use crate::guarantees::shop::DEADLINE;
+
+async fn on_nats(mode: Mode) -> World {
+    World::open(Cell {
+        broker: Broker::JetStream,
+        mode,
+        database: Database::Postgres,
+    })
+    .await
+}
+
+/// The runtime `rest` is slower than the relay, because its first transfer waits for the lease of a killed process.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_change_from_nats_to_the_database_keeps_the_order() {
+    let world = on_nats(Mode::Ordered).await;
+    world.publish(&of_one_key(1..=3)).await;
+    let tx = world.bus.begin().await.unwrap();
+    world
+        .bus
+        .publish_all(&tx, &of_one_key(4..=6))
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    world
+        .run(
+            "INSERT INTO outbox_lease (name, owner, leased_until, lease_ms) \
+             VALUES ('transfer shop.worker', gen_random_uuid(), now() + INTERVAL '1 hour', 3600000)",
+        )
+        .await;
+
+    let rest = world.start().await;
+    let runtime = world.bus.runtime().state(Arc::clone(&world.probe));
+    let running = runtime
+        .consumer(Mode::Ordered.consumer())
+        .start()
+        .await
+        .unwrap();
+    until_problem(&running, "first gets the earlier events").await;
+    world
+        .run("UPDATE outbox_lease SET owner = NULL WHERE name LIKE 'transfer %'")
+        .await;
+    eventually("the effects", DEADLINE, async || {
+        // The relay's held events become due by the test's clock.
+        world.advance(std::time::Duration::from_millis(20)).await;
+        world.count("effects").await == 6
+    })
+    .await;
+    assert_eq!(world.effects().await, [1, 2, 3, 4, 5, 6]);
+    rest.stop().await.unwrap();
+    running.stop().await.unwrap();
+}
+
+/// After a failover of the database, the runbook deletes the durable. The operator can discard before that, or afterwards.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again() {
+    for (policy, discards_first) in [
+        (DeadKeyPolicy::Block, true),
+        (DeadKeyPolicy::Block, false),
+        (DeadKeyPolicy::default(), true),
+    ] {
+        let world = on_nats(Mode::Ordered).await;
+        let start = || world.start_consumer(Mode::Ordered.consumer().on_dead_event(policy));
+        let mut jobs = of_one_key(1..=3);
+        jobs[0].steps.push(Step::Reject);
+        world.publish(&jobs).await;
+        let running = start().await;
+        let letter = world.until_dead().await;
+        if discards_first {
+            until_blocked_or_settled(&world).await;
+            world.discard(&letter).await;
+            world.settle(&running).await;
+        }
+        until_blocked_or_settled(&world).await;
+        running.stop().await.unwrap();
+        world.probe.repair();
+        let stream = world
+            .nats
+            .as_ref()
+            .unwrap()
+            .jetstream
+            .get_stream("SHOP")
+            .await
+            .unwrap();
+        stream.delete_consumer("shop_worker").await.unwrap();
+        let running = start().await;
+        if !discards_first {
+            world
+                .until("the copies", async || {
+                    world.count("outbox_queue_message").await == 6
+                })
+                .await;
+            world.discard(&letter).await;
+        }
+        world.finish(running, [2, 3], &[]).await;
+        assert_eq!(world.effects().await, [2, 3]);
+    }
+}
+
+async fn until_blocked_or_settled(world: &World) {
+    world
+        .until("the end of the delivery", async || {
+            world.count("outbox_queue_claim WHERE state = 'dead'").await == 1
+                || world.is_settled().await
+        })
+        .await;
+}
+
+async fn until_problem(running: &Running, text: &str) {
+    eventually(text, DEADLINE, async || match problems(running) {
+        problems if problems.iter().any(|problem| problem.contains(text)) => Ok(()),
+        problems => Err(problems.join("; ")),
+    })
+    .await;
+}
+
+/// Only one of the ordered processes has the lease of the transfer.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_process_of_a_consumer_reports_a_lost_broker() {
+    let world = on_nats(Mode::Ordered).await;
+    let plain = world
+        .start_consumer(Mode::Plain.consumer().named("plain"))
+        .await;
+    let processes = [world.start().await, world.start().await, plain];
+    world.nats.as_ref().unwrap().server.kill();
+    for running in &processes {
+        until_problem(running, "cannot reach its broker").await;
+    }
+    for running in processes {
+        running.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_without_a_process_is_reported() {
+    let runs = [Broker::Database, Broker::JetStream].map(|broker| {
+        Box::pin(async move {
+            let (mode, database) = (Mode::Plain, Database::Sqlite);
+            let world = World::open(Cell {
+                broker,
+                mode,
+                database,
+            })
+            .await;
+            world.start().await.stop().await.unwrap();
+            world.publish(&of_one_key(1..=2)).await;
+            world
+                .run("UPDATE outbox_process SET heartbeat_at = heartbeat_at - 20000000")
+                .await;
+            let running = world.start_runtime(world.bus.runtime()).await;
+            until_problem(
+                &running,
+                "2 messages wait for consumer `worker`, and no process runs it",
+            )
+            .await;
+            running.stop().await.unwrap();
+        })
+    });
+    futures_util::future::join_all(runs).await;
+}

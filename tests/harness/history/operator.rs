@@ -1,0 +1,157 @@
+//! What an operator does with the dead letters of one service.
+
+use std::collections::BTreeSet;
+
+use outbox::{Broker, Bus, DeadLetterFilter, DeadLetterSummary};
+use outbox_core::BoxError;
+use sea_orm::{ConnectionTrait, DatabaseConnection, Statement};
+use uuid::Uuid;
+
+use super::{
+    service::Service,
+    shop::{has, insert_for, numbers, rejected_order, violation},
+};
+
+/// What an operator does after it has listed the dead letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    List,
+    Replay,
+    DiscardAll,
+}
+
+/// The dead letter of an order that the plan rejects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rejected {
+    /// The table in which its effect is missing.
+    pub(super) table: &'static str,
+    pub(super) number: i64,
+}
+
+impl Rejected {
+    fn new(consumer: &str, id: Uuid) -> Option<Self> {
+        let table = match consumer {
+            "shipping" => "effects",
+            "following" => "steps",
+            _ => return None,
+        };
+        let number = rejected_order(id)?;
+        Some(Self { table, number })
+    }
+
+    fn of(letter: &DeadLetterSummary) -> Option<Self> {
+        let rejected = Self::new(letter.consumer.as_deref()?, letter.message_id?);
+        rejected.filter(|_| letter.reason == "rejected")
+    }
+}
+
+/// The operator of one service.
+pub(super) struct Operator<'a, B> {
+    pub(super) service: Service,
+    pub(super) bus: &'a Bus,
+    pub(super) broker: B,
+    pub(super) db: &'a DatabaseConnection,
+}
+
+impl<B: Broker> Operator<'_, B> {
+    /// Lists the dead letters, acts, and returns the planned ones. Each other dead letter is recorded as a violation
+    /// first, so that no replay hides it.
+    pub(super) async fn act(&self, action: Action) -> Result<BTreeSet<Rejected>, BoxError> {
+        let letters = self.bus.dead_letters(self.broker.clone());
+        let (all, mut dead) = (DeadLetterFilter::default(), Vec::new());
+        letters
+            .each(&all, |letter| dead.push(letter.clone()))
+            .await?;
+        let mut planned = BTreeSet::new();
+        for letter in &dead {
+            match Rejected::of(letter) {
+                Some(rejected) => drop(planned.insert(rejected)),
+                None => self.healthy(&describe(letter)).await?,
+            }
+        }
+        match action {
+            Action::List => {}
+            Action::Replay => {
+                for rejected in &planned {
+                    self.mend(rejected).await?;
+                }
+                for letter in dead {
+                    letters.replay(letter.id).await?;
+                }
+            }
+            Action::DiscardAll => {
+                letters.discard_all(&all, "storm", "obsolete").await?;
+                // The journal also has the letters that were stored after the listing.
+                planned.extend(self.journaled().await?);
+                for rejected in &planned {
+                    self.discarded(rejected).await?;
+                }
+            }
+        }
+        Ok(planned)
+    }
+
+    async fn healthy(&self, letter: &str) -> Result<(), BoxError> {
+        let text = format!("{}: a healthy message is dead: {letter}", self.service);
+        Ok(violation(self.db, &text).await?)
+    }
+
+    /// The handlers of this service accept the order from now on.
+    async fn mend(&self, rejected: &Rejected) -> Result<(), BoxError> {
+        Ok(insert_for(self.db, "mended", self.service.name(), rejected.number).await?)
+    }
+
+    /// The letters of the latest entry in the journal.
+    async fn journaled(&self) -> Result<Vec<Rejected>, BoxError> {
+        let entry = self.bus.journal(None, 1).await?;
+        let entry = entry.first().ok_or("the journal is empty")?.id;
+        let sql =
+            format!("SELECT consumer, message_id FROM outbox_journal_letter WHERE entry = {entry}");
+        let statement = Statement::from_string(self.db.get_database_backend(), sql);
+        let mut planned = Vec::new();
+        for row in self.db.query_all_raw(statement).await? {
+            let consumer: Option<String> = row.try_get("", "consumer")?;
+            let consumer = consumer.unwrap_or_default();
+            let id: Uuid = row.try_get("", "message_id")?;
+            match Rejected::new(consumer.rsplit('.').next().unwrap_or_default(), id) {
+                Some(rejected) => planned.push(rejected),
+                None => self.healthy(&format!("{id} of `{consumer}`")).await?,
+            }
+        }
+        Ok(planned)
+    }
+
+    /// Records that the message must never have an effect, unless a copy has had one before the discard.
+    async fn discarded(&self, rejected: &Rejected) -> Result<(), BoxError> {
+        let (service, Rejected { table, number }) = (self.service.name(), *rejected);
+        if !has(self.db, table, service, number).await? {
+            insert_for(self.db, &format!("discarded_{table}"), service, number).await?;
+        }
+        // So a copy that reaches the handler leaves an effect, which the check finds.
+        self.mend(rejected).await
+    }
+}
+
+/// The orders whose effect in `table` an operator of the service has discarded.
+pub(super) async fn discarded(
+    db: &DatabaseConnection,
+    service: Service,
+    table: &str,
+) -> Result<Vec<i64>, sea_orm::DbErr> {
+    if !["effects", "steps"].contains(&table) {
+        return Ok(Vec::new());
+    }
+    let sql = format!("SELECT DISTINCT number FROM discarded_{table} WHERE service = '{service}'");
+    numbers(db, &sql).await
+}
+
+fn describe(letter: &DeadLetterSummary) -> String {
+    format!(
+        "{} to {} is {} after {} attempts: {}",
+        letter.subject,
+        letter.consumer.as_deref().unwrap_or("the broker"),
+        letter.reason,
+        letter.attempts,
+        letter.error
+    )
+}

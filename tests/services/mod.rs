@@ -1,0 +1,8 @@
+//! Several services on one NATS or in one database. They run in one process, with the default settings.
+
+mod brokers;
+mod consumers;
+mod installations;
+mod operators;
+mod processes;
+mod support;

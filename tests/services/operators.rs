@@ -1,0 +1,162 @@
+//! What an operator does to one service leaves the other service unchanged.
+
+use outbox::{Broker, DeadLetterFilter, DeadLetterId, Part, handlers};
+use outbox_tests::{Database, eventually, test_on};
+
+use super::support::{Pair, SOON, Service, Sharing, confirm, count, execute, stop, test_sharing};
+
+async fn dead_letters_are_separate(kind: Database, sharing: Sharing) {
+    let pair = Pair::new(kind, sharing).await;
+    let (shop, depot) = (&pair.shop, &pair.depot);
+    match &shop.nats {
+        Some(nats) => letters_of(&pair, [nats.clone(), nats.clone()]).await,
+        None => letters_of(&pair, [shop.bus.broker(), depot.bus.broker()]).await,
+    }
+}
+
+test_sharing!(dead_letters_are_separate: postgres, mariadb, mysql, sqlite);
+
+async fn letters_of<B: Broker>(pair: &Pair, [of_shop, of_depot]: [B; 2]) {
+    let (shop, depot) = (&pair.shop, &pair.depot);
+    for service in [shop, depot] {
+        execute(&service.db, "INSERT INTO closed VALUES (1)").await;
+    }
+    let running = [
+        shop.start(handlers![confirm]).await,
+        depot.start(handlers![confirm]).await,
+    ];
+    shop.place(0..5).await;
+    let (own, theirs) = (
+        shop.bus.dead_letters(of_shop),
+        depot.bus.dead_letters(of_depot),
+    );
+    let all = DeadLetterFilter::default();
+    let (letters, kept) = eventually("five letters each", SOON, async || {
+        let both = (
+            own.list(&all).await.unwrap(),
+            theirs.list(&all).await.unwrap(),
+        );
+        (both.0.len() == 5 && both.1.len() == 5).then_some(both)
+    })
+    .await;
+    for letter in letters.iter().chain(&kept) {
+        assert_eq!(letter.consumer.as_deref(), Some("mails"));
+    }
+    for service in [shop, depot] {
+        execute(&service.db, "DELETE FROM closed").await;
+    }
+
+    assert!(own.replay(letters[0].id).await.unwrap());
+    eventually("the replay", SOON, async || {
+        shop.mailed_by("mails").await.len() == 1
+    })
+    .await;
+    assert!(own.discard(letters[1].id).await.unwrap());
+    assert_eq!(own.discard_all(&all, "ann", "obsolete").await.unwrap(), 3);
+    for letter in &kept {
+        assert!(own.show(letter.id).await.unwrap().is_none());
+        assert!(!own.replay(letter.id).await.unwrap());
+        assert!(!own.discard(letter.id).await.unwrap());
+    }
+    assert_eq!(own.count_of_consumers().await.unwrap(), 0);
+    assert_eq!(theirs.count_of_consumers().await.unwrap(), 5);
+    assert_eq!(theirs.list(&all).await.unwrap(), kept);
+    assert_eq!(depot.mailed_by("mails").await, [0; 0]);
+    assert_eq!(shop.bus.journal(None, 10).await.unwrap().len(), 1);
+    assert_eq!(depot.bus.journal(None, 10).await.unwrap(), []);
+
+    // The shop's inbox has recorded the discards. They do not count for the depot.
+    for letter in &kept {
+        assert!(theirs.replay(letter.id).await.unwrap());
+    }
+    depot.await_mails(0..5).await;
+    stop(running).await;
+    assert_eq!(shop.mailed_by("mails").await.len(), 1);
+}
+
+async fn dead_events_are_separate(kind: Database) {
+    let pair = Pair::new(kind, Sharing::Database).await;
+    let (shop, depot) = (&pair.shop, &pair.depot);
+    shop.place(0..3).await;
+    depot.place(3..5).await;
+    execute(&shop.db, "UPDATE outbox_event SET headers = 'nonsense'").await;
+    // The shop's relay finds the events of both unreadable.
+    let running = shop.start(handlers![confirm]).await;
+    let dead = "outbox_held WHERE reason = 'dead'";
+    eventually("five dead events", SOON, async || {
+        count(&shop.db, dead).await == 5
+    })
+    .await;
+    stop([running]).await;
+
+    let [own, theirs] = [shop, depot].map(|service| service.bus.dead_letters(service.bus.broker()));
+    let all = DeadLetterFilter::default();
+    let (letters, kept) = (
+        own.list(&all).await.unwrap(),
+        theirs.list(&all).await.unwrap(),
+    );
+    assert_eq!((letters.len(), kept.len()), (3, 2));
+    for letter in &kept {
+        assert!(matches!(letter.id, DeadLetterId::Outbox(_)));
+        assert!(own.show(letter.id).await.unwrap().is_none());
+        assert!(!own.replay(letter.id).await.unwrap());
+        assert!(!own.discard(letter.id).await.unwrap());
+    }
+    assert!(own.discard(letters[0].id).await.unwrap());
+    assert_eq!(own.discard_all(&all, "ann", "obsolete").await.unwrap(), 2);
+    assert_eq!(theirs.list(&all).await.unwrap(), kept);
+    assert_eq!(count(&shop.db, dead).await, 2);
+
+    // A replayed event still belongs to its service when it dies again.
+    assert!(theirs.replay(kept[0].id).await.unwrap());
+    assert_eq!(count(&shop.db, dead).await, 1);
+    let running = shop.start(handlers![confirm]).await;
+    eventually("it is dead again", SOON, async || {
+        count(&shop.db, dead).await == 2
+    })
+    .await;
+    stop([running]).await;
+    assert_eq!(own.list(&all).await.unwrap(), []);
+    assert_eq!(theirs.list(&all).await.unwrap().len(), 2);
+}
+
+test_on!(dead_events_are_separate: postgres, mariadb, mysql, sqlite);
+
+async fn pauses_are_separate(kind: Database) {
+    let pair = Pair::new(kind, Sharing::Database).await;
+    let (shop, depot) = (&pair.shop, &pair.depot);
+    let mails = Part::Consumer("mails".to_owned());
+    shop.bus
+        .pause(&mails, "ann", "new templates")
+        .await
+        .unwrap();
+    assert_eq!(depot.bus.paused().await.unwrap(), []);
+    assert_eq!(depot.bus.journal(None, 10).await.unwrap(), []);
+    depot
+        .bus
+        .resume(&mails, "bob", "just in case")
+        .await
+        .unwrap();
+    let operators = async |service: &Service| {
+        let journal = service.bus.journal(None, 10).await.unwrap();
+        Vec::from_iter(journal.into_iter().map(|entry| entry.operator))
+    };
+    assert_eq!(operators(shop).await, ["ann"]);
+    assert_eq!(operators(depot).await, ["bob"]);
+    assert_eq!(shop.bus.paused().await.unwrap().len(), 1);
+
+    let paused = shop.start(handlers![confirm]).await;
+    let running = depot.start(handlers![confirm]).await;
+    shop.place(0..5).await;
+    depot.await_mails(0..5).await;
+    assert_eq!(running.health().report().problems, [""; 0]);
+    stop([paused]).await;
+    assert_eq!(shop.mailed_by("mails").await, [0; 0]);
+
+    shop.bus.resume(&mails, "ann", "done").await.unwrap();
+    let resumed = shop.start(handlers![confirm]).await;
+    shop.await_mails(0..5).await;
+    stop([resumed, running]).await;
+}
+
+test_on!(pauses_are_separate: postgres, sqlite);

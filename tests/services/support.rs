@@ -1,0 +1,272 @@
+//! A service with a consumer `mails`, whose effects are rows in the table `mails`.
+
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use outbox::{
+    Bus, Consumer, ConsumerState, Context, HandlerError, IntegrationEvent, JetStream, Running,
+    Runtime, RuntimeError, SeaOrm, StreamSpec, handler,
+};
+use outbox_tests::{Database, NatsServer, TestDatabase, chain, eventually};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};
+use serde::{Deserialize, Serialize};
+
+pub(super) const SOON: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.orders.placed", key = customer)]
+pub(super) struct OrderPlaced {
+    pub(super) number: i64,
+    customer: String,
+}
+
+#[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.invoices.sent")]
+pub(super) struct InvoiceSent {
+    pub(super) number: i64,
+}
+
+#[handler(consumer = "mails")]
+pub(super) async fn confirm(
+    order: OrderPlaced,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    mail(order.number, tx, &cx).await
+}
+
+#[handler(consumer = "mails")]
+pub(super) async fn remind(
+    invoice: InvoiceSent,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    mail(invoice.number, tx, &cx).await
+}
+
+/// Rejects the message while the table `closed` has a row.
+async fn mail(number: i64, tx: &DatabaseTransaction, cx: &Context) -> Result<(), HandlerError> {
+    if count(tx, "closed").await > 0 {
+        return Err(HandlerError::reject("the post office is closed"));
+    }
+    let key = cx.idempotency_key();
+    let (owner, _) = key.split_once(':').unwrap();
+    let sql = format!(
+        "INSERT INTO mails (owner, number, mail_key, place) \
+         SELECT '{owner}', {number}, '{key}', {}",
+        count(tx, &format!("mails WHERE owner = '{owner}'")).await
+    );
+    tx.execute_unprepared(&sql).await?;
+    Ok(())
+}
+
+/// A database with the tables of outbox and of the handlers.
+pub(super) async fn database(kind: Database) -> TestDatabase {
+    let db = kind.fresh().await;
+    for sql in [
+        "CREATE TABLE mails (owner VARCHAR(80) NOT NULL, number BIGINT NOT NULL, \
+         mail_key VARCHAR(200) NOT NULL, place BIGINT NOT NULL)",
+        "CREATE TABLE closed (number BIGINT)",
+    ] {
+        execute(&db.connection, sql).await;
+    }
+    SeaOrm::new(db.connection.clone()).migrate().await.unwrap();
+    db
+}
+
+pub(super) async fn jetstream(nats: &NatsServer, namespace: Option<&str>) -> JetStream {
+    let mut builder = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
+    if let Some(namespace) = namespace {
+        builder = builder.namespace(namespace);
+    }
+    builder.connect(nats.nats().url()).await.unwrap()
+}
+
+pub(super) async fn execute(db: &impl ConnectionTrait, sql: &str) {
+    db.execute_unprepared(sql).await.expect(sql);
+}
+
+/// The first column of a query.
+pub(super) async fn column<T: sea_orm::TryGetable>(db: &impl ConnectionTrait, sql: &str) -> Vec<T> {
+    let statement = Statement::from_string(db.get_database_backend(), sql);
+    let rows = db.query_all_raw(statement).await.expect(sql);
+    let values = rows.iter().map(|row| row.try_get_by_index(0).expect(sql));
+    values.collect()
+}
+
+pub(super) async fn count(db: &impl ConnectionTrait, from: &str) -> i64 {
+    column(db, &format!("SELECT COUNT(*) FROM {from}")).await[0]
+}
+
+/// A service in one database.
+pub(super) struct Service {
+    pub(super) bus: Bus,
+    pub(super) db: DatabaseConnection,
+    /// Without it, the database is the broker.
+    pub(super) nats: Option<JetStream>,
+}
+
+impl Service {
+    pub(super) async fn new(name: &str, db: &TestDatabase, nats: Option<&JetStream>) -> Self {
+        let db = db.connect(5).await;
+        Self {
+            bus: Bus::new(name, db.clone()),
+            db,
+            nats: nats.cloned(),
+        }
+    }
+
+    pub(super) async fn try_start(
+        &self,
+        consumers: impl IntoIterator<Item = Consumer>,
+    ) -> Result<Running, RuntimeError> {
+        let runtime = consumers
+            .into_iter()
+            .fold(self.bus.runtime(), Runtime::consumer);
+        let running = match &self.nats {
+            Some(nats) => runtime.broker(nats.clone()).start().await?,
+            None => runtime.start().await?,
+        };
+        // On a busy machine, `start` returns before its checks have ended.
+        let health = running.health();
+        let started = async {
+            let is_up = async || {
+                let report = health.report();
+                let mut consumers = report.consumers.iter();
+                report.ready && consumers.all(|it| it.paused || it.state == ConsumerState::Running)
+            };
+            eventually("the consumers run", SOON, is_up).await;
+        };
+        tokio::select! {
+            () = started => Ok(running),
+            () = running.stopping() => Err(running.stop().await.unwrap_err()),
+        }
+    }
+
+    pub(super) async fn start(&self, consumer: Consumer) -> Running {
+        let started = self.try_start([consumer]).await;
+        started.unwrap_or_else(|error| panic!("{}", chain(&error)))
+    }
+
+    /// The error of a start that must fail.
+    pub(super) async fn refusal(&self, consumer: Consumer) -> RuntimeError {
+        self.try_start([consumer])
+            .await
+            .expect_err("the start is refused")
+    }
+
+    /// Publishes orders of one customer.
+    pub(super) async fn place(&self, numbers: Range<i64>) {
+        let order = |number| OrderPlaced {
+            number,
+            customer: self.bus.service().to_owned(),
+        };
+        self.publish(&numbers.map(order).collect::<Vec<_>>()).await;
+    }
+
+    pub(super) async fn publish(&self, events: &[impl IntegrationEvent]) {
+        let tx = self.bus.begin().await.unwrap();
+        self.bus.publish_all(&tx, events).await.unwrap();
+        tx.commit().await.unwrap();
+    }
+
+    /// The numbers that a consumer of this service has mailed, in the order of the effects.
+    pub(super) async fn mailed_by(&self, consumer: &str) -> Vec<i64> {
+        let owner = format!("{}.{consumer}", self.bus.service());
+        let sql = format!("SELECT number FROM mails WHERE owner = '{owner}' ORDER BY place");
+        column(&self.db, &sql).await
+    }
+
+    /// Waits until the consumer `mails` has exactly one effect for each of these numbers, and no other.
+    pub(super) async fn await_mails(&self, numbers: impl IntoIterator<Item = i64>) {
+        self.await_mails_of("mails", numbers).await;
+    }
+
+    pub(super) async fn await_mails_of(
+        &self,
+        consumer: &str,
+        numbers: impl IntoIterator<Item = i64>,
+    ) {
+        let expected = Vec::from_iter(BTreeSet::from_iter(numbers));
+        let what = format!("the mails of {}.{consumer}", self.bus.service());
+        eventually(&what, SOON, async || {
+            let mut mailed = self.mailed_by(consumer).await;
+            mailed.sort_unstable();
+            (mailed == expected)
+                .then_some(())
+                .ok_or(format!("{mailed:?}"))
+        })
+        .await;
+    }
+}
+
+/// What two services share.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Sharing {
+    /// Each has its own database.
+    Nats,
+    NatsAndDatabase,
+    /// The database is their broker.
+    Database,
+}
+
+/// The services `shop` and `depot`.
+pub(super) struct Pair {
+    pub(super) shop: Service,
+    pub(super) depot: Service,
+    _servers: (TestDatabase, Option<TestDatabase>, Option<NatsServer>),
+}
+
+impl Pair {
+    pub(super) async fn new(kind: Database, sharing: Sharing) -> Self {
+        let first = database(kind).await;
+        let (mut second, mut server, mut nats) = (None, None, None);
+        if matches!(sharing, Sharing::Nats) {
+            second = Some(database(kind).await);
+        }
+        if !matches!(sharing, Sharing::Database) {
+            nats = Some(jetstream(server.insert(NatsServer::start().await), None).await);
+        }
+        Self {
+            shop: Service::new("shop", &first, nats.as_ref()).await,
+            depot: Service::new("depot", second.as_ref().unwrap_or(&first), nats.as_ref()).await,
+            _servers: (first, second, server),
+        }
+    }
+}
+
+/// Stops gracefully, so that no handler runs afterwards.
+pub(super) async fn stop(runtimes: impl IntoIterator<Item = Running>) {
+    for running in runtimes {
+        running.stop().await.unwrap();
+    }
+}
+
+/// Makes tests of `async fn name(kind: Database, sharing: Sharing)`: with NATS on PostgreSQL, and with the broker in each of
+/// these databases.
+macro_rules! test_sharing {
+    ($name:ident: $($kind:ident),+) => {
+        mod $name {
+            use outbox_tests::{Database, test_on};
+
+            use crate::services::support::Sharing;
+
+            async fn two_databases_on_nats(kind: Database) {
+                super::$name(kind, Sharing::Nats).await;
+            }
+
+            async fn one_database_on_nats(kind: Database) {
+                super::$name(kind, Sharing::NatsAndDatabase).await;
+            }
+
+            async fn one_database(kind: Database) {
+                super::$name(kind, Sharing::Database).await;
+            }
+
+            test_on!(two_databases_on_nats: postgres);
+            test_on!(one_database_on_nats: postgres);
+            test_on!(one_database: $($kind),+);
+        }
+    };
+}
+
+pub(super) use test_sharing;
