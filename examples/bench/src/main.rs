@@ -3,6 +3,7 @@
 //! `cargo run --release -p outbox-bench -- --help` says how. Ratios are what counts: database, broker
 //! and framework share one machine, and what a figure is compared with was measured in the same round.
 
+mod backfill;
 mod baseline;
 mod consume;
 mod drain;
@@ -38,7 +39,7 @@ outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--r
              [--peers PROGRAM] [--baseline PROGRAM] [--json FILE] [--plot FILE]
 
 Scenarios, all by default: publish drain growth consume queue ordered latency processes replication steady
-           modes idle operators traces
+           modes backfill idle operators traces
            for a profiler: relay (nothing but drains), handler (nothing but handlers)
 --database  where the tables are; may be given several times (default: postgres)
 --rounds    how often each thing is measured (default: 7)
@@ -188,6 +189,9 @@ async fn run(plan: &Plan) -> Outcome<Report> {
         }
         if plan.wants("steady") {
             steady::measure(&world, plan, &mut report).await?;
+        }
+        if plan.wants("backfill") {
+            backfill::measure(&world, plan, &mut report).await?;
         }
         if plan.wants("idle") {
             idle::measure(&world, &mut report).await?;
