@@ -155,7 +155,7 @@ async fn needed_for<B: Broker>(
     Some(needed)
 }
 
-/// Warns of each consumer whose inbox forgets a message before its stream does. An unavailable broker is asked again,
+/// Warns if a consumer's stream keeps messages for longer than its inbox does. An unavailable broker is asked again,
 /// since the warning must not depend on the moment of the start.
 pub(super) async fn check_retention<B: Broker>(
     broker: B,

@@ -98,7 +98,7 @@ fn log(error: &DialError, logged: &mut Option<(String, Instant)>) {
     }
 }
 
-/// Serves one connection until its end; `true` if nobody needs the client any more.
+/// Serves one connection until it ends. Returns `true` if the client is no longer used.
 async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
     let Connected {
         connection,

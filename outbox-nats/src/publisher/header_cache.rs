@@ -137,7 +137,7 @@ mod tests {
         all.collect()
     }
 
-    /// Whatever was filled before: the same as without templates.
+    /// Earlier messages do not change the result: it is the same as without templates.
     #[test]
     fn a_template_changes_nothing() {
         let cache = HeaderCache::default();

@@ -49,7 +49,7 @@ impl JournalStore for SeaOrm {
             short(reason, 10_000),
         ];
         self.execute(WRITE, self.sql(&sql, values)).await?;
-        // If somebody writes the same at the same moment, both can use the later entry.
+        // If two processes write equal entries at the same time, both can use the later one.
         let sql = format!(
             "SELECT MAX(id) AS id FROM {journal} WHERE action = ? AND subject = ? AND operator = ? AND {}",
             self.service.owns("service")

@@ -20,7 +20,7 @@ pub(super) struct Stream {
 /// Begins a transaction that has locked the stream. Meanwhile no message is stored or pruned, and no queue changes its
 /// subjects.
 ///
-/// The first call creates the stream's row. So does a call after somebody has deleted it.
+/// Creates the stream's row if it is missing.
 pub(super) async fn lock<'a>(
     store: &'a SeaOrm,
     operation: &'static str,
