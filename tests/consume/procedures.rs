@@ -1,11 +1,9 @@
 //! An ordered consumer keeps its order through the procedures of the documentation, and reports what a plain one reports.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use outbox::{DeadKeyPolicy, Running};
-use outbox_core::store::LeaseStore;
-use outbox_tests::{Database, eventually, test_on};
-use uuid::Uuid;
+use outbox_tests::{Database, eventually};
 
 use super::{
     cell::{Broker, Cell, Mode},
@@ -14,18 +12,19 @@ use super::{
 };
 use crate::guarantees::shop::DEADLINE;
 
-async fn on_nats(database: Database) -> World {
+async fn on_nats(mode: Mode) -> World {
     World::open(Cell {
         broker: Broker::JetStream,
-        mode: Mode::Ordered,
-        database,
+        mode,
+        database: Database::Postgres,
     })
     .await
 }
 
 /// The runtime `rest` is slower than the relay, because its first transfer waits for the lease of a killed process.
-async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database) {
-    let world = on_nats(database).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn the_change_from_nats_to_the_database_keeps_the_order() {
+    let world = on_nats(Mode::Ordered).await;
     world.publish(&of_one_key(1..=3)).await;
     let tx = world.bus.begin().await.unwrap();
     world
@@ -34,11 +33,11 @@ async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database
         .await
         .unwrap();
     tx.commit().await.unwrap();
-    let (hour, store) = (Duration::from_secs(3600), world.bus.store());
-    let killed = store.acquire("default", Uuid::now_v7(), hour);
-    assert!(killed.await.unwrap());
     world
-        .run("UPDATE outbox_lease SET name = 'transfer shop.worker' WHERE name = 'default'")
+        .run(
+            "INSERT INTO outbox_lease (name, owner, leased_until, lease_ms) \
+             VALUES ('transfer shop.worker', gen_random_uuid(), now() + INTERVAL '1 hour', 3600000)",
+        )
         .await;
 
     let rest = world.start().await;
@@ -54,7 +53,7 @@ async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database
         .await;
     eventually("the effects", DEADLINE, async || {
         // The relay's held events become due by the test's clock.
-        world.advance(Duration::from_millis(20)).await;
+        world.advance(std::time::Duration::from_millis(20)).await;
         world.count("effects").await == 6
     })
     .await;
@@ -63,16 +62,15 @@ async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database
     running.stop().await.unwrap();
 }
 
-test_on!(the_change_from_nats_to_the_database_keeps_the_order: postgres, mariadb, mysql, sqlite);
-
 /// After a failover of the database, the runbook deletes the durable. The operator can discard before that, or afterwards.
-async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(database: Database) {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again() {
     for (policy, discards_first) in [
         (DeadKeyPolicy::Block, true),
         (DeadKeyPolicy::Block, false),
         (DeadKeyPolicy::default(), true),
     ] {
-        let world = on_nats(database).await;
+        let world = on_nats(Mode::Ordered).await;
         let start = || world.start_consumer(Mode::Ordered.consumer().on_dead_event(policy));
         let mut jobs = of_one_key(1..=3);
         jobs[0].steps.push(Step::Reject);
@@ -110,8 +108,6 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(databas
     }
 }
 
-test_on!(a_discarded_message_has_no_effect_when_the_stream_is_read_again: postgres, mariadb, mysql, sqlite);
-
 async fn until_blocked_or_settled(world: &World) {
     world
         .until("the end of the delivery", async || {
@@ -132,7 +128,7 @@ async fn until_problem(running: &Running, text: &str) {
 /// Only one of the ordered processes has the lease of the transfer.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_process_of_a_consumer_reports_a_lost_broker() {
-    let world = on_nats(Database::Postgres).await;
+    let world = on_nats(Mode::Ordered).await;
     let plain = world
         .start_consumer(Mode::Plain.consumer().named("plain"))
         .await;

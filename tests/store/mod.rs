@@ -11,7 +11,6 @@ mod insert;
 mod lease;
 mod migrate;
 mod packets;
-mod pages;
 mod pools;
 mod queues;
 mod read;

@@ -267,7 +267,6 @@ async fn acquire<S: RelayStore, B: PublishingBroker>(
             owner,
             length,
             per_minute: 0,
-            first_seq: 0,
         };
         (lease, acquired)
     }))

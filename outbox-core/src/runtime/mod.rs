@@ -2,7 +2,6 @@
 
 mod backlog;
 mod conflict;
-mod copy;
 mod health;
 mod operators;
 mod registration;

@@ -6,9 +6,8 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::{
-    Health, RuntimeError,
+    Health,
     conflict::{self, BrokerConflict},
-    copy::find_foreign_reader,
 };
 use crate::{
     broker::Broker,
@@ -44,16 +43,8 @@ impl<S: ProcessStore> Registration<S> {
     }
 
     /// Writes the entry, and then reads the others. Of two runtimes that start together, at least one sees the other.
-    /// Returns the reason if the runtime must not start.
-    pub(super) async fn register(
-        &self,
-        broker: &impl Broker,
-    ) -> Result<Option<RuntimeError>, StoreError> {
-        let (store, service) = (self.bus.store(), self.bus.service());
-        if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
-            return Ok(Some(error.into()));
-        }
-        Ok(self.conflict(&self.heartbeat(None).await?).map(Into::into))
+    pub(super) async fn register(&self) -> Result<Option<BrokerConflict>, StoreError> {
+        Ok(self.conflict(&self.heartbeat(None).await?))
     }
 
     /// Deletes the entry after a refused start, so that it does not count as the service's latest one.

@@ -118,8 +118,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let requests = Requests::default();
         let pauses = requests.pauses.clone();
         let database = self.health.database();
-        let broker = store.ordered(self.broker.clone());
-        if !wait_for_database(store, &broker, &requests, &registration, database, shutdown).await? {
+        if !wait_for_database(store, &requests, &registration, database, shutdown).await? {
             return Ok(Stopped {
                 abandoned: 0,
                 relay_released: true,
@@ -147,6 +146,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             .filter(|(built, _)| built.settings.with_inbox)
             .map(|(built, _)| built.settings.spec())
             .collect();
+        let broker = store.ordered(self.broker.clone());
         background.spawn(
             registration
                 .clone()
@@ -274,7 +274,6 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
 /// Checks the tables and registers the runtime. Waits for an unavailable database. `false` if the runtime is to stop meanwhile.
 async fn wait_for_database<S: AdminStore>(
     store: &S,
-    broker: &impl Broker,
     requests: &Requests,
     registration: &Registration<S>,
     database: &DatabaseWatch,
@@ -288,7 +287,7 @@ async fn wait_for_database<S: AdminStore>(
             store.check_schema().await?;
             // Before anything starts that may be paused.
             requests.read(store).await?;
-            registration.register(broker).await
+            registration.register().await
         };
         let checked = tokio::select! {
             checked = checking => checked,
@@ -296,14 +295,14 @@ async fn wait_for_database<S: AdminStore>(
             () = shutdown.cancelled() => return Ok(false),
         };
         match checked {
-            Ok(refusal) => {
+            Ok(conflict) => {
                 outage.worked("start");
                 database.up();
-                let Some(refusal) = refusal else {
+                let Some(conflict) = conflict else {
                     return Ok(true);
                 };
                 registration.withdraw().await;
-                return Err(refusal);
+                return Err(conflict.into());
             }
             Err(error)
                 if matches!(

@@ -455,7 +455,6 @@ fn engine(
         owner: Uuid::nil(),
         length: Duration::from_secs(10),
         per_minute: 0,
-        first_seq: 0,
     };
     Engine::new(
         Parts {
