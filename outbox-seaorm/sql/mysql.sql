@@ -59,6 +59,7 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     target VARCHAR(64) NOT NULL,
     seq BIGINT,
     reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    blocks_key INT NOT NULL,
     due_at DATETIME(6) NOT NULL,
     attempts INT NOT NULL,
     first_error TEXT,
@@ -76,10 +77,11 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     occurred_at DATETIME(6) NOT NULL,
     service VARCHAR(64),
     KEY `outbox_held_due` (target, reason, due_at),
-    KEY `outbox_held_key` (target, ordering_key, seq)
+    KEY `outbox_held_key` (target, blocks_key, ordering_key, seq),
+    KEY `outbox_held_dead` (target, reason, service, id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.id, t.target, t.seq, t.reason, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_held', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -115,10 +117,11 @@ CREATE TABLE IF NOT EXISTS `outbox_lease` (
     holder VARCHAR(255),
     taken_at DATETIME(6),
     per_minute BIGINT NOT NULL DEFAULT 0,
+    first_seq BIGINT NOT NULL DEFAULT 0,
     times_caught_up BIGINT NOT NULL DEFAULT 0
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.times_caught_up FROM `outbox_lease` AS t WHERE 1 = 0;
+SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.first_seq, t.times_caught_up FROM `outbox_lease` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_lease', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_lease' AND version = 1);
 

@@ -62,6 +62,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     target TEXT COLLATE "C" NOT NULL,
     seq BIGINT,
     reason TEXT COLLATE "C" NOT NULL,
+    blocks_key INTEGER NOT NULL,
     due_at TIMESTAMPTZ(6) NOT NULL,
     attempts INTEGER NOT NULL,
     first_error TEXT,
@@ -79,11 +80,13 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     service TEXT COLLATE "C"
 );
 
-SELECT t.id, t.target, t.seq, t.reason, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, due_at);
 
-CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, ordering_key, seq);
+CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, blocks_key, ordering_key, seq);
+
+CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, reason, service, id) WHERE reason = 'dead';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -119,10 +122,11 @@ CREATE TABLE IF NOT EXISTS "outbox_lease" (
     holder TEXT COLLATE "C",
     taken_at TIMESTAMPTZ(6),
     per_minute BIGINT NOT NULL DEFAULT 0,
+    first_seq BIGINT NOT NULL DEFAULT 0,
     times_caught_up BIGINT NOT NULL DEFAULT 0
 );
 
-SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.times_caught_up FROM "outbox_lease" AS t WHERE 1 = 0;
+SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.first_seq, t.times_caught_up FROM "outbox_lease" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_lease', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_lease' AND version = 1);
 

@@ -1,9 +1,11 @@
 //! An ordered consumer keeps its order through the procedures of the documentation, and reports what a plain one reports.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use outbox::{DeadKeyPolicy, Running};
-use outbox_tests::{Database, eventually};
+use outbox_core::store::LeaseStore;
+use outbox_tests::{Database, eventually, test_on};
+use uuid::Uuid;
 
 use super::{
     cell::{Broker, Cell, Mode},
@@ -12,19 +14,18 @@ use super::{
 };
 use crate::guarantees::shop::DEADLINE;
 
-async fn on_nats(mode: Mode) -> World {
+async fn on_nats(database: Database) -> World {
     World::open(Cell {
         broker: Broker::JetStream,
-        mode,
-        database: Database::Postgres,
+        mode: Mode::Ordered,
+        database,
     })
     .await
 }
 
 /// The runtime `rest` is slower than the relay, because its first transfer waits for the lease of a killed process.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_change_from_nats_to_the_database_keeps_the_order() {
-    let world = on_nats(Mode::Ordered).await;
+async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database) {
+    let world = on_nats(database).await;
     world.publish(&of_one_key(1..=3)).await;
     let tx = world.bus.begin().await.unwrap();
     world
@@ -33,11 +34,11 @@ async fn the_change_from_nats_to_the_database_keeps_the_order() {
         .await
         .unwrap();
     tx.commit().await.unwrap();
+    let (hour, store) = (Duration::from_secs(3600), world.bus.store());
+    let killed = store.acquire("default", Uuid::now_v7(), hour);
+    assert!(killed.await.unwrap());
     world
-        .run(
-            "INSERT INTO outbox_lease (name, owner, leased_until, lease_ms) \
-             VALUES ('transfer shop.worker', gen_random_uuid(), now() + INTERVAL '1 hour', 3600000)",
-        )
+        .run("UPDATE outbox_lease SET name = 'transfer shop.worker' WHERE name = 'default'")
         .await;
 
     let rest = world.start().await;
@@ -53,7 +54,7 @@ async fn the_change_from_nats_to_the_database_keeps_the_order() {
         .await;
     eventually("the effects", DEADLINE, async || {
         // The relay's held events become due by the test's clock.
-        world.advance(std::time::Duration::from_millis(20)).await;
+        world.advance(Duration::from_millis(20)).await;
         world.count("effects").await == 6
     })
     .await;
@@ -62,15 +63,16 @@ async fn the_change_from_nats_to_the_database_keeps_the_order() {
     running.stop().await.unwrap();
 }
 
+test_on!(the_change_from_nats_to_the_database_keeps_the_order: postgres, mariadb, mysql, sqlite);
+
 /// After a failover of the database, the runbook deletes the durable. The operator can discard before that, or afterwards.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again() {
+async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(database: Database) {
     for (policy, discards_first) in [
         (DeadKeyPolicy::Block, true),
         (DeadKeyPolicy::Block, false),
         (DeadKeyPolicy::default(), true),
     ] {
-        let world = on_nats(Mode::Ordered).await;
+        let world = on_nats(database).await;
         let start = || world.start_consumer(Mode::Ordered.consumer().on_dead_event(policy));
         let mut jobs = of_one_key(1..=3);
         jobs[0].steps.push(Step::Reject);
@@ -108,6 +110,8 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again() {
     }
 }
 
+test_on!(a_discarded_message_has_no_effect_when_the_stream_is_read_again: postgres, mariadb, mysql, sqlite);
+
 async fn until_blocked_or_settled(world: &World) {
     world
         .until("the end of the delivery", async || {
@@ -128,7 +132,7 @@ async fn until_problem(running: &Running, text: &str) {
 /// Only one of the ordered processes has the lease of the transfer.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_process_of_a_consumer_reports_a_lost_broker() {
-    let world = on_nats(Mode::Ordered).await;
+    let world = on_nats(Database::Postgres).await;
     let plain = world
         .start_consumer(Mode::Plain.consumer().named("plain"))
         .await;

@@ -118,6 +118,37 @@ async fn a_copy_of_the_database_is_refused_until_it_takes_over() {
     assert_eq!(count(&shop.db, "mails").await, 20);
 }
 
+/// A SQLite file of the same name in another folder stands for a database of the same name on another server.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_with_the_same_name_is_refused_while_the_original_runs() {
+    let server = NatsServer::start().await;
+    let nats = jetstream(&server, None).await;
+    let original = database(Database::Sqlite).await;
+    let shop = Service::new("shop", &original, Some(&nats)).await;
+    let running = shop.start(handlers![confirm]).await;
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder
+        .path()
+        .join(name_of(&original).split('?').next().unwrap());
+    execute(&shop.db, &format!("VACUUM INTO '{}'", file.display())).await;
+    let copy = TestDatabase::on(Database::Sqlite, format!("sqlite://{}", file.display())).await;
+    let an_hour_later = "UPDATE outbox_process SET heartbeat_at = heartbeat_at - 3600000000";
+    execute(&copy.connection, an_hour_later).await;
+    let staging = Service::new("shop", &copy, Some(&jetstream(&server, None).await)).await;
+    let error = chain(&staging.refusal(handlers![confirm]).await);
+    assert!(error.contains("probably a copy"), "{error}");
+    shop.place(0..10).await;
+    shop.await_mails(0..10).await;
+    stop([running]).await;
+
+    // As after a failover, or a move to another server.
+    let running = staging.start(handlers![confirm]).await;
+    staging.place(10..20).await;
+    staging.await_mails(10..20).await;
+    stop([running]).await;
+}
+
 /// Two databases of the service `shop` publish 100 events each.
 async fn assert_separate(namespaces: [Option<&str>; 2]) {
     let server = NatsServer::start().await;

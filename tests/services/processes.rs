@@ -3,9 +3,23 @@
 use outbox::{Bus, JetStream, StreamSpec, handlers};
 use outbox_tests::{Database, NatsConfig, NatsServer, connect, eventually};
 
-use super::support::{SOON, Service, column, confirm, database, execute, stop};
+use super::support::{SOON, Service, column, confirm, count, database, execute, stop};
 
 const PASSWORD: &str = "hunter2-secret";
+
+/// Counts of the backlog skip the rows below this number.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_records_where_its_deleted_rows_end() {
+    let db = database(Database::Postgres).await;
+    let shop = Service::new("shop", &db, None).await;
+    let running = shop.start(handlers![confirm]).await;
+    shop.place(0..10).await;
+    eventually("the first number", SOON, async || {
+        count(&shop.db, "outbox_lease WHERE first_seq = 11").await == 1
+    })
+    .await;
+    stop([running]).await;
+}
 
 /// Waits for one heartbeat, which comes after 20 seconds.
 #[tokio::test(flavor = "multi_thread")]

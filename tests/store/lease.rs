@@ -27,7 +27,7 @@ on_every_database! {
                 taken.extend(task.await.expect("a task"));
             }
             assert_eq!(taken.len(), 1, "round {round}");
-            store.release(&Lease { target: TARGET.to_owned(), owner: taken[0], length: LENGTH, per_minute: 0 }).await.expect("release");
+            store.release(&Lease { target: TARGET.to_owned(), owner: taken[0], length: LENGTH, per_minute: 0, first_seq: 0 }).await.expect("release");
         }
     }
 

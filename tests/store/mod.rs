@@ -11,6 +11,7 @@ mod insert;
 mod lease;
 mod migrate;
 mod packets;
+mod pages;
 mod pools;
 mod queues;
 mod read;

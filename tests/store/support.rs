@@ -190,6 +190,7 @@ pub async fn lease(store: &SeaOrm) -> Lease {
         owner,
         length,
         per_minute: 0,
+        first_seq: 0,
     }
 }
 

@@ -267,6 +267,7 @@ async fn acquire<S: RelayStore, B: PublishingBroker>(
             owner,
             length,
             per_minute: 0,
+            first_seq: 0,
         };
         (lease, acquired)
     }))

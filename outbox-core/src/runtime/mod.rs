@@ -2,6 +2,7 @@
 
 mod backlog;
 mod conflict;
+mod copy;
 mod health;
 mod operators;
 mod registration;

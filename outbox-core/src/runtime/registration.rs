@@ -6,8 +6,9 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::{
-    Health,
+    Health, RuntimeError,
     conflict::{self, BrokerConflict},
+    copy::find_foreign_reader,
 };
 use crate::{
     broker::Broker,
@@ -43,8 +44,16 @@ impl<S: ProcessStore> Registration<S> {
     }
 
     /// Writes the entry, and then reads the others. Of two runtimes that start together, at least one sees the other.
-    pub(super) async fn register(&self) -> Result<Option<BrokerConflict>, StoreError> {
-        Ok(self.conflict(&self.heartbeat(None).await?))
+    /// Returns the reason if the runtime must not start.
+    pub(super) async fn register(
+        &self,
+        broker: &impl Broker,
+    ) -> Result<Option<RuntimeError>, StoreError> {
+        let (store, service) = (self.bus.store(), self.bus.service());
+        if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
+            return Ok(Some(error.into()));
+        }
+        Ok(self.conflict(&self.heartbeat(None).await?).map(Into::into))
     }
 
     /// Deletes the entry after a refused start, so that it does not count as the service's latest one.

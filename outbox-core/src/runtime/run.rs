@@ -118,7 +118,8 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let requests = Requests::default();
         let pauses = requests.pauses.clone();
         let database = self.health.database();
-        if !wait_for_database(store, &requests, &registration, database, shutdown).await? {
+        let broker = store.ordered(self.broker.clone());
+        if !wait_for_database(store, &broker, &requests, &registration, database, shutdown).await? {
             return Ok(Stopped {
                 abandoned: 0,
                 relay_released: true,
@@ -146,7 +147,6 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             .filter(|(built, _)| built.settings.with_inbox)
             .map(|(built, _)| built.settings.spec())
             .collect();
-        let broker = store.ordered(self.broker.clone());
         background.spawn(
             registration
                 .clone()
@@ -274,6 +274,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
 /// Checks the tables and registers the runtime. Waits for an unavailable database. `false` if the runtime is to stop meanwhile.
 async fn wait_for_database<S: AdminStore>(
     store: &S,
+    broker: &impl Broker,
     requests: &Requests,
     registration: &Registration<S>,
     database: &DatabaseWatch,
@@ -287,7 +288,7 @@ async fn wait_for_database<S: AdminStore>(
             store.check_schema().await?;
             // Before anything starts that may be paused.
             requests.read(store).await?;
-            registration.register().await
+            registration.register(broker).await
         };
         let checked = tokio::select! {
             checked = checking => checked,
@@ -295,14 +296,14 @@ async fn wait_for_database<S: AdminStore>(
             () = shutdown.cancelled() => return Ok(false),
         };
         match checked {
-            Ok(conflict) => {
+            Ok(refusal) => {
                 outage.worked("start");
                 database.up();
-                let Some(conflict) = conflict else {
+                let Some(refusal) = refusal else {
                     return Ok(true);
                 };
                 registration.withdraw().await;
-                return Err(conflict.into());
+                return Err(refusal);
             }
             Err(error)
                 if matches!(

@@ -19,6 +19,8 @@ pub struct Lease {
     pub length: Duration,
     /// How many events the relay published in the last minute. A renewal stores it for operators.
     pub per_minute: u32,
+    /// The relay knows of no row below this number. A renewal stores it, so that counts of the outbox skip deleted rows.
+    pub first_seq: i64,
 }
 
 /// Chooses one relay per outbox, by a lease in the database.

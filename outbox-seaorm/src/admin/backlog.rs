@@ -21,37 +21,46 @@ pub(super) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
     let age = |time| format!("{} - {}", dialect.micros(&now), dialect.micros(time));
     let limit = Backlog::COUNT_LIMIT;
 
-    // The outbox is counted from the highest number down: below the first row lie deleted rows, as long as a snapshot needs
-    // them. It is ordered by number, and its first row is about its oldest one.
+    let leader =
+        format!("FROM {lease} WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}");
+
+    // Deleted rows stay in the table as long as a snapshot needs them. The leader knows where they end. The outbox is
+    // ordered by number, and its first row is about its oldest one.
+    let waiting =
+        format!("FROM {table} WHERE seq >= COALESCE((SELECT first_seq {leader}), 0) ORDER BY seq");
+    // With only `seq` selected, MySQL scans the whole primary key if its statistics say that the table is empty.
     let mut parts = vec![format!(
-        "SELECT 'outbox' AS name, \
-         (SELECT COUNT(*) FROM (SELECT seq FROM {table} ORDER BY seq DESC LIMIT {limit}) AS w) AS number, \
-         (SELECT {} FROM {table} ORDER BY seq LIMIT 1) AS age, '' AS holder",
+        "SELECT 'outbox' AS name, (SELECT COUNT(*) FROM (SELECT seq, attempts {waiting} LIMIT {limit}) AS w) AS number, \
+         (SELECT {} {waiting} LIMIT 1) AS age, '' AS holder",
         age("occurred_at")
     )];
-    parts.extend(HeldReason::ALL.map(|reason| {
+    for reason in HeldReason::ALL {
         let since = match reason {
             HeldReason::Scheduled => "due_at",
             _ => "occurred_at",
         };
-        // The other events concern all services, since they wait for the same relay.
-        let own = match reason {
-            HeldReason::Dead => format!(" AND {}", store.service.sees("service")),
-            _ => String::new(),
+        // Only dead events concern one service. The others wait for the relay that all services share.
+        let selections = match (reason, store.service.name()) {
+            (HeldReason::Dead, Some(_)) => vec![
+                format!("AND {} ORDER BY service, id", store.service.owns("service")),
+                "AND service IS NULL ORDER BY service, id".to_owned(),
+            ],
+            _ => vec!["ORDER BY due_at".to_owned()],
         };
-        format!(
-            "SELECT '{reason}', COUNT(*), {}, '' FROM (\
-               SELECT {since} AS since FROM {held} WHERE target = ? AND reason = '{reason}'{own} ORDER BY due_at LIMIT {limit}\
-             ) AS w",
-            age("MIN(since)")
-        )
-    }));
+        parts.extend(selections.into_iter().map(|selection| {
+            format!(
+                "SELECT '{reason}', COUNT(*), {}, '' FROM (\
+                   SELECT {since} AS since FROM {held} WHERE target = ? AND reason = '{reason}' {selection} LIMIT {limit}\
+                 ) AS w",
+                age("MIN(since)")
+            )
+        }));
+    }
     parts.push(format!(
-        "SELECT 'relay', per_minute, {}, COALESCE(holder, '') FROM {lease} \
-         WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}",
+        "SELECT 'relay', per_minute, {}, COALESCE(holder, '') {leader}",
         dialect.micros(&format!("COALESCE(taken_at, {now})"))
     ));
-    let values = vec![target.into(); parts.len() - 1];
+    let values = vec![target.into(); parts.len() + 1];
     let statement = store.sql(&parts.join(" UNION ALL "), values);
     let found = store.fetch(BACKLOG, statement, |row| {
         let (name, number) = (row.get::<String>("name")?, row.get::<u64>("number")?);
@@ -77,7 +86,10 @@ pub(super) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
                 continue;
             }
             (_, Ok(reason)) if number > 0 => {
-                backlog.held.push((reason, number));
+                match backlog.held.iter_mut().find(|held| held.0 == reason) {
+                    Some((_, sum)) => *sum = (*sum + number).min(limit),
+                    None => backlog.held.push((reason, number)),
+                }
                 // A scheduled row counts as waiting only when it is due.
                 age = age.filter(|age| match reason {
                     HeldReason::Scheduled => *age >= 0,

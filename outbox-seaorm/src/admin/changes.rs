@@ -34,7 +34,6 @@ pub(super) async fn replay_dead(store: &SeaOrm, target: &str, id: i64) -> Result
     Ok(done.rows_affected() == 1)
 }
 
-/// Later rows of its key wait only for a dead row that has a number.
 pub(super) async fn release_dead(
     store: &SeaOrm,
     target: &str,
@@ -42,7 +41,7 @@ pub(super) async fn release_dead(
 ) -> Result<bool, StoreError> {
     let own = own_row(store);
     let sql = format!(
-        "UPDATE {} SET seq = NULL, changed_at = {} WHERE {own} AND reason = 'dead' AND seq IS NOT NULL",
+        "UPDATE {} SET blocks_key = 0, changed_at = {} WHERE {own} AND reason = 'dead' AND blocks_key = 1",
         store.tables().held,
         store.now()
     );

@@ -143,8 +143,9 @@ pub(super) async fn with_key(
            SELECT message_id, event_type, occurred_at, ordering_key, service FROM {outbox} ORDER BY seq LIMIT 100000\
          ) AS w WHERE {wanted}"
     );
-    let in_held =
-        format!("SELECT {columns}, reason FROM {held} WHERE target = ? AND {wanted} LIMIT 1000");
+    let in_held = format!(
+        "SELECT {columns}, reason FROM {held} WHERE target = ? AND blocks_key IN (0, 1) AND {wanted} LIMIT 1000"
+    );
     let mut found = Vec::new();
     for statement in [
         store.sql(&in_outbox, vec![key.into()]),

@@ -206,5 +206,6 @@ async fn take_lease(store: &SeaOrm, queue: &str) -> Result<Lease, StoreError> {
         owner,
         length: LEASE,
         per_minute: 0,
+        first_seq: 0,
     })
 }

@@ -21,7 +21,8 @@ const NEXT_DUE: &str = "read when the next held row is due";
 fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
-        "h.seq, h.{}, {}, h.id, h.reason, h.attempts, {} - {}, h.first_error, h.last_error, {}, {}",
+        "h.seq, h.{}, {} AS occurred_micros, h.id, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
+         h.last_error, {} AS held_micros, {} AS changed_micros",
         MESSAGE.replace(", ", ", h."),
         dialect.micros("h.occurred_at"),
         dialect.micros("h.due_at"),
@@ -46,7 +47,7 @@ pub(crate) async fn held(
     } else if filter.reasons == [HeldReason::Scheduled] {
         "due_at, id"
     } else {
-        "CASE WHEN seq IS NULL THEN 1 ELSE 0 END, seq, due_at, id"
+        "blocks_key DESC, seq, due_at, id"
     };
     let mut condition = format!("target = ? AND {}", store.service.sees("service"));
     let mut values: Vec<Value> = vec![target.into()];
@@ -71,8 +72,7 @@ pub(crate) async fn held(
     );
     values.push(i64::from(filter.limit).into());
     values.push(i64::try_from(filter.max_bytes).unwrap_or(i64::MAX).into());
-    let rows = store.query(LIST, store.sql(&sql, values)).await?;
-    Ok(rows.iter().map(rows::held).collect())
+    store.fetch(LIST, store.sql(&sql, values), rows::held).await
 }
 
 pub(crate) async fn row(
@@ -86,10 +86,8 @@ pub(crate) async fn row(
         store.tables().held,
         store.service.sees("h.service")
     );
-    let rows = store
-        .query(LIST, store.sql(&sql, vec![id.into(), target.into()]))
-        .await?;
-    Ok(rows.first().map(rows::held))
+    let statement = store.sql(&sql, vec![id.into(), target.into()]);
+    store.fetch_one(LIST, statement, rows::held).await
 }
 
 pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Duration>, StoreError> {

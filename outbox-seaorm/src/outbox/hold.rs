@@ -72,16 +72,15 @@ fn copy(
         number(|row| i64::from(row.attempts).min(i32::MAX.into())),
         text(|row| clip(row.error.as_deref()).unwrap_or_default()),
     ]);
-    // Later rows of its key wait for a row as long as it has a number.
-    let seq = if dead_blocks {
-        "t.seq"
+    let blocks_key = if dead_blocks {
+        "1"
     } else {
-        "CASE WHEN r.c = 'dead' THEN NULL ELSE t.seq END"
+        "CASE WHEN r.c = 'dead' THEN 0 ELSE 1 END"
     };
     let sql = format!(
-        "INSERT INTO {held} (target, seq, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
+        "INSERT INTO {held} (target, seq, blocks_key, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
-         SELECT ?, {seq}, t.{message}, t.occurred_at, t.service, r.c, {due_at}, r.e, \
+         SELECT ?, t.seq, {blocks_key}, t.{message}, t.occurred_at, t.service, r.c, {due_at}, r.e, \
          COALESCE(t.first_error, NULLIF(r.f, '')), COALESCE(NULLIF(r.f, ''), t.first_error), {now}, {now} \
          FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b ORDER BY r.a",
         message = MESSAGE.replace(", ", ", t."),

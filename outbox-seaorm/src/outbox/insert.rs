@@ -84,13 +84,14 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
 }
 
 /// What a row of the held table has besides the message.
-fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 6] {
+fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7] {
     let now = store.now();
     let delay = |row: &&OutboxRecord| duration_micros(row.delay.unwrap_or_default());
     let delays = Items::Numbers(rows.iter().map(delay).collect());
     [
         Column::new("target", Items::Texts(vec![target.to_owned(); rows.len()])),
         Column::constant("reason", "'scheduled'"),
+        Column::constant("blocks_key", "0"),
         Column::with("due_at", store.later(), delays),
         Column::constant("attempts", "0"),
         Column::constant("held_at", now.as_str()),

@@ -63,8 +63,8 @@ pub(crate) async fn acquire(
     let until = store.later();
     // These statements may run twice if a connection is lost.
     let sql = format!(
-        "UPDATE {lease} SET owner = ?, leased_until = {until}, lease_ms = ?, holder = ?, taken_at = {now}, per_minute = 0 \
-         WHERE name = ? AND ({free} OR owner = ?)"
+        "UPDATE {lease} SET owner = ?, leased_until = {until}, lease_ms = ?, holder = ?, taken_at = {now}, per_minute = 0, \
+         first_seq = 0 WHERE name = ? AND ({free} OR owner = ?)"
     );
     let values = vec![
         owner.into(),
@@ -83,13 +83,15 @@ pub(crate) async fn acquire(
 /// `caught_up` counts that the source of a transfer had no more messages.
 pub(super) fn renewal(store: &SeaOrm, lease: &Lease, caught_up: bool) -> Statement {
     let sql = format!(
-        "UPDATE {} SET leased_until = {}, per_minute = ?, times_caught_up = times_caught_up + ? WHERE name = ? AND owner = ?",
+        "UPDATE {} SET leased_until = {}, per_minute = ?, first_seq = ?, times_caught_up = times_caught_up + ? \
+         WHERE name = ? AND owner = ?",
         store.tables().lease,
         store.later()
     );
     let values = vec![
         duration_micros(lease.length).into(),
         i64::from(lease.per_minute).into(),
+        lease.first_seq.into(),
         i64::from(caught_up).into(),
         lease.target.as_str().into(),
         lease.owner.into(),

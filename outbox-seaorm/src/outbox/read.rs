@@ -6,7 +6,7 @@ use outbox_core::{
 };
 
 use super::rows;
-use crate::SeaOrm;
+use crate::{SeaOrm, db::rows::Row};
 
 const READ: &str = "read the outbox";
 const SETTLE: &str = "delete published rows";
@@ -22,7 +22,7 @@ pub(crate) async fn select(
     }
     let statement = store.dialect().read(store.outbox(target, READ)?, query);
     let rows = store.query(READ, statement).await?;
-    let mut rows: Vec<_> = rows.iter().map(rows::outbox).collect();
+    let mut rows: Vec<_> = rows.iter().map(Row).map(rows::outbox).collect();
     // They mostly are; where the database would have to sort them, payloads would go through the sort.
     rows.sort_by_key(|row| row.seq);
     Ok(rows)

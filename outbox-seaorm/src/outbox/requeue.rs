@@ -2,11 +2,14 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{HeldFrom, HeldHead, HeldReason, Lease},
+    store::{HeldFrom, HeldHead, Lease},
 };
 use sea_orm::{DbErr, Value};
 
-use super::reinsert::{Origin, reinsert};
+use super::{
+    reinsert::{Origin, reinsert},
+    rows::reason,
+};
 use crate::{
     SeaOrm,
     db::{
@@ -27,7 +30,7 @@ const LOWEST: &str = "look for earlier rows that are held";
 fn columns(store: &SeaOrm) -> String {
     let (size, now) = (store.dialect().payload_size(), store.now());
     format!(
-        "id, seq, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
+        "id, seq, blocks_key, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
          CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
         store.dialect().integer()
     )
@@ -36,14 +39,14 @@ fn columns(store: &SeaOrm) -> String {
 fn head(row: Row<'_>) -> Result<HeldHead, DbErr> {
     Ok(HeldHead {
         id: row.get("id")?,
-        seq: row.get("seq")?,
+        // Later events of its key may have passed the row, so it returns with a new number.
+        seq: match row.get("blocks_key")? {
+            true => row.get("seq")?,
+            false => None,
+        },
         key: row.get("ordering_key")?,
         subject: row.get("subject")?,
-        // An unknown reason is a newer build's. Nothing is done to dead rows unasked.
-        reason: row
-            .get::<String>("reason")?
-            .parse()
-            .unwrap_or(HeldReason::Dead),
+        reason: reason(row)?,
         attempts: row.get("attempts")?,
         size: row.get::<u32>("size")? as usize,
         due: row.get("due")?,
@@ -93,16 +96,13 @@ pub(super) async fn from(
             Value::from(*seq),
         ),
         HeldFrom::Key(key) => (
-            format!(
-                "ordering_key >= {} AND seq IS NOT NULL",
-                store.dialect().key("?")
-            ),
+            format!("ordering_key >= {}", store.dialect().key("?")),
             "ordering_key, seq",
             key.as_str().into(),
         ),
     };
     let sql = format!(
-        "SELECT {} FROM {} WHERE target = ? AND {place} ORDER BY {order} LIMIT ?",
+        "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {place} ORDER BY {order} LIMIT ?",
         columns(store),
         store.tables().held
     );
@@ -119,7 +119,7 @@ pub(super) async fn lowest(
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
     let (keys, values) = store.dialect().rows(&[keys]);
     let sql = format!(
-        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.ordering_key = {} AND h.seq IS NOT NULL \
+        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
          ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
         store.tables().held,
         store.dialect().key("r.a"),

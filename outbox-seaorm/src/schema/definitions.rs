@@ -11,8 +11,8 @@ pub(super) struct Definition<'a> {
     /// One per line.
     columns: String,
     constraint: Option<&'static str>,
-    /// The suffixes of the indexes' names, and their columns.
-    indexes: Vec<(&'static str, &'static str)>,
+    /// The suffixes of the indexes' names, their columns, and the conditions of partial indexes.
+    indexes: Vec<(&'static str, &'static str, Option<&'static str>)>,
     options: &'static str,
 }
 
@@ -33,7 +33,18 @@ impl<'a> Definition<'a> {
     }
 
     fn index(mut self, suffix: &'static str, columns: &'static str) -> Self {
-        self.indexes.push((suffix, columns));
+        self.indexes.push((suffix, columns, None));
+        self
+    }
+
+    /// MySQL has no partial indexes, and indexes all rows.
+    fn partial_index(
+        mut self,
+        suffix: &'static str,
+        columns: &'static str,
+        condition: &'static str,
+    ) -> Self {
+        self.indexes.push((suffix, columns, Some(condition)));
         self
     }
 
@@ -48,14 +59,13 @@ impl<'a> Definition<'a> {
         let mut parts = vec![self.columns.clone()];
         parts.extend(self.constraint.map(str::to_owned));
         let mut indexes = Vec::new();
-        for (suffix, columns) in &self.indexes {
+        for (suffix, columns, condition) in &self.indexes {
             let name = quote(backend, &format!("{}_{suffix}", table.name));
             let create = format!("CREATE INDEX IF NOT EXISTS {name} ON {table} ({columns})");
-            match (backend, *suffix) {
+            match (backend, condition) {
                 // MySQL cannot create an index only if it is missing.
                 (DbBackend::MySql, _) => parts.push(format!("KEY {name} ({columns})")),
-                // Only ordered consumers use it.
-                (_, "chain") => indexes.push(format!("{create} WHERE chain IS NOT NULL")),
+                (_, Some(condition)) => indexes.push(format!("{create} WHERE {condition}")),
                 _ => indexes.push(create),
             }
         }
@@ -125,13 +135,14 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         ))
     });
     let others = [
-        // `seq` is the event's place in the order of its key. A scheduled event has none, nor has a dead one that later
-        // events pass.
+        // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
+        // the event returns under this number, and later events of its key wait for it.
         Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
     seq {number},
     reason {state} NOT NULL,
+    blocks_key {count} NOT NULL,
     due_at {time} NOT NULL,
     attempts {count} NOT NULL,
     first_error TEXT,
@@ -141,7 +152,8 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     {event}"
         ))
         .index("due", "target, reason, due_at")
-        .index("key", "target, ordering_key, seq"),
+        .index("key", "target, blocks_key, ordering_key, seq")
+        .partial_index("dead", "target, reason, service, id", "reason = 'dead'"),
         // The lowest sequences of a stream are its oldest.
         Definition::new(&tables.confirmed, types.table, format!(
    "id {serial},
@@ -161,6 +173,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     holder {long_name},
     taken_at {time},
     per_minute {number} NOT NULL DEFAULT 0,
+    first_seq {number} NOT NULL DEFAULT 0,
     times_caught_up {number} NOT NULL DEFAULT 0"
         )),
     ];
@@ -296,7 +309,7 @@ fn queues<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         ))
         .constraint("PRIMARY KEY (queue, seq)")
         .index("due", "queue, state, due_at")
-        .index("chain", "chain, seq"),
+        .partial_index("chain", "chain, seq", "chain IS NOT NULL"),
         // `blocking_seq` is the number of the message in its queue, while it blocks its key there.
         Definition::new(&tables.dead_letter, types.table, format!(
    "number {serial},

@@ -55,7 +55,7 @@ impl SeaOrm {
         let sql = format!(
             "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason <> 'dead' AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
-               AND d.reason = 'dead' AND d.seq IS NOT NULL)) AS held, \
+               AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
                WHERE c.queue = m.queue AND c.seq = m.seq)) AS messages, \

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     broker::Publisher,
     error::StoreError,
-    relay::returning::Search,
+    relay::{returning::Search, skip::Extent},
     store::{HeldFrom, OutboxRow, ReadQuery, RelayStore},
 };
 
@@ -55,6 +55,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         if !self.busy.renew && !retry && now >= self.lease_until - self.lease.length * 2 / 3 {
             self.busy.renew = true;
             self.count_minute(now);
+            self.lease.first_seq = self.skip.first_seq(&self.scheduler.numbers());
             let (store, lease) = (self.parts.store.clone(), self.lease.clone());
             self.tasks
                 .spawn(async move { Done::Renewed(now, store.renew(&lease).await) });
@@ -197,7 +198,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             max_bytes: self.parts.options.read_bytes(),
             all: self.reread,
         };
-        let ask = heads.is_empty() && !look.began.everything && !self.reread;
+        let ask = heads.is_empty() && look.began.extent == Extent::Remaining && !self.reread;
         let (store, lease) = (self.parts.store.clone(), self.lease.clone());
         let keys_held = self.returning.keys_held();
         self.tasks.spawn(async move {

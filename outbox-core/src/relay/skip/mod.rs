@@ -11,26 +11,33 @@ use tokio::time::Instant;
 use self::{deleted::Gone, low_watermark::LowWatermark};
 use crate::store::{OutboxRow, SeqRuns, WatermarkProbe};
 
-/// How often a read looks at everything, at most.
-const EVERYTHING_EVERY: Duration = Duration::from_secs(5);
-/// And the part of the time that those reads take, at most: with what is left of millions of rows before
-/// the first one, one takes seconds.
-const EVERYTHING_SHARE: u32 = 20;
+/// How often a read checks that skipped numbers have no rows.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// How many numbers a check reads at each end of the skipped ones.
+const CHECKED: i64 = 1_000;
+/// Reads of all numbers take at most one part in so many of the time. Behind millions of deleted rows, one takes seconds.
+const FULL_READ_SHARE: u32 = 1_000;
 
-/// The numbers below the low watermark, and those that this relay has deleted: no row has one of them any more.
+/// The numbers that reads skip: those below the low watermark, and those that this relay has deleted.
 ///
-/// They can yet be handed out again, by a restored backup or a table that is emptied with its sequence,
-/// which a connection may survive. So a sequence that went back ends all of it, and now and then a read
-/// looks at everything.
+/// A restored backup, or a table that is emptied with its sequence, hands out numbers again, and a connection can survive
+/// that. Such a sequence starts at the lowest number, or passes the highest skipped ones. So checks read both ends. Only
+/// a full read finds a row that was inserted between them.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     low_watermark: LowWatermark,
     gone: Gone,
     /// Numbers at or below the low watermark that came back from the held table and were not read yet.
     returned: BTreeSet<i64>,
-    /// When a read looks at everything again.
-    everything_at: Option<Instant>,
-    /// Whether a low watermark was proved, and nothing has put it in doubt since.
+    /// When the next check and the next full read are due.
+    check_at: Option<Instant>,
+    full_read_at: Option<Instant>,
+    /// The highest number that was read or deleted: now, and at the last check.
+    highest: i64,
+    highest_at_check: i64,
+    /// The last read returned all rows up to this number.
+    read_to: i64,
+    /// Whether a low watermark was proved.
     proved: bool,
     /// The highest number that was read.
     last_read: i64,
@@ -44,11 +51,22 @@ pub(super) struct Look {
     pub(super) began: Began,
 }
 
+/// Which of the skipped numbers a read includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// None of them.
+    Remaining,
+    /// The lowest ones, and those since shortly before the last check.
+    Ends,
+    /// All of them.
+    Full,
+}
+
 /// How a read began.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Began {
     pub(super) at: Instant,
-    pub(super) everything: bool,
+    pub(super) extent: Extent,
     /// The passed candidate up to which it moves the low watermark.
     proves: Option<i64>,
 }
@@ -56,13 +74,18 @@ pub(super) struct Began {
 impl Past {
     /// What a read that begins now looks at, with these rows in memory.
     pub(super) fn look(&self, in_memory: SeqRuns, now: Instant) -> Look {
-        let everything = self.everything_at.is_none_or(|at| at <= now);
+        let is_due = |at: Option<Instant>| at.is_none_or(|at| at <= now);
+        let extent = match (is_due(self.check_at), is_due(self.full_read_at)) {
+            (true, true) => Extent::Full,
+            (true, false) => Extent::Ends,
+            (false, _) => Extent::Remaining,
+        };
         let began = Began {
             at: now,
-            everything,
+            extent,
             proves: self.low_watermark.pending(),
         };
-        if everything {
+        if extent == Extent::Full {
             return Look {
                 low_watermark: 0,
                 exclude: in_memory,
@@ -82,11 +105,26 @@ impl Past {
                 low = seq;
             }
         }
+        if extent == Extent::Ends {
+            exclude.push((1, std::mem::take(&mut low_watermark)));
+            exclude.retain_mut(|(first, last)| {
+                *first = (*first).max(CHECKED + 1);
+                *last = (*last).min(self.highest_at_check - CHECKED);
+                first <= last
+            });
+        }
         Look {
             low_watermark,
             exclude: in_memory.and(exclude),
             began,
         }
+    }
+
+    /// The lowest number that has a row, as far as the relay knows.
+    pub(super) fn first_seq(&self, in_memory: &SeqRuns) -> i64 {
+        let known = in_memory.as_slice().first().map(|run| run.0);
+        let known = known.into_iter().chain(self.returned.first().copied());
+        known.fold(self.read_to.saturating_add(1), i64::min)
     }
 
     /// Rows come back under these numbers.
@@ -98,23 +136,28 @@ impl Past {
 
     /// A read returned these rows, the lowest ones. If there are none, the outbox had none to read.
     pub(super) fn read(&mut self, began: Began, rows: &[OutboxRow], now: Instant) {
-        if rows.iter().any(|row| self.gone.contains(row.seq)) {
+        let is_skipped = |seq| {
+            let is_below = seq <= self.low_watermark.get() && !self.returned.contains(&seq);
+            is_below || self.gone.contains(seq)
+        };
+        if rows.iter().any(|row| is_skipped(row.seq)) {
             self.reset();
         }
-        if began.everything {
+        self.highest = rows.last().map_or(0, |row| row.seq).max(self.highest);
+        self.read_to = rows.last().map_or(self.highest, |row| row.seq);
+        if began.extent != Extent::Remaining {
+            self.check_at = Some(now + CHECK_EVERY);
+            self.highest_at_check = self.highest;
+        }
+        if began.extent == Extent::Full {
             let took = now.saturating_duration_since(began.at);
-            self.everything_at = Some(now + EVERYTHING_EVERY.max(took * EVERYTHING_SHARE));
+            self.full_read_at = Some(now + took * FULL_READ_SHARE);
         }
         // Fewer rows than asked for can also mean that the byte limit cut the read.
         let complete_to = rows.last().map_or(i64::MAX, |row| row.seq);
-        let before = self.low_watermark.get();
         self.low_watermark.read(began.proves, complete_to);
         if began.proves.is_some() && !self.proves() {
             self.proved = true;
-        }
-        if rows.first().is_some_and(|row| row.seq <= before) {
-            // Perhaps the sequence went back.
-            self.proved = false;
         }
         self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
         self.returned.retain(|seq| *seq > complete_to);
@@ -123,7 +166,8 @@ impl Past {
 
     /// These rows were deleted, each of them.
     pub(super) fn deleted(&mut self, seqs: impl IntoIterator<Item = i64>) {
-        self.gone.add(seqs);
+        let note = |seq: &i64| self.highest = self.highest.max(*seq);
+        self.gone.add(seqs.into_iter().inspect(note));
     }
 
     /// The last step of proving a low watermark that has not passed.
@@ -216,21 +260,36 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn looking_at_everything_takes_a_small_part_of_the_time() {
+    async fn slow_full_reads_give_way_to_checks_of_both_ends() {
         let (start, mut past) = (Instant::now(), Past::default());
         past.probed(probe(5_000, true));
         past.deleted(2_001..=6_999);
         let everything = (0, vec![(7_000, 7_000)]);
         assert_eq!(looks(&past, start), everything);
-        read(&mut past, &[1_000], start, start);
-        let later = start + EVERYTHING_EVERY;
+        read(&mut past, &[1_500], start, start);
+        let later = start + CHECK_EVERY;
         let before = later - Duration::from_millis(1);
-        assert_eq!(looks(&past, before), (1_000, vec![(2_001, 7_000)]));
+        assert_eq!(looks(&past, before), (1_500, vec![(2_001, 7_000)]));
         assert_eq!(looks(&past, later), everything);
+
         let slow = later + Duration::from_secs(2);
-        read(&mut past, &[2_000], later, slow);
-        assert_eq!(looks(&past, slow + Duration::from_secs(39)).0, 2_000);
-        assert_eq!(looks(&past, slow + Duration::from_secs(40)), everything);
+        read(&mut past, &[1_800], later, slow);
+        let ends = (0, vec![(1_001, 1_800), (2_001, 5_999), (7_000, 7_000)]);
+        assert_eq!(looks(&past, slow + Duration::from_secs(1_999)), ends);
+        assert_eq!(looks(&past, slow + Duration::from_secs(2_000)), everything);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_number_is_in_memory_or_after_the_last_read() {
+        let (start, mut past) = (Instant::now(), Past::default());
+        let none = SeqRuns::default();
+        assert_eq!(past.first_seq(&none), 1);
+        read(&mut past, &[8, 9], start, start);
+        assert_eq!(past.first_seq(&SeqRuns::of([8, 9])), 8);
+        read(&mut past, &[3], start, start);
+        assert_eq!(past.first_seq(&none), 4, "a transaction committed late");
+        read(&mut past, &[], start, start);
+        assert_eq!(past.first_seq(&none), 10);
     }
 
     #[tokio::test(start_paused = true)]

@@ -455,6 +455,7 @@ fn engine(
         owner: Uuid::nil(),
         length: Duration::from_secs(10),
         per_minute: 0,
+        first_seq: 0,
     };
     Engine::new(
         Parts {

@@ -34,7 +34,7 @@ pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> State
     }
     let columns = MESSAGE.replace(", ", ", o.");
     let sql = format!(
-        "SELECT o.seq, o.{columns}, {occurred_at}, o.attempts FROM (\
+        "SELECT o.seq, o.{columns}, {occurred_at} AS occurred_micros, o.attempts FROM (\
            SELECT s.*, SUM(payload_size) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) AS total FROM ({source}) AS s\
          ) AS r STRAIGHT_JOIN {table} AS o ON o.seq = r.seq \
          WHERE r.total <= ? OR r.total = r.payload_size"

@@ -42,7 +42,7 @@ pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> State
         ),
     };
     let sql = format!(
-        "SELECT seq, {MESSAGE}, {occurred_at}, attempts FROM (\
+        "SELECT seq, {MESSAGE}, {occurred_at} AS occurred_micros, attempts FROM (\
            SELECT r.*, sum(octet_length(payload)) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) AS total FROM ({rows}) AS r\
          ) AS r WHERE total <= $3 OR total = octet_length(payload) ORDER BY seq"
     );

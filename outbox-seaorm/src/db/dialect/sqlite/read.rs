@@ -13,7 +13,7 @@ pub(super) fn read(table: &Table, query: &ReadQuery) -> Statement {
     let (gaps, low) = gaps(query.low_watermark, &query.exclude);
     let columns = MESSAGE.replace(", ", ", o.");
     let sql = format!(
-        "SELECT o.seq, o.{columns}, COALESCE(o.occurred_at, 0), o.attempts FROM (\
+        "SELECT o.seq, o.{columns}, o.occurred_at AS occurred_micros, o.attempts FROM (\
            SELECT *, SUM(size) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) AS total FROM (\
              SELECT * FROM (\
                SELECT t.seq AS seq, length(t.payload) AS size FROM json_each(?) AS gap CROSS JOIN {table} AS t \

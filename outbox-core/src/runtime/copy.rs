@@ -1,0 +1,67 @@
+//! Recognises a copy of the database whose original is in use.
+//!
+//! A copy on another server has the original's installation id, and so has the database after a failover. The difference is
+//! that the original's runtimes still read the consumers, and send their heartbeats elsewhere.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    broker::{Broker, BrokerError, BrokerErrorKind},
+    error::StoreError,
+    store::{Process, ProcessDescription, ProcessStore},
+};
+
+/// A runtime that can reach its database sends a heartbeat within this time. One that cannot stops reading.
+const HEARTBEAT_WITHIN: Duration = Duration::from_secs(25);
+/// A runtime with a younger heartbeat can be the reader, even if it has just stopped.
+const RECENT: Duration = Duration::from_secs(50);
+const POLL: Duration = Duration::from_secs(1);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Finds a consumer of `description` whose reader this database does not know. An unavailable broker has none.
+///
+/// Call it before the runtime registers, or two runtimes of the copy would take each other for the reader.
+pub(super) async fn find_foreign_reader(
+    store: &impl ProcessStore,
+    service: &str,
+    description: &ProcessDescription,
+    broker: &impl Broker,
+) -> Result<Option<BrokerError>, StoreError> {
+    // A broker without addresses is in the database, and is copied with it.
+    if broker.describe().addresses.is_empty() {
+        return Ok(None);
+    }
+    let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
+    let end = Instant::now() + HEARTBEAT_WITHIN;
+    let mut names: Vec<_> = description.consumers.iter().map(|it| &it.name).collect();
+    loop {
+        let mut recent = store.processes().await?;
+        recent.retain(is_recent);
+        names.retain(|name| recent.iter().all(|other| other.consumer(name).is_none()));
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let Ok(Ok(consumers)) = timeout(BROKER_TIMEOUT, broker.consumers()).await else {
+            return Ok(None);
+        };
+        let mut read = consumers.iter().filter(|it| it.read == Some(true));
+        let Some(read) = read.find(|it| names.contains(&&it.name)) else {
+            return Ok(None);
+        };
+        if Instant::now() >= end {
+            let message = format!(
+                "consumer `{}` of service `{service}` is read by a process that is not in this database. This database is \
+                 probably a copy, and its original is in use: each would get only a part of the messages. Give the copy \
+                 `JetStream::builder().namespace(..)`, or stop the processes of the original",
+                read.name
+            );
+            return Ok(Some(BrokerError::new(
+                BrokerErrorKind::Configuration,
+                message,
+            )));
+        }
+        sleep(POLL).await;
+    }
+}
