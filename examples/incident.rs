@@ -86,7 +86,7 @@ impl Incident {
         bus.migrate().await?;
         let (alert, fix, orders) = match number {
             1 => ("DeadLettersWait", "deploy a corrected handler", 3000),
-            2 => ("OutboxIsLate", "give the role its right back", 100),
+            2 => ("OutboxIsLate", "grant the role its permission again", 100),
             3 => ("ConsumerIsPaused", "make room on the database's disk", 1000),
             4 => ("OutboxHasDeadEvents", "", 501),
             _ => return Err("there are the incidents 1 to 4".into()),
@@ -110,7 +110,7 @@ impl Incident {
             1 => deploy.is_broken.store(true, Relaxed),
             // SQLite has no roles.
             2 => {
-                let sql = "CREATE TRIGGER no_right BEFORE INSERT ON outbox_lease BEGIN \
+                let sql = "CREATE TRIGGER no_permission BEFORE INSERT ON outbox_lease BEGIN \
                            SELECT RAISE(ABORT, 'permission denied for table outbox_lease'); END";
                 db.execute_unprepared(sql).await?;
             }
@@ -144,7 +144,7 @@ impl Incident {
         match self.number {
             1 => self.deploy.is_broken.store(false, Relaxed),
             2 => {
-                let sql = "DROP TRIGGER no_right";
+                let sql = "DROP TRIGGER no_permission";
                 self.db.execute_unprepared(sql).await?;
             }
             3 => {
@@ -200,8 +200,8 @@ async fn main() -> Result<(), BoxError> {
         sleep(Duration::from_millis(100)).await;
     }
     println!(
-        "Every order is shipped, after {} s.",
+        "Every order is shipped, after {} s. The shop runs until you press Ctrl+C.",
         began.elapsed().as_secs()
     );
-    Ok(())
+    std::future::pending().await
 }

@@ -15,8 +15,9 @@ use std::{
 };
 
 use outbox::{
-    BoxError, Bus, IntegrationEvent, JetStream, Part, RelayOptions, Running, StreamSpec, handler,
-    handlers,
+    BoxError, Bus, IntegrationEvent, JetStream, RelayOptions, Running, StreamSpec,
+    admin::{Action, Component, TargetOverview},
+    handler, handlers,
 };
 use sea_orm::{ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbErr, raw_sql};
 use serde::{Deserialize, Serialize};
@@ -130,6 +131,7 @@ impl Incident {
         let broker = broker.connect(&nats_url).await?;
         // Without `keep_confirmed`, the lost events would be gone.
         let relay = RelayOptions::default().keep_confirmed(Duration::from_secs(300));
+        let admin = bus.admin().broker(broker.clone());
         let runtime = bus.runtime().broker(broker).relay(relay);
         let running = runtime.consumer(handlers![ship]).start().await?;
 
@@ -141,8 +143,8 @@ impl Incident {
         let saved = folder.join("saved");
         copy(&nats.dir, &saved)?;
         nats.start()?;
-        let shipping = Part::Consumer("shipping".to_owned());
-        bus.pause(&shipping, "bob", "the warehouse moves").await?;
+        let pause = Action::Pause(Component::Consumer("shipping".to_owned()));
+        admin.run(pause, "bob", "the warehouse moves").await?;
         while !running
             .health()
             .report()
@@ -153,7 +155,8 @@ impl Incident {
             sleep(Duration::from_millis(100)).await;
         }
         place(&bus, ORDERS / 2..ORDERS).await?;
-        while bus.backlog().await?.waiting > 0 {
+        let is_empty = |target: &TargetOverview| target.backlog.pending == 0;
+        while !admin.overview().await.targets.first().is_some_and(is_empty) {
             sleep(Duration::from_millis(100)).await;
         }
         // The power fails before the last minute is on the disk.
@@ -206,14 +209,11 @@ async fn main() -> Result<(), BoxError> {
     let incident = Incident::prepare(&folder, nats_server.into()).await?;
     println!("NATS has lost its last minute. Alert: {}", incident.alert);
     println!("Find out what is wrong, and repair it, in another terminal:");
-    println!(
-        "  export DATABASE_URL={} NATS_URL={}",
-        incident.database_url, incident.nats_url
-    );
+    println!("  export DATABASE_URL={}", incident.database_url);
     println!("  cargo run --features cli -- check");
     while !incident.is_over().await? {
         sleep(Duration::from_millis(100)).await;
     }
-    println!("Every order is shipped.");
-    Ok(())
+    println!("Every order is shipped. The shop runs until you press Ctrl+C.");
+    std::future::pending().await
 }

@@ -11,9 +11,9 @@
 use std::time::Duration;
 
 use outbox::{
-    BoxError, Bus, Context, Delivery, DeliveryOutcome, HandledDelivery, HandlerError, InboxLayer,
-    IntegrationEvent, PublishOptions, TransactionalDelivery, handler, handlers,
-    middleware::{self, Next},
+    BoxError, Bus, Context, HandlerError, InboxLayer, IntegrationEvent, PublishOptions, handler,
+    handlers,
+    middleware::{self, Delivery, DeliveryOutcome, HandledDelivery, Next, TransactionalDelivery},
 };
 use sea_orm::{
     ActiveValue::Set, Database, DatabaseTransaction, PaginatorTrait, entity::prelude::*,

@@ -61,6 +61,9 @@ async fn main() -> Result<(), BoxError> {
     let bus = Bus::new("shop", db.clone());
     bus.migrate().await?;
     while move_rows(&db, &bus).await? > 0 {}
-    println!("{} event waits in the outbox", bus.backlog().await?.waiting);
+    println!(
+        "{} event waits in the outbox",
+        bus.admin().backlog().await?.pending
+    );
     Ok(())
 }

@@ -19,8 +19,8 @@ use std::{
 };
 
 use outbox::{
-    BoxError, Bus, HandlerError, IntegrationEvent, PublishOptions, State, Transaction, handler,
-    handlers,
+    BoxError, Bus, HandlerError, IntegrationEvent, PublishOptions, State, Transaction,
+    admin::Action, handler, handlers,
 };
 use sea_orm::{
     ActiveValue::Set, Database, DatabaseTransaction, PaginatorTrait, entity::prelude::*,
@@ -134,7 +134,7 @@ async fn main() -> Result<(), BoxError> {
     let crashed = Command::new(env::current_exe()?).arg(url).status()?;
     println!("   the process ended with {crashed}");
     print_totals(&db).await?;
-    let waiting = bus.backlog().await?.waiting;
+    let waiting = bus.admin().backlog().await?.pending;
     println!("   The service starts. It finds {waiting} event in the outbox.");
     let carrier = Carrier::default();
     let running = bus
@@ -171,9 +171,9 @@ async fn main() -> Result<(), BoxError> {
             .await?;
     }
     wait_for_shipments(3, &db).await?;
-    let dead_letters = bus.dead_letters(bus.broker());
+    let admin = bus.admin();
     let letter = loop {
-        if let Some(letter) = dead_letters.list(&Default::default()).await?.pop() {
+        if let Some(letter) = admin.dead_letters(&Default::default()).await?.pop() {
             break letter;
         }
         sleep(Duration::from_millis(10)).await;
@@ -181,7 +181,8 @@ async fn main() -> Result<(), BoxError> {
     println!("   dead letter {}: {}", letter.id, letter.error);
     println!("   The carrier adds Atlantis, and the dead letter is replayed.");
     carrier.delivers_to_atlantis.store(true, Relaxed);
-    dead_letters.replay(letter.id).await?;
+    let replay = Action::Replay(letter.id.into());
+    admin.run(replay, "ann", "the carrier is ready").await?;
     wait_for_shipments(4, &db).await?;
 
     println!("\n5. The service stops. It finishes the messages that it has begun.");

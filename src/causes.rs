@@ -1,4 +1,4 @@
-//! Errors with their causes. The command has this file, too.
+//! Errors with their causes.
 
 use std::error::Error;
 

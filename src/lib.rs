@@ -15,10 +15,7 @@ pub type Bus = outbox_core::Bus<SeaOrm>;
 pub type BusBuilder = outbox_core::BusBuilder<SeaOrm>;
 
 /// Runs the relay and the consumers of one process. Created with [`Bus::runtime`].
-pub type Runtime<B = DatabaseBroker> = outbox_core::Runtime<SeaOrm, B>;
-
-/// Publishes the events of one outbox to a broker. A [`Runtime`] runs a relay.
-pub type Relay<B> = outbox_core::Relay<SeaOrm, B>;
+pub type Runtime<B = broker::DatabaseBroker> = outbox_core::Runtime<SeaOrm, B>;
 
 /// Compiles the engine as a part of this crate. Otherwise each program that starts a runtime compiles its own copy, which
 /// takes 10 seconds. Optimised builds always compile their own copy.
@@ -31,58 +28,82 @@ static ENGINE_OVER_JETSTREAM: fn(Runtime<JetStream>) = |runtime| drop(runtime.st
 
 // Publishing.
 pub use outbox_core::{
-    __private::IntegrationEvent,
-    OrderingKey, PublishOptions, Publishing, TraceContext,
-    error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
+    __private::IntegrationEvent, OrderingKey, PublishOptions, Publishing, TraceContext,
 };
 pub use outbox_macros::IntegrationEvent;
-pub use outbox_seaorm::{
-    Clock, DatabaseBroker, DatabaseError, ManualClock, NameError, SeaOrm, SeaOrmBuilder,
-    Transaction, migration_sql,
-};
+pub use outbox_seaorm::{SeaOrm, Transaction, migration_sql};
 
 // Handling.
 pub use outbox_core::{
-    Backoff, Consumer, ConsumerError, Context, Envelope, FromDelivery, HandlerCall, HandlerError,
-    HandlerErrorKind, HandlerOptions, Headers, MissingVersions, Rejection, Requirements, State,
-    Unavailable, VersionError,
-    broker::{Origin, StartAt},
-    handlers,
+    Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
+    InboxLayer, State, broker::StartAt, handlers, middleware,
 };
 pub use outbox_macros::handler;
 
-// Layers.
-pub use outbox_core::{
-    BoxError, Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, HandledDelivery,
-    InboxLayer, TransactionalDelivery, middleware,
-};
-
 // Running.
-pub use outbox_core::{
-    Broker, BrokerConflict, ConsumerState, ConsumerStatus, DeadKeyPolicy, DispatchError,
-    Dispatched, Health, HealthReport, RelayOptions, RelayState, RelayStatus, Running, RuntimeError,
-    Stopped,
-    broker::{BrokerError, BrokerErrorKind},
-};
+pub use outbox_core::{Broker, DeadKeyPolicy, RelayOptions, Running};
 #[cfg(feature = "nats")]
 #[cfg_attr(docsrs, doc(cfg(feature = "nats")))]
-pub use outbox_nats::{JetStream, JetStreamBuilder, StreamSpec, Topology};
+pub use outbox_nats::{JetStream, StreamSpec};
 
-// Operating.
-pub use outbox_core::{
-    AdminError, DeadLetterCause, DeadLetterDetail, DeadLetterFilter, DeadLetterId,
-    DeadLetterSummary, DeadLetters, InvalidDeadLetterId, KeyedMessage, Overview, Part, Problem,
-    ReplayOptions, ReplayOutcome, Trace, TraceStep,
-    broker::{BrokerInfo, ConsumerProgress, ServerInfo},
-    store::{
-        ActiveRelay, Backlog, ConsumerDescription, ConsumerTrace, Handled, HandlerDescription,
-        HeldReason, HeldRow, JournalEntry, MessageTrace, Process, ProcessDescription, Replay,
-        ReplayState, ReplayedLetter, TargetDescription,
-    },
-};
+pub mod admin;
 
-#[cfg(any(feature = "dashboard", feature = "testing"))]
+/// The broker in the database, and descriptions of brokers.
+pub mod broker {
+    pub use outbox_core::broker::{BrokerInfo, StreamPosition};
+    pub use outbox_seaorm::DatabaseBroker;
+}
+
+/// The errors of publishing, handling and running.
+pub mod error {
+    pub use outbox_core::{
+        BrokerConflict, ConsumerError, DispatchError, HandlerErrorKind, MissingVersions,
+        RuntimeError, Unavailable, VersionError,
+        broker::{BrokerError, BrokerErrorKind},
+        error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
+    };
+    pub use outbox_seaorm::{DatabaseError, NameError};
+}
+
+/// Your own types as arguments of handlers.
+pub mod extract {
+    pub use outbox_core::{FromDelivery, HandlerCall, Rejection, Requirements};
+}
+
+/// The state of a runtime in this process.
+pub mod health {
+    pub use outbox_core::{
+        ConsumerState, ConsumerStatus, Health, HealthReport, Problem, RelayState, RelayStatus,
+        Severity, ShutdownReport, broker::ConsumerBacklog, store::RunningMessage,
+    };
+}
+
+/// The settings of NATS JetStream.
+#[cfg(feature = "nats")]
+#[cfg_attr(docsrs, doc(cfg(feature = "nats")))]
+pub mod nats {
+    pub use outbox_nats::{JetStreamBuilder, Topology};
+}
+
+/// The relay without a runtime.
+pub mod relay {
+    pub use outbox_core::Dispatched;
+
+    /// Publishes the events of one outbox to a broker. A [`Runtime`](crate::Runtime) runs a relay.
+    pub type Relay<B> = outbox_core::Relay<crate::SeaOrm, B>;
+}
+
+/// The settings of the tables and their connections.
+pub mod store {
+    pub use outbox_seaorm::{Clock, ManualClock, SeaOrmBuilder};
+}
+
+#[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]
 mod causes;
+
+#[cfg(feature = "commands")]
+#[cfg_attr(docsrs, doc(cfg(feature = "commands")))]
+pub mod cli;
 
 #[cfg(feature = "contracts")]
 #[cfg_attr(docsrs, doc(cfg(feature = "contracts")))]

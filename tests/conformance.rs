@@ -45,7 +45,7 @@ mod jetstream {
 macro_rules! database {
     ($($name:ident: $kind:ident,)*) => {
         $(mod $name {
-            use outbox::{DatabaseBroker, SeaOrm};
+            use outbox::{SeaOrm, broker::DatabaseBroker};
             use outbox_core::store::Store;
             use outbox_tests::Database;
 

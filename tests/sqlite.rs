@@ -8,8 +8,8 @@ use std::{
 };
 
 use outbox::{
-    Bus, DeadLetterFilter, HandlerError, IntegrationEvent, PublishOptions, Running, State, handler,
-    handlers,
+    Bus, HandlerError, IntegrationEvent, PublishOptions, Running, State, admin::MessageFilter,
+    handler, handlers,
 };
 use sea_orm::{
     ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbBackend, Statement,
@@ -156,10 +156,17 @@ async fn a_dead_letter_has_no_effect_until_it_is_replayed() {
     assert_eq!(shop.shipped().await, [2]);
     running.stop().await.unwrap();
 
-    let letters = shop.bus.dead_letters(shop.bus.broker());
-    let dead = letters.list(&DeadLetterFilter::default()).await.unwrap();
+    let letters = shop.bus.admin();
+    let dead = letters
+        .dead_letters(&MessageFilter::default())
+        .await
+        .unwrap();
     assert_eq!(dead.len(), 1);
-    assert!(letters.replay(dead[0].id).await.unwrap());
+    let replay = outbox::admin::Action::Replay(dead[0].id.into());
+    assert_eq!(
+        letters.run(replay, "ann", "").await.unwrap().changed.len(),
+        1
+    );
     let running = shop.start(None).await;
     eventually::eventually("the replay", DEADLINE, async || {
         shop.shipped().await == [1, 2]

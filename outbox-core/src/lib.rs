@@ -5,6 +5,7 @@
 #[allow(unused_extern_crates, reason = "used by what the macros expand to")]
 extern crate self as outbox_core;
 
+pub mod admin;
 pub mod broker;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
@@ -19,25 +20,23 @@ pub mod wire;
 #[doc(hidden)]
 pub mod failpoint;
 
-mod admin;
 mod bus;
 mod consumer;
 mod envelope;
 mod event;
+mod expiry;
 mod handler;
 mod headers;
 mod name;
 mod pauses;
 mod policy;
+mod problem;
 mod relay;
 mod runtime;
+mod serde_time;
 mod telemetry;
+mod text;
 
-pub use admin::{
-    AdminError, DeadLetterCause, DeadLetterDetail, DeadLetterFilter, DeadLetterId,
-    DeadLetterSummary, DeadLetters, InvalidDeadLetterId, KeyedMessage, Overview, Part, Problem,
-    ReplayOptions, ReplayOutcome, Trace, TraceStep,
-};
 pub use broker::Broker;
 pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};
@@ -55,9 +54,10 @@ pub use middleware::{
 };
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
+pub use problem::{Problem, Severity};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
 pub use runtime::{
-    BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, Stopped,
+    BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, ShutdownReport,
 };
 pub use store::{OpenTx, Store};
 

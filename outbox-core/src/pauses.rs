@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::sync::watch;
 
-/// By their names in the journal, with who paused them and why.
+/// By their names in the audit log, with who paused them and why.
 #[derive(Debug, Clone)]
 pub(crate) struct Pauses(Arc<watch::Sender<BTreeMap<String, String>>>);
 

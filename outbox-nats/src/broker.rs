@@ -5,8 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use outbox_core::{
     broker::{
         BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
-        DeadLetterBroker, FoundMessage, History, Owner, PublishingBroker, ServerInfo,
-        SubscribingBroker, Wanted,
+        DeadLetterBroker, DeliveryHandle, FoundMessage, History, MessageQuery, Owner,
+        PublishingBroker, ServerInfo, SubscribingBroker,
     },
     subject,
 };
@@ -18,7 +18,11 @@ use crate::{
     connection::{Client, ConnectSettings},
     dead_letter::{DeadLetterOptions, DeadLetters, REPLAY_SUFFIX},
     inspect::{
-        permissions, progress::progress, search::find, streams::event_streams, warnings::losses,
+        permissions,
+        progress::{of_durable, progress},
+        search::find,
+        streams::event_streams,
+        warnings::losses,
     },
     provision::Provision,
     publisher::JetStreamPublisher,
@@ -28,7 +32,7 @@ use crate::{
         transform::stored_filter,
     },
     scope::Scope,
-    subscription::JetStreamSubscription,
+    subscription::{Delivery, JetStreamDelivery, JetStreamSubscription},
     topology::{StreamSpec, Topology, consumer::Durable, locate::stream_of, ownership},
 };
 
@@ -249,6 +253,21 @@ impl PublishingBroker for JetStream {
         let mut info = BrokerInfo::new("NATS JetStream");
         info.addresses = addresses.collect();
         info.namespace = self.scope.namespace.get().map(str::to_owned);
+        let Inner {
+            domain,
+            dead_letters,
+            settings,
+            ..
+        } = &*self.inner;
+        let settings = [
+            ("domain", domain.as_ref()),
+            ("dead_letter_stream", Some(&dead_letters.stream)),
+            ("dead_letter_prefix", Some(&dead_letters.prefix)),
+            ("inbox_prefix", settings.inbox_prefix.as_ref()),
+        ];
+        let given =
+            |(name, value): (&str, Option<&String>)| Some((name.to_owned(), value?.clone()));
+        info.settings = settings.into_iter().filter_map(given).collect();
         info
     }
 }
@@ -403,7 +422,52 @@ impl SubscribingBroker for JetStream {
         progress(api, &self.scope, positions, &self.letters).await
     }
 
-    async fn find(&self, wanted: &Wanted) -> Result<Vec<FoundMessage>, BrokerError> {
+    async fn progress(
+        &self,
+        consumer: &str,
+        subjects: &[String],
+    ) -> Result<Option<ConsumerProgress>, BrokerError> {
+        let Inner {
+            api,
+            positions,
+            provision,
+            ..
+        } = &*self.inner;
+        let name = self.scope.durable(consumer);
+        let stream = match positions.streams_of(&name).pop() {
+            Some(stream) => stream,
+            None => {
+                let subjects: Vec<_> = subjects
+                    .iter()
+                    .map(|it| self.scope.namespace.subject(it))
+                    .collect();
+                stream_of(api, &provision.streams, &subjects).await?
+            }
+        };
+        match api.consumer(&stream, &name).await {
+            Ok(info) if self.scope.consumer(&name, &info.config).is_some() => {
+                of_durable(api, &self.scope, positions, &stream, consumer, &info)
+                    .await
+                    .map(Some)
+            }
+            Err(error) if !error.is_missing() => Err(error.while_doing(format_args!(
+                "look up consumer `{name}` of stream `{stream}`"
+            ))),
+            _ => Ok(None),
+        }
+    }
+
+    async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
+        // The receipt comes from the database, and must not make this connection publish elsewhere.
+        let is_subject = receipt.bytes().all(|byte| byte.is_ascii_graphic());
+        if !is_subject || Delivery::parse(receipt).is_none() {
+            return Ok(false);
+        }
+        let delivery = JetStreamDelivery::new(self.inner.api.clone(), receipt.into(), None);
+        delivery.nak(Duration::ZERO).await.map(|()| true)
+    }
+
+    async fn find(&self, wanted: &MessageQuery) -> Result<Vec<FoundMessage>, BrokerError> {
         find(&self.inner.api, &self.scope, &self.letters.stream, wanted).await
     }
 
@@ -418,11 +482,11 @@ impl SubscribingBroker for JetStream {
             .flat_map(|(stream, info)| losses(stream, &info.config));
         Ok(ServerInfo {
             version,
-            hazards: warnings.collect(),
+            warnings: warnings.collect(),
         })
     }
 
-    async fn missing_rights(
+    async fn check_permissions(
         &self,
         publishes: &[String],
         reads: &[(String, String)],

@@ -1,308 +1,289 @@
-//! The command line.
+//! The commands and their flags.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, Parser, Subcommand};
-use clap_complete::Shell;
-use outbox::{DeadLetterFilter, DeadLetterId, HeldReason, Part};
-use uuid::Uuid;
+use clap::{Args, Subcommand, ValueEnum, value_parser};
+use humantime::parse_duration;
+use outbox_core::{
+    admin::{MessageRef, MessageState, ReplayOptions},
+    store::Component,
+};
 
-const AFTER: &str = "\
-Environment:
-  DATABASE_URL     the service's database: postgres://.., mysql://.. or sqlite://..
-  NATS_URL         the NATS servers, if the events go through NATS
-  OUTBOX_SERVICE   the default of --service
-  OUTBOX_OPERATOR  your name for the journal, by default that of the system's user
-
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 `check` or `contract` found a problem";
-
-/// Shows which messages wait or fail, and why. Replays and discards dead letters.
-///
-/// It connects to the database and the broker itself, so it works while the services are down.
-#[derive(Debug, Parser)]
-#[command(name = "outbox", version, after_help = AFTER)]
-pub(crate) struct Arguments {
-    /// Print JSON, one object per line
-    #[arg(long, global = true)]
-    pub(crate) json: bool,
-    /// The service. By default the only one that has run in the database
-    #[arg(long, global = true)]
-    pub(crate) service: Option<String>,
-    /// The namespace in NATS. By default the one that the service has recorded in the database
-    #[arg(long, global = true)]
-    pub(crate) namespace: Option<String>,
-    /// The target: a named outbox
-    #[arg(long, global = true, default_value = "default")]
-    pub(crate) target: String,
-    /// The schema of the tables
-    #[arg(long, global = true)]
-    pub(crate) schema: Option<String>,
-    /// The prefix of the table names
-    #[arg(long, global = true, default_value = "")]
-    pub(crate) prefix: String,
-    #[command(subcommand)]
-    pub(crate) command: Command,
-}
+use super::{
+    change::ChangeOptions,
+    selection::{Filter, Limit, Messages},
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show what waits, what is held, and how far the consumers are
+    /// Show the problems, the outboxes and the consumers
     Status,
     /// Show the status every two seconds
     Watch,
-    /// Show where a message is, and what happened to it
+    /// Look for problems, and say what to do
+    Check,
+    /// List the consumers. With a name, show its handlers, limits and failures
+    Consumers {
+        /// The consumer's name
+        name: Option<String>,
+    },
+    /// List the processes of the service, with their problems
+    Processes(Limit),
+    /// List messages that are neither handled nor dead
+    Messages {
+        /// Why they are not handled yet
+        state: State,
+        #[command(flatten)]
+        filter: Filter,
+        #[command(flatten)]
+        limit: Limit,
+    },
+    /// Show where a message is, and what has happened to it
     Trace {
-        /// The message's id
+        /// Any id of the message: a UUID, shipping:UUID, consumer:42 or outbox:17
         #[arg(required_unless_present = "key", conflicts_with = "key")]
-        id: Option<Uuid>,
-        /// List messages with this ordering key instead
+        id: Option<MessageRef>,
+        /// List the messages with this ordering key instead, the latest first
         #[arg(long)]
         key: Option<String>,
+        #[command(flatten)]
+        limit: Limit,
     },
-    /// List held events: those that the relay has set aside
-    Held {
-        /// retrying (refused by the broker), blocked (waits for an earlier event), scheduled (delayed), dead (given up)
+    /// Show the details of a dead, discarded, retrying, running, blocked or scheduled message
+    Show {
+        /// Any id of the message
+        id: MessageRef,
+        /// Also show its headers and its payload. They can contain personal data, so the audit log records this
         #[arg(long)]
-        reason: Option<HeldReason>,
+        payload: bool,
     },
-    /// Publish a delayed event at another time, or never
-    Delayed {
-        /// Its number: 17 if `outbox held` shows outbox:17
-        id: i64,
-        /// Publish it in so many seconds. 0 publishes it now
-        #[arg(long, required_unless_present = "cancel", conflicts_with = "cancel")]
-        seconds: Option<u64>,
-        /// Delete it
-        #[arg(long)]
-        cancel: bool,
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
+    /// End the delay of messages that wait for a retry
+    Retry(Change),
+    /// Make dead letters of messages that wait for a retry
+    DeadLetter(Change),
+    /// Publish scheduled events at another time
+    Reschedule {
+        /// The time from now, such as 0s, 10m or 2h
+        #[arg(long = "in", value_name = "TIME", value_parser = parse_duration)]
+        delay: Duration,
+        #[command(flatten)]
+        change: Change,
     },
+    /// Discard scheduled events
+    Cancel(Change),
     /// Dead letters: events that could not be published, and messages that could not be handled
     #[command(subcommand)]
     Dead(Dead),
-    /// Pause a consumer or the relay in all processes, until it is resumed. Takes up to five seconds
-    Pause(Paused),
-    /// Resume a consumer or the relay
-    Resume(Paused),
-    /// Make this database the owner of the service's consumers and dead letters in NATS, after the database was recreated or renamed
-    TakeOver {
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// Delete a consumer that is no longer in the code: its waiting messages, its position and its inbox. Its dead letters stay
-    RemoveConsumer {
-        /// The consumer's name
-        name: String,
-        /// Do not ask for confirmation
-        #[arg(long, short)]
-        yes: bool,
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
+    /// Replays of many dead letters
+    #[command(subcommand)]
+    Replays(Replays),
+    /// Pause a consumer or a relay in all processes, until it is resumed. Takes up to five seconds
+    Pause(Pause),
+    /// Resume a consumer or a relay
+    Resume(Pause),
+    /// End the report that messages of a consumer have expired
+    AcknowledgeLoss(ConsumerChange),
+    /// Delete a consumer that is no longer in the code: its pending messages, its position and its inbox
+    RemoveConsumer(ConsumerChange),
+    /// Make this database the owner of the service's consumers and dead letters in NATS, after it was recreated or renamed
+    TakeOver(ChangeOptions),
     /// Forget the processes of a stopped service, so that other services in the database can use another broker
-    Forget {
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// List what operators have done, the latest first
-    Journal {
-        /// Print the old body of an edited dead letter. The value is the number of the journal entry
-        #[arg(long)]
+    Forget(ChangeOptions),
+    /// List what operators have done, and the results, the latest first
+    Audit {
+        /// Print the payload that a dead letter had before the edit with this number. The audit log records this
+        #[arg(long, value_name = "ENTRY")]
         original: Option<i64>,
+        #[command(flatten)]
+        limit: Limit,
     },
-    /// Create the tables, or update them
+    /// Create outbox's tables, or update them
     Migrate {
-        /// Print the SQL instead of running it
-        #[arg(long)]
+        /// Print the SQL for a new database, and change nothing
+        #[arg(long, visible_alias = "dry-run")]
         print: bool,
     },
     /// Serve the dashboard to the browsers of this computer
+    #[cfg(feature = "dashboard")]
     Dashboard {
         /// The port. By default a free one
-        #[arg(long, default_value_t = 0)]
+        #[arg(long, default_value_t = 0, hide_default_value = true)]
         port: u16,
     },
-    /// Look for problems, and say what to do
-    Check {
-        /// Also check that NATS lets the service of this AsyncAPI document publish and read its events. Set `NATS_URL` with the
-        /// service's own user
-        #[arg(long)]
-        contract: Option<PathBuf>,
-    },
-    /// Compare the contracts of two services: whether a consumer can read what a service publishes. Needs no database
-    Contract {
-        /// The AsyncAPI document of the service that publishes
-        publisher: PathBuf,
-        /// The AsyncAPI document of the service that handles the events
-        consumer: PathBuf,
-    },
-    /// Print the completions of a shell
-    Completions {
-        /// The shell
-        shell: Shell,
-    },
+}
+
+impl Command {
+    /// The others work without the broker, or report what they cannot see.
+    pub(crate) const fn needs_broker(&self) -> bool {
+        !matches!(
+            self,
+            Self::Status
+                | Self::Watch
+                | Self::Check
+                | Self::Consumers { .. }
+                | Self::Processes(_)
+                | Self::Messages { .. }
+                | Self::Pause(_)
+                | Self::Resume(_)
+                | Self::Forget(_)
+                | Self::Audit { .. }
+        )
+    }
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dead {
-    /// List dead letters
-    List(Filter),
+    /// List dead letters, the oldest first
+    List(Listing),
     /// Count dead letters by cause
-    Causes(Filter),
-    /// Show a dead letter with its headers
-    Show {
-        /// Such as consumer:42 or outbox:17
-        id: DeadLetterId,
-        /// Show the body, too. It can contain personal data
-        #[arg(long)]
-        payload: bool,
-    },
-    /// Publish or deliver dead letters again. With a filter, three are replayed first, and the others only if
-    /// these succeed. If you interrupt the command, a running service continues the replay
+    Causes(Listing),
+    /// Publish or deliver dead letters again. With a filter, three are replayed first, and the others only if these succeed
     Replay {
         #[command(flatten)]
-        which: Which,
-        /// Replay all without trying a few first
-        #[arg(long)]
-        no_trial: bool,
-        /// How many to replay per second
-        #[arg(long, default_value_t = 200)]
-        per_second: u32,
-    },
-    /// List replays of many dead letters. With a number, show the result for each dead letter, if it is known
-    Replays {
-        /// The number of a replay
-        id: Option<i64>,
-        /// Stop this replay. To continue, start it again
-        #[arg(long, requires = "id")]
-        stop: bool,
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// Handle or publish the later messages of a key although a dead letter blocks it. The dead letter stays
-    Release {
-        /// Such as ordered:42 or outbox:17
-        id: DeadLetterId,
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// Read a new body for a dead letter from the standard input, and replay it
-    Edit {
-        /// Such as consumer:42 or outbox:17
-        id: DeadLetterId,
-        /// Why, for the journal
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// Delete dead letters
-    Discard {
+        change: Change,
         #[command(flatten)]
-        which: Which,
+        pace: Pace,
+    },
+    /// Replace the payload of a dead letter, and replay it
+    Edit {
+        /// Any id of the dead letter
+        id: MessageRef,
+        /// The file with the new payload. By default the standard input
+        #[arg(long)]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        options: ChangeOptions,
+    },
+    /// Let later messages of their keys pass dead letters. The dead letters stay
+    Release(Change),
+    /// Delete dead letters. They can be restored for seven days
+    Discard(Change),
+    /// List the discarded messages that can be restored, the latest first
+    Discarded(Listing),
+    /// Make discarded messages dead letters again
+    Restore(Change),
+    /// Delete discarded messages at once. An id can also name a dead letter. This cannot be undone
+    Erase(Change),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Replays {
+    /// List the running replays and the latest ones
+    List(Limit),
+    /// Show the result for each dead letter of a replay
+    Show {
+        /// The replay's number
+        id: i64,
+        #[command(flatten)]
+        limit: Limit,
+    },
+    /// Stop a replay. The dead letters that it has not replayed are unchanged
+    Stop {
+        /// The replay's number
+        id: i64,
+        #[command(flatten)]
+        options: ChangeOptions,
+    },
+    /// Continue a stopped replay
+    Resume {
+        /// The replay's number
+        id: i64,
+        /// Do not wait for its end. A running process of the service does the work
+        #[arg(long)]
+        detach: bool,
+        #[command(flatten)]
+        options: ChangeOptions,
     },
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Paused {
+pub(crate) struct Listing {
+    #[command(flatten)]
+    pub(crate) filter: Filter,
+    #[command(flatten)]
+    pub(crate) limit: Limit,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Change {
+    #[command(flatten)]
+    pub(crate) messages: Messages,
+    #[command(flatten)]
+    pub(crate) options: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConsumerChange {
+    /// The consumer's name
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) options: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Pace {
+    /// Replay all without testing three first
+    #[arg(long, conflicts_with = "ids")]
+    no_canary: bool,
+    /// The most dead letters to replay per second. Default 200
+    #[arg(long, conflicts_with = "ids", value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
+    per_second: Option<u32>,
+    /// Do not wait for the end. A running process of the service does the work
+    #[arg(long, conflicts_with = "ids")]
+    pub(crate) detach: bool,
+}
+
+impl Pace {
+    pub(crate) fn options(&self) -> ReplayOptions {
+        let mut options = ReplayOptions::default();
+        options.per_second = self.per_second.unwrap_or(options.per_second);
+        if self.no_canary {
+            options.canary = 0;
+        }
+        options
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Pause {
     /// The consumer's name
     #[arg(required_unless_present = "relay", conflicts_with = "relay")]
     consumer: Option<String>,
-    /// The relay of the target
-    #[arg(long)]
-    relay: bool,
-    /// Why, for the journal
-    #[arg(long, default_value = "")]
-    pub(crate) why: String,
-}
-
-impl Paused {
-    pub(crate) fn part(&self, target: &str) -> Part {
-        match &self.consumer {
-            Some(name) => Part::Consumer(name.clone()),
-            None => Part::Relay(target.to_owned()),
-        }
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Filter {
-    /// Only those of this consumer
-    #[arg(long)]
-    pub(crate) consumer: Option<String>,
-    /// Only those with this cause: the code that `outbox dead causes` shows, such as 1234abcd
-    #[arg(long)]
-    pub(crate) cause: Option<String>,
-}
-
-impl Filter {
-    pub(crate) fn letters(&self) -> DeadLetterFilter {
-        DeadLetterFilter {
-            consumer: self.consumer.clone(),
-            cause: self.cause.clone(),
-            ..DeadLetterFilter::default()
-        }
-    }
-}
-
-/// Some dead letters by their ids, or all that match.
-#[derive(Debug, Args)]
-pub(crate) struct Which {
-    /// Such as consumer:42 or outbox:17
-    #[arg(required_unless_present_any = ["consumer", "cause", "all"], conflicts_with_all = ["consumer", "cause", "all"])]
-    pub(crate) ids: Vec<DeadLetterId>,
+    /// The relay of a target instead
+    #[arg(long, value_name = "TARGET", num_args = 0..=1, default_missing_value = "default")]
+    relay: Option<String>,
     #[command(flatten)]
-    pub(crate) filter: Filter,
-    /// All dead letters
-    #[arg(long, conflicts_with_all = ["consumer", "cause"])]
-    pub(crate) all: bool,
-    /// Why, for the journal
-    #[arg(long, default_value = "")]
-    pub(crate) why: String,
-    /// Do not ask for confirmation
-    #[arg(long, short)]
-    pub(crate) yes: bool,
-    /// Show the dead letters, and change nothing
-    #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub(crate) options: ChangeOptions,
 }
 
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    use super::*;
-
-    #[test]
-    fn the_arguments_are_consistent() {
-        Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn what_many_letters_are_meant_for_is_said_once() {
-        let parse = |line: &str| Arguments::try_parse_from(line.split(' ')).is_ok();
-        for line in [
-            "outbox dead replay consumer:1 outbox:2",
-            "outbox dead replay --consumer shipping --cause 1234abcd --yes",
-            "outbox dead discard --all --dry-run",
-        ] {
-            assert!(parse(line), "{line}");
+impl Pause {
+    pub(crate) fn component(&self) -> Component {
+        match &self.relay {
+            Some(target) => Component::Relay(target.clone()),
+            None => Component::Consumer(self.consumer.clone().unwrap_or_default()),
         }
-        for line in [
-            "outbox dead replay",
-            "outbox dead replay consumer:1 --all",
-            "outbox dead discard --all --consumer shipping",
-            "outbox dead show 17",
-            "outbox held --reason tired",
-            "outbox pause",
-            "outbox pause shipping --relay",
-        ] {
-            assert!(!parse(line), "{line}");
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum State {
+    /// A handler has failed, or the broker has refused the event
+    Retrying,
+    /// A handler has been running for more than five seconds
+    Running,
+    /// They wait for an earlier message of their key, or for their stream
+    Blocked,
+    /// They were published with a delay
+    Scheduled,
+}
+
+impl From<State> for MessageState {
+    fn from(state: State) -> Self {
+        match state {
+            State::Retrying => Self::Retrying,
+            State::Running => Self::Running,
+            State::Blocked => Self::Blocked,
+            State::Scheduled => Self::Scheduled,
         }
     }
 }

@@ -1,204 +1,133 @@
-//! `outbox dead replays`, and the replay of many dead letters.
+//! `outbox replays`, and waiting for a replay.
 
 use std::time::Duration;
 
-use outbox::{
-    BoxError, Broker, DeadLetterFilter, DeadLetters, Replay, ReplayOptions, ReplayOutcome,
-    ReplayState, SeaOrm,
+use outbox_core::{
+    Broker,
+    admin::ReplayOutcome,
+    store::{Replay, ReplayState},
 };
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::{
-    Desk, operator,
-    output::{line, moment},
-    with_causes,
+use super::{
+    error::Error,
+    output::{
+        format, note,
+        progress::Progress,
+        text::{bad, dim, good, optional, plain},
+    },
+    selection::Limit,
+    session::Session,
 };
+use crate::causes::with_causes;
 
-/// The pause between two looks at a replay, and after how many looks its progress is printed.
-const LOOK: Duration = Duration::from_millis(200);
-const TELL: u32 = 10;
-const PAGE: u32 = 200;
+const POLL: Duration = Duration::from_millis(200);
+const RETRY: Duration = Duration::from_secs(2);
 
-/// Starts a replay, and waits for its end. This process does the work, unless the service does.
-pub(crate) async fn run(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-    filter: &DeadLetterFilter,
-    options: &ReplayOptions,
-    why: &str,
-) -> Result<(), BoxError> {
-    let started = letters
-        .start_replay(filter, options, &operator(), why)
-        .await?;
-    if !started {
-        eprintln!("somebody else has started the same replay");
-    }
+/// Waits for the end of a replay. This process does the work, unless a process of the service does.
+pub(crate) async fn follow(session: &Session<'_, impl Broker>, id: i64) -> Result<(), Error> {
+    let Session {
+        admin,
+        out,
+        program,
+        ..
+    } = session;
+    note(dim(
+        "If you interrupt this command, a running process of the service continues the replay",
+    ));
     let working = async {
         loop {
-            if let Err(error) = letters.run_replays().await {
-                eprintln!("{}; trying again", with_causes(&error));
+            if let Err(error) = admin.run_replays().await {
+                note(format!("{}; trying again", with_causes(&error)));
             }
-            sleep(LOOK).await;
+            sleep(RETRY).await;
         }
     };
     let replay = tokio::select! {
-        replay = wait(letters, filter) => replay?,
+        replay = await_end(session, id) => replay?,
         never = working => never,
     };
-    let stopped = match &replay.state {
-        ReplayState::Stopped(why) => Some(why),
-        _ => None,
+    out.json(&replay);
+    out.line(format!(
+        "{} of {} replayed",
+        replay.replayed, replay.planned
+    ));
+    let ReplayState::Stopped(reason) = &replay.state else {
+        return Ok(());
     };
-    desk.out.write(
-        || json!({ "found": replay.found, "replayed": replay.replayed, "stopped": stopped }),
-        || format!("{} of {} replayed", replay.replayed, replay.found),
-    )?;
-    match stopped {
-        None => Ok(()),
-        Some(why) if replay.replayed >= replay.found => Err(line(why).into()),
-        Some(why) => Err(format!(
-            "stopped after the first {}, because {}. The others are unchanged",
-            replay.replayed,
-            line(why)
-        )
-        .into()),
+    if replay.position() >= replay.planned {
+        return Err(Error::new("replay-stopped", reason));
     }
+    let message =
+        format!("replay {id} has stopped, and the other dead letters are unchanged: {reason}");
+    Err(Error::new("replay-stopped", message).suggest(format!("{program} replays resume {id}")))
 }
 
-/// Tells how far the replay is until it ends.
-async fn wait(
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-    filter: &DeadLetterFilter,
-) -> Result<Replay, BoxError> {
-    let mut looks = 0_u32;
+async fn await_end(session: &Session<'_, impl Broker>, id: i64) -> Result<Replay, Error> {
+    let mut progress = None;
     loop {
-        // The process that works tells of outages.
-        let Ok(replays) = letters.replays().await else {
-            sleep(LOOK).await;
-            continue;
-        };
-        let same = |replay: &Replay| {
-            (&replay.consumer, &replay.cause) == (&filter.consumer, &filter.cause)
-        };
-        let replay = replays.into_iter().find(same).ok_or("the replay is gone")?;
-        if replay.state != ReplayState::Running {
-            return Ok(replay);
+        // The work reports outages.
+        if let Ok(replays) = session.admin.replays().await {
+            let replay = replays.into_iter().find(|replay| replay.id == id);
+            let replay = replay.ok_or_else(|| Error::not_found(format!("replay {id} is gone")))?;
+            if replay.state != ReplayState::Running {
+                return Ok(replay);
+            }
+            let done = replay.position();
+            progress
+                .get_or_insert_with(|| Progress::new(done, replay.planned))
+                .update(done);
         }
-        looks += 1;
-        if looks.is_multiple_of(TELL) && replay.found > 0 {
-            let left = replay.found.saturating_sub(replay.replayed);
-            let waits = match left / u64::from(replay.per_second) {
-                0 => "waiting for the results".to_owned(),
-                seconds => format!("at least {seconds} s left"),
-            };
-            eprintln!(
-                "{} of {}, {waits}. If you interrupt this, the service continues",
-                replay.replayed, replay.found
-            );
-        }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
 }
 
-pub(crate) async fn list(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-) -> Result<(), BoxError> {
-    for replay in letters.replays().await? {
-        let (state, why) = match &replay.state {
-            ReplayState::Running => ("runs", ""),
-            ReplayState::Done => ("done", ""),
-            ReplayState::Stopped(why) => ("stopped", why.as_str()),
-        };
-        let (at, what) = (moment(replay.started_at), replay.filter().to_string());
-        desk.out.write(
-            || {
-                json!({
-                    "id": replay.id,
-                    "at": at,
-                    "operator": replay.operator,
-                    "what": what,
-                    "found": replay.found,
-                    "replayed": replay.replayed,
-                    "state": state,
-                    "why": why,
-                })
-            },
-            || {
-                let why = if why.is_empty() {
-                    String::new()
-                } else {
-                    format!(": {}", line(why))
+pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> Result<(), Error> {
+    limit.show(&session.admin.replays().await?, "replays", |replays| {
+        let header = [
+            "REPLAY", "STARTED", "OPERATOR", "SUBJECT", "REPLAYED", "STATE",
+        ];
+        session.out.list(replays, header, |replay| {
+            [
+                plain(replay.id),
+                plain(format::time(replay.started_at)),
+                plain(&replay.operator),
+                plain(&replay.subject),
+                plain(format!("{} of {}", replay.replayed, replay.planned)),
+                match &replay.state {
+                    ReplayState::Running => plain("running"),
+                    ReplayState::Done => good("done"),
+                    ReplayState::Stopped(reason) => bad("stopped") + plain(format!(": {reason}")),
+                },
+            ]
+        });
+    });
+    Ok(())
+}
+
+pub(crate) async fn show(
+    session: &Session<'_, impl Broker>,
+    id: i64,
+    limit: &Limit,
+) -> Result<(), Error> {
+    let results = session.admin.replayed(id, 0, limit.to_read()).await?;
+    if results.is_empty() && session.admin.replays().await?.iter().all(|it| it.id != id) {
+        let error = Error::not_found(format!("there is no replay {id}"));
+        return Err(error.suggest(format!("{} replays list", session.program)));
+    }
+    limit.show(&results, "replayed dead letters", |results| {
+        session
+            .out
+            .list(results, ["ID", "MESSAGE", "RESULT"], |it| {
+                let result = match &it.outcome {
+                    ReplayOutcome::Done => good("done"),
+                    ReplayOutcome::Failed(error) => {
+                        bad("failed again") + plain(format!(": {error}"))
+                    }
+                    _ => plain("not known yet"),
                 };
-                format!(
-                    "{}  {at}  {} replays {}: {} of {}, {state}{why}",
-                    replay.id,
-                    line(&replay.operator),
-                    line(&what),
-                    replay.replayed,
-                    replay.found
-                )
-            },
-        )?;
-    }
+                [plain(it.id), optional(it.message_id), result]
+            });
+    });
     Ok(())
-}
-
-pub(crate) async fn stop(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-    id: i64,
-    why: &str,
-) -> Result<(), BoxError> {
-    if !letters.stop_replay(id, &operator(), why).await? {
-        return Err(format!("replay {id} does not run").into());
-    }
-    desk.out.write(
-        || json!({ "id": id, "done": "stopped" }),
-        || format!("replay {id} is stopped"),
-    )?;
-    Ok(())
-}
-
-/// What became of each dead letter.
-pub(crate) async fn letters(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-    id: i64,
-) -> Result<(), BoxError> {
-    let mut after = None;
-    loop {
-        let page = letters.replayed(id, after, PAGE).await?;
-        let Some((last, _)) = page.last() else {
-            return Ok(());
-        };
-        after = Some(last.id);
-        for (letter, outcome) in &page {
-            let (state, error): (_, Value) = match outcome {
-                ReplayOutcome::Done => ("done", Value::Null),
-                ReplayOutcome::Failed(error) => ("failed again", error.as_str().into()),
-                _ => ("not known yet", Value::Null),
-            };
-            desk.out.write(
-                || {
-                    json!({
-                        "letter": letter.id.to_string(),
-                        "message_id": letter.message_id,
-                        "outcome": state,
-                        "error": error,
-                    })
-                },
-                || {
-                    let message = letter
-                        .message_id
-                        .map_or_else(String::new, |id| format!("  message {id}"));
-                    let error = error
-                        .as_str()
-                        .map_or_else(String::new, |error| format!(": {}", line(error)));
-                    format!("{}{message}  {state}{error}", letter.id)
-                },
-            )?;
-        }
-    }
 }

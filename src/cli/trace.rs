@@ -1,60 +1,96 @@
 //! `outbox trace`.
 
-use outbox::{BoxError, Broker, DeadLetters, SeaOrm};
-use serde_json::json;
-use uuid::Uuid;
-
-use crate::{
-    Desk,
-    output::{line, moment},
+use outbox_core::{
+    Broker,
+    admin::{EntryKind, MessageRef},
 };
 
-pub(crate) async fn show(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
-    id: Uuid,
-) -> Result<(), BoxError> {
-    let story = letters.trace(id).await?.story();
-    if story.is_empty() {
-        return Err(format!(
-            "nothing is known of message {id}. It may wait in the broker for its consumers, may have been handled before \
-             the inbox's retention, or belongs to a service with another database"
-        )
-        .into());
+use super::{
+    error::Error,
+    output::{
+        format,
+        text::{bad, command, dim, good, plain, warning},
+    },
+    selection::Limit,
+    session::Session,
+};
+
+pub(crate) async fn by_id(
+    session: &Session<'_, impl Broker>,
+    id: &MessageRef,
+) -> Result<(), Error> {
+    let Session {
+        admin,
+        out,
+        program,
+        ..
+    } = session;
+    let history = admin.history(id).await?;
+    if !history.entries.is_empty() {
+        out.json(&history);
+        let fields = [
+            ("message", history.message_id.map(plain)),
+            ("type", history.event_type.as_ref().map(plain)),
+            ("key", history.key.as_ref().map(plain)),
+        ];
+        out.fields(
+            fields
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        );
     }
-    for step in story {
-        let at = moment(step.at);
-        let letter = step.dead_letter.map(|id| id.to_string());
-        let next = letter
-            .as_ref()
-            .map(|id| format!(". `outbox dead replay {id}` tries it again"))
-            .unwrap_or_default();
-        desk.out.write(
-            || json!({ "at": at, "what": step.text, "waits": step.waits, "dead_letter": letter }),
-            || format!("{at}  {}{next}", line(&step.text)),
-        )?;
+    for entry in &history.entries {
+        let text = match entry.kind {
+            EntryKind::Handled => good(&entry.text),
+            EntryKind::Dead => bad(&entry.text),
+            EntryKind::Stuck => warning(&entry.text),
+            _ => plain(&entry.text),
+        };
+        out.line(dim(format::time(entry.at)) + plain("  ") + text);
+        if let Some(link) = &entry.link {
+            let next = if entry.kind == EntryKind::Dead {
+                "dead replay"
+            } else {
+                "trace"
+            };
+            out.line(plain("    ") + command(format!("{program} {next} {link}")));
+        }
     }
-    Ok(())
+    match history.search_error {
+        Some(error) => Err(Error::new(
+            "unknown",
+            format!("the streams cannot be searched, so the history is incomplete: {error}"),
+        )),
+        None if history.entries.is_empty() => Err(Error::not_found(format!(
+            "nothing is known of message {id}. It can be older than the inbox's retention, or belong to another service"
+        ))),
+        None => Ok(()),
+    }
 }
 
-pub(crate) async fn with_key(
-    desk: &Desk,
-    letters: &DeadLetters<SeaOrm, impl Broker>,
+pub(crate) async fn by_key(
+    session: &Session<'_, impl Broker>,
     key: &str,
-) -> Result<(), BoxError> {
-    let messages = letters.with_key(key).await?;
+    limit: &Limit,
+) -> Result<(), Error> {
+    let mut messages = session.admin.with_key(key).await?;
     if messages.is_empty() {
-        return Err(format!(
-            "no message with the key {key:?} waits, is a dead letter, or is among the latest messages of the broker"
-        )
-        .into());
+        return Err(Error::not_found(format!(
+            "no message with the key `{key}` waits, is a dead letter, or is among the latest messages of the broker"
+        )));
     }
-    for message in messages {
-        let at = moment(message.at);
-        desk.out.write(
-            || json!({ "id": message.id, "at": at, "event_type": message.event_type, "place": message.place }),
-            || format!("{}  {at}  {} {}", message.id, line(&message.event_type), line(&message.place)),
-        )?;
-    }
+    messages.reverse();
+    limit.show(&messages, "messages", |messages| {
+        session
+            .out
+            .list(messages, ["ID", "TIME", "TYPE", "PLACE"], |it| {
+                [
+                    plain(it.id),
+                    plain(format::time(it.at)),
+                    plain(&it.event_type),
+                    plain(&it.place),
+                ]
+            });
+    });
     Ok(())
 }

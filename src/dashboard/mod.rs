@@ -7,29 +7,27 @@
 //! };
 //!
 //! # async fn serve(bus: Bus) -> Result<(), BoxError> {
-//! let running = bus.runtime().start().await?;
-//! let access = Access::token("ann", &std::env::var("DASHBOARD_TOKEN")?, Role::Repair)?;
-//! let app = axum::Router::new().nest("/outbox", dashboard(&bus, bus.broker(), running.health(), access));
+//! let access = Access::token("ann", &std::env::var("DASHBOARD_TOKEN")?, Role::Admin)?;
+//! let admin = bus.admin(); // with NATS: bus.admin().broker(jetstream.clone())
+//! let app = axum::Router::new().nest_service("/outbox", dashboard(admin, access));
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
 //! axum::serve(listener, app).await?;
 //! # Ok(()) }
 //! ```
 //!
-//! Only the operators of the [`Access`] can enter. Serve the pages over HTTPS only, because the token is in a cookie.
-//! With NATS, pass a clone of the runtime's `JetStream` instead of `bus.broker()`.
+//! Only the operators of the [`Access`] can enter. Signing in needs HTTPS, except on `localhost`. Behind a proxy, set
+//! [`Access::public_url`].
 
-mod access;
-mod actions;
-mod consumer;
-mod dead_letters;
-mod held;
-mod hour;
-mod journal;
-mod layout;
-mod letters;
-mod message;
-mod overview;
-mod replays;
+mod auth;
+mod changes;
+mod components;
+mod document;
+mod filter;
+mod frame;
+mod pages;
+mod state;
+mod text;
+mod urls;
 
 use std::sync::Arc;
 
@@ -40,66 +38,79 @@ use axum::{
     middleware,
     routing::{get, post},
 };
+use uuid::Uuid;
 
-pub use self::access::{Access, Operator, Role, WeakToken};
-use crate::{Broker, Bus, DeadLetters, Health, SeaOrm};
+pub use self::auth::{Access, AccessError, Operator, Role};
+use self::{
+    auth::{Authenticator, sign_in},
+    state::AppState,
+};
+use crate::{Broker, admin::Admin};
 
-/// The largest form, and the largest with a new payload.
-const MAX_BODY: usize = 64 << 10;
-const MAX_EDITED: usize = 16 << 20;
+const MAX_FORM: usize = 64 << 10;
+/// The form of a change can contain a payload, or thousands of ids.
+const MAX_CHANGE: usize = 16 << 20;
 
-/// What all pages work with.
-struct Desk<B: Broker> {
-    bus: Bus,
-    broker: B,
-    letters: DeadLetters<SeaOrm, B>,
-    health: Option<Health>,
-    access: Access,
+/// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum does not answer at the
+/// prefix with a trailing slash.
+pub fn dashboard<B: Broker>(admin: Admin<B>, access: Access) -> Router {
+    router(admin, Authenticator::new(access))
 }
 
-/// Creates the pages. `broker` and `health` are those of the runtime in this process. Without a runtime, `health` is `None`.
-pub fn dashboard<B: Broker>(
-    bus: &Bus,
-    broker: B,
-    health: impl Into<Option<Health>>,
-    access: Access,
-) -> Router {
-    let desk = Arc::new(Desk {
-        bus: bus.clone(),
-        letters: bus.dead_letters(broker.clone()),
-        broker,
-        health: health.into(),
-        access,
-    });
+/// Creates the pages for one operator with [`Role::Admin`], to serve on the loopback interface. Also returns the path
+/// and query of a sign-in link that works once.
+///
+/// The pages are below a secret path, because browsers send a cookie to every port of a host that has the cookie's path.
+pub fn local<B: Broker>(admin: Admin<B>, operator: &str) -> (Router, String) {
+    let [secret, code] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+    let operator = Operator {
+        name: operator.to_owned(),
+        role: Role::Admin,
+    };
+    let pages = router(admin, Authenticator::local(operator, &code));
+    (
+        Router::new().nest_service(&format!("/{secret}"), pages),
+        format!("/{secret}/sign-in?code={code}"),
+    )
+}
+
+fn router<B: Broker>(admin: Admin<B>, auth: Authenticator) -> Router {
+    let auth = Arc::new(auth);
     let file = |kind: &'static str, text: &'static str| {
         get(move || async move { ([(CONTENT_TYPE, kind)], text) })
     };
+    let large = DefaultBodyLimit::max(MAX_CHANGE);
     Router::new()
-        .route("/", get(overview::page))
-        .route("/live", get(overview::live))
-        .route("/dead-letters", get(dead_letters::page))
-        .route("/letters", get(letters::page))
-        .route("/replay", get(replays::page))
-        .route("/held", get(held::page))
-        .route("/message", get(message::page))
-        .route("/payload", post(message::payload))
-        .route("/consumer/{name}", get(consumer::page))
-        .route("/journal", get(journal::page))
+        .route("/", get(pages::overview::get))
+        .route("/dead-letters", get(pages::causes::get))
+        .route("/dead-letter-list", get(pages::dead_letters::get))
+        .route("/discarded", get(pages::discarded::get))
+        .route("/replay", get(pages::replay::get))
+        .route("/messages", get(pages::messages::get))
+        .route("/message", get(pages::message::get))
+        .route("/consumers", get(pages::consumers::get))
+        .route("/consumer", get(pages::consumer::get))
+        .route("/processes", get(pages::processes::get))
+        .route("/audit-log", get(pages::audit_log::get))
+        .route("/payload", post(pages::payload::post))
+        .route("/plan", post(changes::plan).layer(large))
+        .route("/apply", post(changes::apply).layer(large))
+        .with_state(Arc::new(AppState { admin }))
         .route(
-            "/do",
-            post(actions::act).layer(DefaultBodyLimit::max(MAX_EDITED)),
+            "/sign-in",
+            post(sign_in::with_token).get(sign_in::with_link),
         )
-        .route("/sign-in", post(access::sign_in).get(access::follow_link))
+        .route("/sign-out", post(sign_in::sign_out))
         .route("/style.css", file("text/css", include_str!("style.css")))
         .route("/live.js", file("text/javascript", include_str!("live.js")))
         .route(
             "/outbox.svg",
             file("image/svg+xml", include_str!("outbox.svg")),
         )
-        .layer(DefaultBodyLimit::max(MAX_BODY))
-        .layer(middleware::from_fn_with_state(
-            Arc::clone(&desk),
-            access::enter,
+        .layer(DefaultBodyLimit::max(MAX_FORM))
+        .route_layer(middleware::from_fn_with_state(
+            Arc::clone(&auth),
+            auth::protect,
         ))
-        .with_state(desk)
+        .with_state(auth)
 }

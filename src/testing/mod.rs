@@ -56,8 +56,10 @@ pub use self::{
     golden::{golden, golden_as},
 };
 use crate::{
-    AdminError, Bus, Clock, DeadLetterFilter, DeadLetterSummary, IntegrationEvent, ManualClock,
-    SeaOrm, StoreError,
+    Bus, IntegrationEvent, SeaOrm,
+    admin::{AdminError, DeadLetterSummary, MessageFilter},
+    error::StoreError,
+    store::{Clock, ManualClock},
 };
 
 /// An error of a [`Test`].
@@ -138,8 +140,10 @@ impl Test {
     ///
     /// [`AdminError`].
     pub async fn dead_letters(&self) -> Result<Vec<DeadLetterSummary>, AdminError> {
-        let letters = self.bus.dead_letters(self.bus.broker());
-        letters.list(&DeadLetterFilter::default()).await
+        self.bus
+            .admin()
+            .dead_letters(&MessageFilter::default())
+            .await
     }
 
     /// Delivers each message a second time after its consumer has handled it, as after a lost acknowledgement.

@@ -6,7 +6,7 @@ use outbox_seaorm::testing::Unfinished;
 use tokio::time::{Instant, sleep};
 
 use super::{Test, TestError};
-use crate::StoreError;
+use crate::error::StoreError;
 
 const LOOK: Duration = Duration::from_millis(5);
 /// If nothing has changed for so long, everything waits for the clock.
@@ -84,12 +84,12 @@ impl Test {
             left.held,
             left.messages
         );
-        let overview = self.bus.overview(&self.bus.broker()).await;
+        let overview = self.bus.admin().overview().await;
         for problem in overview.problems {
-            text.push_str(&format!("; {}", problem.text));
+            text.push_str(&format!("; {problem}"));
         }
-        for consumer in overview.consumers.unwrap_or_default() {
-            let waits = consumer.waiting + consumer.unsettled;
+        for consumer in overview.consumers.into_iter().filter_map(|it| it.progress) {
+            let waits = consumer.pending + consumer.ack_pending;
             if waits > 0 {
                 text.push_str(&format!("; {waits} messages wait for `{}`", consumer.name));
             }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{JetStream, StreamSpec, Topology};
+use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{ConsumerSpec, DeliveryHandle, StartAt, SubscribingBroker, Subscription};
 use outbox_nats::JetStreamSubscription;
 use outbox_tests::NatsServer;

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use outbox::{JetStream, JetStreamBuilder, StreamSpec};
+use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, DeadLetterBroker, Publisher, PublishingBroker,
 };

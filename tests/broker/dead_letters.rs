@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, RetentionPolicy, StorageType};
-use outbox::{Bus, DeadLetterFilter, DeadLetterId, JetStream, SeaOrm, StreamSpec};
+use outbox::admin::Action;
+use outbox::{
+    Bus, JetStream, SeaOrm, StreamSpec,
+    admin::{DeadLetterId, MessageFilter},
+};
 use outbox_core::{
     broker::Publisher,
     broker::{
@@ -428,12 +432,15 @@ async fn large_letters_come_in_short_pages_and_none_is_missing() {
     assert_eq!(numbers.len(), 20);
 
     drop(subscription);
-    bus.take_over(&broker, "test", "new database")
+    bus.admin()
+        .broker(broker.clone())
+        .run(Action::TakeOver, "test", "new database")
         .await
         .expect("taken over");
     let listed = bus
-        .dead_letters(broker)
-        .list(&DeadLetterFilter::default())
+        .admin()
+        .broker(broker)
+        .dead_letters(&MessageFilter::default())
         .await;
     let listed = listed
         .expect("a listing")

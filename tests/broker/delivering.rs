@@ -195,7 +195,7 @@ async fn an_acknowledgement_survives_a_reconnect() {
         .expect("no panic")
         .expect("acknowledged");
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!(pending.unsettled, 0);
+    assert_eq!(pending.ack_pending, 0);
 }
 
 #[tokio::test]
@@ -313,10 +313,10 @@ async fn an_idle_subscription_stays_exact() {
     }
     let pending = outbox_tests::eventually("the deliveries", SOON, async || {
         let pending = subscription.pending().await.expect("pending");
-        (pending.unsettled >= 8 && pending.waiting + pending.unsettled == 20).then_some(pending)
+        (pending.ack_pending >= 8 && pending.pending + pending.ack_pending == 20).then_some(pending)
     })
     .await;
-    assert_eq!((pending.waiting, pending.unsettled), (12, 8));
+    assert_eq!((pending.pending, pending.ack_pending), (12, 8));
 }
 
 /// Many deliveries are acknowledged at once, over one inbox.
@@ -349,7 +349,7 @@ async fn many_acknowledgements_at_once() {
     assert!(acknowledged.iter().all(Result::is_ok));
     eprintln!("2000 acknowledgements: {:?}", start.elapsed());
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
     let _: JetStream = broker;
 }
 

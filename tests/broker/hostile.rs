@@ -122,7 +122,7 @@ async fn unreadable_headers_stop_nothing() {
             .is_some())
     );
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
 
     // A replay of one breaks nothing.
     assert!(broker.replay(letters[0].0).await.expect("replayed"));
@@ -196,7 +196,7 @@ async fn an_unreadable_subject_stops_nothing() {
     seen.sort();
     assert_eq!(seen, ["bad", "good"]);
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
 }
 
 /// It is found when it breaks the connection for the first time, long before it would be delivered
@@ -228,5 +228,5 @@ async fn an_unreadable_message_breaks_one_connection() {
             .expect("terminated");
     }
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
 }

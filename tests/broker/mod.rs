@@ -16,7 +16,7 @@ mod topology;
 
 use std::time::Duration;
 
-use outbox::{JetStream, JetStreamBuilder, StreamSpec};
+use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetter, DeadReason, Delivered, History, Owner,
     Publisher, PublishingBroker, StartAt, Subscription, WireMessage,

@@ -7,7 +7,7 @@ use async_nats::jetstream::{
     Context,
     stream::{Config, SubjectTransform},
 };
-use outbox::{JetStream, StreamSpec, Topology};
+use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{
     BrokerErrorKind, ConsumerSpec, DeliveryHandle, History, StartAt, SubscribingBroker,
     Subscription,
@@ -279,7 +279,7 @@ async fn delete_markers_are_no_messages() {
     assert_eq!(text(&delivered), "a");
     delivered.handle.ack().await.expect("acknowledged");
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
 }
 
 /// A consumer whose handlers are all busy has no open request: neither while they work, nor right after they have finished.
@@ -308,7 +308,7 @@ async fn a_busy_consumer_is_not_called_unread() {
             let consumers = other.consumers().await.expect("a list");
             consumers
                 .into_iter()
-                .find(|consumer| consumer.name == "busy" && consumer.unsettled == 0)
+                .find(|consumer| consumer.name == "busy" && consumer.ack_pending == 0)
         })
         .await;
         assert_ne!(progress.read, Some(false));

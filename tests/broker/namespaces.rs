@@ -2,7 +2,7 @@
 
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{
-    DeadLetterBroker, DeliveryHandle, Publisher, PublishingBroker, SubscribingBroker, Wanted,
+    DeadLetterBroker, DeliveryHandle, MessageQuery, Publisher, PublishingBroker, SubscribingBroker,
     WireMessage,
 };
 use outbox_tests::{NatsServer, count_messages, create_stream, eventually};
@@ -70,7 +70,7 @@ async fn namespaces_share_nothing() {
     }
     for (broker, stream) in brokers {
         let found = broker
-            .find(&Wanted::Key("key".to_owned()))
+            .find(&MessageQuery::Key("key".to_owned()))
             .await
             .expect("a search");
         let found: Vec<_> = found
@@ -112,18 +112,18 @@ async fn the_checks_of_operators_stay_in_their_namespace() {
     let staging = JetStream::builder().namespace("staging").stream(in_memory);
     let staging = staging.connect(url).await.expect("connect");
     let production = shop().connect(url).await.expect("connect");
-    assert_eq!(staging.server().await.expect("a server").hazards.len(), 1);
+    assert_eq!(staging.server().await.expect("a server").warnings.len(), 1);
     assert!(
         production
             .server()
             .await
             .expect("a server")
-            .hazards
+            .warnings
             .is_empty()
     );
     let subjects = ["shop.a".to_owned(), "mall.a".to_owned()];
     let missing = staging
-        .missing_rights(&subjects, &[])
+        .check_permissions(&subjects, &[])
         .await
         .expect("checked");
     assert_eq!(
@@ -175,7 +175,7 @@ async fn copies_and_transforms_stay_in_their_namespace() {
             .connect(server.nats().url())
             .await
             .expect("connect");
-        let verifying = builder().topology(outbox::Topology::Verify);
+        let verifying = builder().topology(outbox::nats::Topology::Verify);
         verifying
             .connect(server.nats().url())
             .await

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{JetStream, Topology};
+use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{DeadLetterBroker, DeliveryHandle, SubscribingBroker, Subscription};
 use outbox_tests::{NatsServer, eventually};
 

@@ -5,9 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use outbox::admin::Action;
 use outbox::{
     Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
-    Topology, handler, handlers,
+    handler, handlers, nats::Topology,
 };
 use outbox_core::broker::{
     BrokerErrorKind, DeadLetterBroker, DeliveryHandle, FailureKind, Owner, Publisher,
@@ -244,7 +245,7 @@ async fn missing_permissions_are_found_without_any_effect() {
     let missing = async |user, publishes, reads| {
         let broker = bound(&server, user, &owner).await;
         broker
-            .missing_rights(publishes, reads)
+            .check_permissions(publishes, reads)
             .await
             .expect("checked")
     };
@@ -293,7 +294,7 @@ async fn permissions_are_not_called_missing_while_nats_does_not_answer() {
     let server = server_with_roles(&owner).await;
     let relay = bound(&server, "relay", &owner).await;
     server.freeze();
-    let error = relay.missing_rights(&["shop.a".to_owned()], &[]).await;
+    let error = relay.check_permissions(&["shop.a".to_owned()], &[]).await;
     let error = error.expect_err("the server is frozen");
     assert_eq!(error.kind(), BrokerErrorKind::Unavailable);
     assert!(error.to_string().contains("shop.a"), "{error}");
@@ -311,7 +312,9 @@ async fn the_documented_permissions_cause_no_violation() {
         .connect(url(&server, "admin"))
         .await
         .expect("connect");
-    bus.take_over(&setup, "test", "new database")
+    bus.admin()
+        .broker(setup.clone())
+        .run(Action::TakeOver, "test", "new database")
         .await
         .expect("taken over");
     let letters = admin(&server).await.get_stream("OUTBOX_DLQ_shop").await;
@@ -479,5 +482,5 @@ async fn newer_acknowledgements_work() {
     );
     delivered.handle.ack().await.expect("acknowledged");
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!(pending.unsettled, 0);
+    assert_eq!(pending.ack_pending, 0);
 }

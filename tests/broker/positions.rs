@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, ConsumerLimits, RetentionPolicy};
-use outbox::{JetStream, Topology};
+use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
     BrokerErrorKind, ConsumerSpec, DeadLetterBroker, DeliveryHandle, History, StartAt,
     SubscribingBroker, Subscription,
@@ -153,7 +153,7 @@ async fn a_lost_durable_is_told_from_a_new_consumer() {
             ..from_now("new")
         };
         let subscription = broker.subscribe(&new).await.expect("subscribe");
-        assert_eq!(subscription.pending().await.expect("pending").waiting, 0);
+        assert_eq!(subscription.pending().await.expect("pending").pending, 0);
     }
 }
 

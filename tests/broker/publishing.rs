@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use outbox::{JetStream, StreamSpec, Topology};
+use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{Confirmed, FailureKind, PublishFailure, Publisher};
 use outbox_nats::JetStreamPublisher;
 use outbox_tests::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
-use outbox::{JetStream, StreamSpec, Topology};
+use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetterBroker, DeliveryHandle, StartAt,
     SubscribingBroker, Subscription,
@@ -409,7 +409,7 @@ async fn an_added_subject_begins_where_the_durable_stands() {
         .expect("subscribe");
     assert_eq!(text(&pull_one(&mut subscription, SOON).await), "late");
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!(pending.waiting, 0);
+    assert_eq!(pending.pending, 0);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::{
 
 use async_nats::{Client, Subject};
 use futures_util::StreamExt;
-use outbox::ManualClock;
+use outbox::store::ManualClock;
 
 /// The server redelivers a message that is due so soon. A second `-NAK` could arrive after that, and cause a copy.
 const SOON: Duration = Duration::from_secs(2);

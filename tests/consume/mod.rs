@@ -10,4 +10,5 @@ mod retries;
 mod service;
 mod services;
 mod shared_transaction;
+mod stalls;
 mod world;

@@ -165,7 +165,7 @@ async fn a_consumer_without_a_process_is_reported() {
             let running = world.start_runtime(world.bus.runtime()).await;
             until_problem(
                 &running,
-                "2 messages wait for consumer `worker`, and no process runs it",
+                "no process runs consumer `worker`, which has 2 messages to handle",
             )
             .await;
             running.stop().await.unwrap();

@@ -80,9 +80,7 @@ async fn health_names_a_blocked_key() {
     world.publish(&third_has(3, &Step::Reject)).await;
     let consumer = Mode::Ordered.consumer().on_dead_event(DeadKeyPolicy::Block);
     let running = world.start_consumer(consumer).await;
-    world
-        .until_stuck(&running, "block 1 of its ordering keys")
-        .await;
+    world.until_stuck(&running, "block 1 ordering key").await;
     world.probe.repair();
     world.replay(&world.until_dead().await).await;
     world.finish(running, 1..=3, &[]).await;

@@ -4,9 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use outbox::State;
 use outbox::{
-    BoxError, Bus, Consumer, Context, Delivery, DeliveryErrorKind, HandledDelivery, HandlerError,
-    HandlerErrorKind, InboxLayer, Rejection, TransactionalDelivery, handler, handlers,
-    middleware::{Next, from_fn},
+    BoxError, Bus, Consumer, Context, HandlerError, InboxLayer,
+    error::HandlerErrorKind,
+    extract::Rejection,
+    handler, handlers,
+    middleware::{
+        Delivery, DeliveryErrorKind, HandledDelivery, Next, TransactionalDelivery, from_fn,
+    },
 };
 use outbox_tests::Database;
 use sea_orm::TransactionTrait;

@@ -3,11 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, jetstream};
+use outbox::admin::Action;
 use outbox::{
-    AdminError, Bus, Clock, Consumer, ConsumerProgress, DeadLetterFilter, DeadLetterSummary,
-    IntegrationEvent, JetStream, ManualClock, PublishOptions, Relay, Running, Runtime, SeaOrm,
+    Bus, Consumer, IntegrationEvent, JetStream, PublishOptions, Running, Runtime, SeaOrm,
+    admin::{AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
+    relay::Relay,
+    store::{Clock, ManualClock},
 };
 use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
+use outbox_tests::{Operate, sentences};
 use sea_orm::ConnectionTrait;
 use uuid::Uuid;
 
@@ -30,6 +34,8 @@ macro_rules! with_broker {
         }
     };
 }
+
+pub(super) use with_broker;
 
 pub(super) struct World {
     pub(super) cell: Cell,
@@ -211,7 +217,7 @@ impl World {
             let consumers = owned.consumers().await.unwrap();
             if consumers
                 .iter()
-                .any(|consumer| consumer.waiting + consumer.unsettled > 0)
+                .any(|consumer| consumer.pending + consumer.ack_pending > 0)
             {
                 return false;
             }
@@ -289,8 +295,8 @@ impl World {
     }
 
     pub(super) async fn dead_letters(&self) -> Vec<DeadLetterSummary> {
-        let all = DeadLetterFilter::default();
-        with_broker!(self, broker => self.bus.dead_letters(broker).list(&all).await.unwrap())
+        let all = MessageFilter::default();
+        with_broker!(self, broker => self.bus.admin().broker(broker).dead_letters(&all).await.unwrap())
     }
 
     pub(super) async fn until_dead(&self) -> DeadLetterSummary {
@@ -303,23 +309,27 @@ impl World {
 
     pub(super) async fn replay(&self, letter: &DeadLetterSummary) {
         assert!(
-            with_broker!(self, broker => self.bus.dead_letters(broker).replay(letter.id).await.unwrap())
+            with_broker!(self, broker => self.bus.admin().broker(broker).replay(letter.id).await.unwrap())
         );
     }
 
     pub(super) async fn discard(&self, letter: &DeadLetterSummary) {
         assert!(
-            with_broker!(self, broker => self.bus.dead_letters(broker).discard(letter.id).await.unwrap())
+            with_broker!(self, broker => self.bus.admin().broker(broker).discard(letter.id).await.unwrap())
         );
     }
 
     pub(super) async fn remove_consumer(&self, name: &str) -> Result<(), AdminError> {
-        with_broker!(self, broker => self.bus.remove_consumer(&broker, name, "ann", "retired").await)
+        with_broker!(self, broker => self.bus.admin().broker(broker).act(Action::RemoveConsumer(name.to_owned())).await.map(drop))
     }
 
     /// The consumers as operators see them.
     pub(super) async fn consumers(&self) -> Vec<ConsumerProgress> {
-        with_broker!(self, broker => self.bus.overview(&broker).await.consumers.unwrap())
+        with_broker!(self, broker => self.bus.admin().broker(broker).overview().await)
+            .consumers
+            .into_iter()
+            .map(|it| it.progress.unwrap())
+            .collect()
     }
 
     /// Lets the broker refuse dead letters, or accept them again.
@@ -345,7 +355,7 @@ impl World {
 
 /// The problems in health, except the connection limit of the server that all tests share.
 pub(super) fn problems(running: &Running) -> Vec<String> {
-    let mut problems = running.health().report().problems;
-    problems.retain(|problem| !problem.starts_with("the server's `max_connections`"));
+    let mut problems = sentences(&running.health().report());
+    problems.retain(|problem| !problem.contains("the server's `max_connections`"));
     problems
 }

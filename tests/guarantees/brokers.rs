@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy, Placement};
 use outbox::{Bus, IntegrationEvent, JetStream, SeaOrm, StreamSpec};
+use outbox_tests::sentences;
 use outbox_tests::{
     Database, Direction, NatsConfig, NatsServer, Proxy, TestDatabase, count_messages,
     create_stream, eventually, nats_cluster, on_every_database,
@@ -94,7 +95,7 @@ on_every_database! {
             next += 10;
             // Nothing gets through, and it shows.
             eventually("the relay misses its broker", DEADLINE, async || {
-                let problems = running.health.report().problems;
+                let problems = sentences(&running.health.report());
                 if problems.is_empty() { Err("no problem is seen") } else { Ok(()) }
             })
             .await;
@@ -291,9 +292,9 @@ async fn a_cluster_without_quorum_loses_and_doubles_nothing() {
     servers[0].restart().await;
     effects(&db, 1..=10).await;
     // Each stream elects its own leader.
-    let letters = bus.dead_letters(broker.clone());
+    let letters = bus.admin().broker(broker.clone());
     let dead = eventually("an answer of the dead-letter queue", LONG, async || {
-        letters.list(&Default::default()).await
+        letters.dead_letters(&Default::default()).await
     })
     .await;
     assert!(dead.is_empty(), "{dead:?}");

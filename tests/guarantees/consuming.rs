@@ -9,6 +9,7 @@ use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, SeaOrm, State,
     StreamSpec, handler, handlers,
 };
+use outbox_tests::Operate;
 use outbox_tests::{Database, Direction, Log, Proxy, TestDatabase, eventually, on_every_database};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait,
@@ -136,7 +137,7 @@ on_every_database! {
         };
         assert!(of("shipping").error.contains("the carrier never goes there"), "{dead:?}");
         assert!(of("billing").error.contains("nobody knows the price"), "{dead:?}");
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let letters = shop.bus.admin().broker(shop.broker.clone());
         assert!(letters.replay(of("shipping").id).await.unwrap());
         shop.await_effects([1]).await;
         let left = shop.await_dead_letters(1).await;
@@ -224,8 +225,8 @@ on_every_database! {
         let with_raw = shop.await_dead_letters(hostile.len() + 1).await;
         let raw = with_raw.iter().find(|letter| letter.size == 3).expect("the raw one");
         assert_eq!((raw.reason.as_str(), raw.deliveries), ("undecodable", Some(2)), "{raw:?}");
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        let shown = letters.show(raw.id).await.unwrap().expect("the letter");
+        let letters = shop.bus.admin().broker(shop.broker.clone());
+        let shown = letters.open(&raw.id.into(), "ann").await.unwrap().expect("the letter");
         assert!(shown.headers.get("outbox-raw-headers").is_some(), "{shown:?}");
         let mut sizes: Vec<_> = dead.iter().map(|letter| letter.size).collect();
         let mut sent: Vec<_> = hostile.iter().map(Vec::len).collect();
@@ -392,7 +393,7 @@ on_every_database! {
         assert_eq!(of("out-of-attempts"), 3, "{dead:#?}");
         assert_eq!(of("rejected"), 1, "{dead:#?}");
         assert_eq!(of("undecodable"), 2, "{dead:#?}");
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let letters = shop.bus.admin().broker(shop.broker.clone());
         for letter in dead.iter().filter(|letter| letter.reason == "out-of-attempts") {
             assert_eq!(letter.attempts, 3, "{letter:?}");
             assert_eq!(letter.consumer.as_deref(), Some("shipping"));
@@ -402,7 +403,7 @@ on_every_database! {
             let message_id = letter.message_id.expect("its id").to_string();
             let original = shop.stream().await.remove(usize::try_from(origin.sequence).unwrap() - 1);
             assert_eq!(original.header("ce-id"), Some(message_id.as_str()));
-            let shown = letters.show(letter.id).await.unwrap().expect("the letter");
+            let shown = letters.open(&letter.id.into(), "ann").await.unwrap().expect("the letter");
             assert_eq!(shown.payload, original.payload);
         }
         assert!(dead.iter().any(|letter| letter.error.contains("lost its head")));
@@ -424,7 +425,7 @@ on_every_database! {
         let relay = shop.relay();
         let consumer = shop.consumer(&script, shipping());
         shop.order(1).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let letters = shop.bus.admin().broker(shop.broker.clone());
         for round in 1..=3 {
             let dead = shop.await_dead_letters(1).await;
             assert_eq!(dead[0].replays, round - 1, "{dead:?}");
@@ -449,7 +450,7 @@ on_every_database! {
         let relay = shop.relay();
         let consumer = shop.consumer(&script, shipping().options(|options| options.max_attempts(3)));
         shop.order(1).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let letters = shop.bus.admin().broker(shop.broker.clone());
         for replays in 0..=2 {
             let dead = eventually("the letter", DEADLINE, async || {
                 let dead = shop.dead_letters().await;

@@ -229,7 +229,7 @@ async fn the_command_checks_contracts() {
     }
     let folder = folder.path().display();
 
-    let check = format!("check --service shop --contract {folder}/shop.json");
+    let check = format!("permissions --service shop {folder}/shop.json");
     let without_nats = run(&db.url, None, &check).await;
     assert!(without_nats.contains("set NATS_URL"), "{without_nats}");
     let without_stream = run(&db.url, nats, &check).await;

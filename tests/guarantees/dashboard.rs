@@ -1,308 +1,639 @@
-//! The dashboard over HTTP: who may enter, and what an operator does there.
+//! The dashboard over HTTP: authentication, roles, and changes.
 
 use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+    net::SocketAddr,
+    time::{Duration, Instant},
 };
 
 use axum::{
     Router,
     body::{Body, to_bytes},
-    http::{Request, StatusCode, header},
+    extract::ConnectInfo,
+    http::{HeaderMap, Request, StatusCode, header},
 };
-use futures_util::StreamExt;
+use futures_util::future::join_all;
 use outbox::{
-    PublishOptions,
-    dashboard::{Access, Operator, Role, dashboard},
+    Backoff, Bus, HandlerError, PublishOptions, State,
+    admin::{Action, Component},
+    dashboard::{Access, Operator, Role, dashboard, local},
+    handler, handlers,
 };
-use outbox_tests::{TestDatabase, eventually, on_every_database};
+use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database};
 use tower::ServiceExt;
+use tracing_subscriber::filter::LevelFilter;
+use url::form_urlencoded;
 
-use super::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, shipping};
+use super::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
 
-const TOKEN: &str = "0123456789abcdef";
+pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
+const PREFIX: &str = "/admin/outbox";
+const ORIGIN: &str = "https://ops.test";
 
-/// What a browser does, without showing anything.
-struct Browser {
+type Fields = Vec<(String, String)>;
+
+/// Sends the requests that a browser would send.
+#[derive(Clone)]
+struct Client {
     app: Router,
-    cookies: BTreeMap<String, String>,
+    cookie: String,
+    origin: &'static str,
+    address: [u8; 4],
 }
 
-impl Browser {
-    /// The dashboard below a prefix, as in a user's service.
-    fn new(shop: &Shop, running: &Running, access: Access) -> Self {
-        let pages = dashboard(
-            &shop.bus,
-            shop.broker.clone(),
-            running.health.clone(),
-            access,
-        );
-        Self {
-            app: Router::new().nest("/admin/outbox", pages),
-            cookies: BTreeMap::new(),
-        }
+struct Answer {
+    status: StatusCode,
+    headers: HeaderMap,
+    html: String,
+}
+
+impl Answer {
+    #[track_caller]
+    fn has(&self, text: &str) -> &Self {
+        assert!(self.html.contains(text), "no {text:?} in {}", self.html);
+        self
     }
 
-    async fn signed_in(shop: &Shop, running: &Running) -> Self {
-        let access = Access::token("ann", TOKEN, Role::Repair).unwrap();
-        let mut browser = Self::new(shop, running, access);
-        let (status, _) = browser.post("/sign-in", &[("token", TOKEN)]).await;
-        assert_eq!(status, StatusCode::SEE_OTHER);
-        browser
+    fn location(&self) -> &str {
+        assert_eq!(self.status, StatusCode::SEE_OTHER, "{}", self.html);
+        self.headers[header::LOCATION].to_str().unwrap()
     }
 
-    async fn send(
-        &mut self,
-        request: axum::http::request::Builder,
-        body: String,
-    ) -> (StatusCode, String) {
-        let cookies: Vec<_> = self
-            .cookies
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        let request = request
-            .header(header::COOKIE, cookies.join("; "))
-            .body(Body::from(body))
-            .unwrap();
-        let response = self.app.clone().oneshot(request).await.unwrap();
-        for cookie in response.headers().get_all(header::SET_COOKIE) {
-            let cookie = cookie.to_str().unwrap();
-            assert!(
-                cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"),
-                "{cookie}"
-            );
-            let (name, value) = cookie.split(';').next().unwrap().split_once('=').unwrap();
-            self.cookies.insert(name.to_owned(), value.to_owned());
-        }
-        let policy = response.headers()[header::CONTENT_SECURITY_POLICY]
-            .to_str()
-            .unwrap();
-        assert!(
-            policy.starts_with("default-src 'none'") && !policy.contains("unsafe"),
-            "{policy}"
-        );
-        if let Some(place) = response.headers().get(header::LOCATION) {
-            assert!(
-                place.to_str().unwrap().starts_with("/admin/outbox"),
-                "{place:?}"
-            );
-        }
-        let status = response.status();
-        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
-        (status, String::from_utf8(body.to_vec()).unwrap())
-    }
-
-    async fn get(&mut self, page: &str) -> (StatusCode, String) {
-        let request = Request::get(format!(
-            "/admin/outbox{}",
-            page.strip_suffix('/').unwrap_or(page)
-        ));
-        self.send(request, String::new()).await
-    }
-
-    async fn post(&mut self, page: &str, fields: &[(&str, &str)]) -> (StatusCode, String) {
-        let fields: Vec<_> = fields
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        let kind = (header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let request = Request::post(format!("/admin/outbox{page}")).header(kind.0, kind.1);
-        self.send(request, fields.join("&")).await
-    }
-
-    /// Sends the form of `page` whose hidden field `action` has this value.
-    async fn click(&mut self, page: &str, action: &str) -> (StatusCode, String) {
-        let (_, html) = self.get(page).await;
-        let form = html
-            .split("<form")
-            .find(|form| form.contains(&format!("value=\"{action}\"")));
-        let form = form.unwrap_or_else(|| panic!("no button for {action} in {html}"));
-        let target = form
-            .split("action=\"/admin/outbox")
-            .nth(1)
-            .unwrap()
-            .split('"')
-            .next()
-            .unwrap();
-        let field = |name: &str| {
-            let (_, value) = form
-                .split_once(&format!("name=\"{name}\" value=\""))
-                .unwrap();
-            value.split('"').next().unwrap()
+    /// The path and the fields that a click on a button sends.
+    fn form(&self, label: &str) -> (String, Fields) {
+        let attribute = |tag: &str, name: &str| {
+            let (_, value) = tag.split_once(&format!(" {name}=\""))?;
+            let value = value.split('"').next()?;
+            Some(value.replace("&quot;", "\"").replace("&amp;", "&"))
         };
-        let fields = [
-            ("forms", field("forms")),
-            ("action", action),
-            ("what", field("what")),
-            ("why", "a+test"),
-        ];
-        let target = target.to_owned();
-        self.post(&target, &fields).await
+        let is_button = |tag: &str| tag.starts_with("button") && tag.contains(&format!(">{label}"));
+        let forms = self.html.split("<form").skip(1);
+        let mut forms = forms.filter_map(|form| form.split("</form>").next());
+        let form = forms.find(|form| form.split('<').any(is_button));
+        let form = form.unwrap_or_else(|| panic!("no button {label:?} in {}", self.html));
+        let tags = form
+            .split('<')
+            .filter(|tag| tag.contains("type=\"hidden\"") || is_button(tag));
+        let fields =
+            tags.filter_map(|tag| Some((attribute(tag, "name")?, attribute(tag, "value")?)));
+        (attribute(form, "action").unwrap(), fields.collect())
     }
 }
 
-/// A link signs one browser in, wrong tokens are answered slowly, and an open page gets its changes.
-#[tokio::test(flavor = "multi_thread")]
-async fn one_link_opens_the_dashboard_once() {
-    let shop = Shop::open(outbox_tests::Database::Sqlite.fresh().await).await;
-    let relay = shop.relay();
-    let (access, code) = Access::link("ann", Role::Repair);
-    let mut browser = Browser::new(&shop, &relay, access.clone());
-    let link = format!("/sign-in?code={code}");
-    let wrong = browser.get("/sign-in?code=").await.0;
-    assert_eq!(wrong, StatusCode::UNAUTHORIZED);
-    assert_eq!(browser.get(&link).await.0, StatusCode::SEE_OTHER);
-    assert_eq!(browser.get("/").await.0, StatusCode::OK);
-    let mut second = Browser::new(&shop, &relay, access);
-    assert_eq!(second.get(&link).await.0, StatusCode::UNAUTHORIZED);
+impl Client {
+    fn of(app: Router) -> Self {
+        Self {
+            app,
+            cookie: String::new(),
+            origin: ORIGIN,
+            address: [10, 0, 0, 1],
+        }
+    }
 
-    let guesses = (0..8).map(|guess| {
-        let app = second.app.clone();
+    /// The dashboard below a prefix, as in a user's service.
+    fn new(pages: Router) -> Self {
+        Self::of(Router::new().nest_service(PREFIX, pages))
+    }
+
+    async fn signed_in(shop: &Shop) -> Self {
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let mut client = Self::new(dashboard(
+            admin,
+            Access::token("ann", TOKEN, Role::Admin).unwrap(),
+        ));
+        client.sign_in(TOKEN, "/").await.location();
+        client
+    }
+
+    async fn send(&mut self, request: axum::http::request::Builder, body: String) -> Answer {
+        let request = request
+            .header(header::HOST, "ops.test")
+            .header(header::COOKIE, &self.cookie)
+            .extension(ConnectInfo(SocketAddr::from((self.address, 1))));
+        let response = self
+            .app
+            .clone()
+            .oneshot(request.body(Body::from(body)).unwrap());
+        let (head, body) = response.await.unwrap().into_parts();
+        if let Some(cookie) = head.headers.get(header::SET_COOKIE) {
+            self.cookie = cookie
+                .to_str()
+                .unwrap()
+                .split(';')
+                .next()
+                .unwrap()
+                .to_owned();
+        }
+        let html = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().to_vec()).unwrap();
+        if !html.is_empty() {
+            let policy = head.headers[header::CONTENT_SECURITY_POLICY]
+                .to_str()
+                .unwrap();
+            assert!(
+                policy.starts_with("default-src 'none'") && !policy.contains("unsafe"),
+                "{policy}"
+            );
+        }
+        assert!(
+            !html.contains("<script>alert") && !html.contains('\u{202e}'),
+            "{html}"
+        );
+        Answer {
+            status: head.status,
+            headers: head.headers,
+            html,
+        }
+    }
+
+    async fn follow(&mut self, address: &str) -> Answer {
+        self.send(Request::get(address), String::new()).await
+    }
+
+    async fn get(&mut self, page: &str) -> Answer {
+        self.follow(&format!("{PREFIX}{page}")).await
+    }
+
+    async fn sees(&self, page: &str, text: &str) -> Answer {
+        eventually(text, DEADLINE, async || {
+            let answer = self.clone().get(page).await;
+            if answer.html.contains(text) {
+                Ok(answer)
+            } else {
+                Err(answer.html)
+            }
+        })
+        .await
+    }
+
+    /// Sends a form. `typed` replaces or adds fields.
+    async fn submit(
+        &mut self,
+        (path, mut fields): (String, Fields),
+        typed: &[(&str, &str)],
+    ) -> Answer {
+        fields.retain(|(name, _)| typed.iter().all(|(other, _)| other != name));
+        let body = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(fields)
+            .extend_pairs(typed)
+            .finish();
+        let request = Request::post(path)
+            .header(header::ORIGIN, self.origin)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.send(request, body).await
+    }
+
+    async fn sign_in(&mut self, token: &str, next: &str) -> Answer {
+        let form = (format!("{PREFIX}/sign-in"), Vec::new());
+        self.submit(form, &[("token", token), ("next", next)]).await
+    }
+
+    /// Clicks a button, confirms `question`, and returns the next page.
+    async fn change(
+        &mut self,
+        page: &Answer,
+        button: &str,
+        typed: &[(&str, &str)],
+        question: &str,
+    ) -> Answer {
+        let asked = self.submit(page.form(button), typed).await;
+        let applied = self
+            .submit(asked.form(question), &[("reason", "a test")])
+            .await;
+        self.follow(applied.location()).await
+    }
+}
+
+async fn empty_service() -> (Bus, TestDatabase) {
+    let db = Database::Sqlite.fresh().await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    (bus, db)
+}
+
+/// The cookie is not the token, works in every instance, and ends with the sign-out or a new token.
+#[tokio::test]
+async fn a_session_begins_with_a_token_and_ends_with_the_sign_out() {
+    for weak in [
+        "short",
+        &"a".repeat(40),
+        &"0123456789abcdef".repeat(2),
+        "abcdefghijklmnopqrstuvwxyz012345",
+    ] {
+        assert!(Access::token("ann", weak, Role::Admin).is_err(), "{weak}");
+    }
+    let (bus, _db) = empty_service().await;
+    let instance = |token| {
+        Client::new(dashboard(
+            bus.admin(),
+            Access::token("ann", token, Role::Admin).unwrap(),
+        ))
+    };
+    let mut ann = instance(TOKEN);
+    let asked = ann.get("/messages?state=blocked").await;
+    assert_eq!(asked.status, StatusCode::UNAUTHORIZED);
+    let answer = ann.submit(asked.form("Sign in"), &[("token", TOKEN)]).await;
+    assert_eq!(answer.location(), "/admin/outbox/messages?state=blocked");
+    let cookie = answer.headers[header::SET_COOKIE].to_str().unwrap();
+    for attribute in [
+        "HttpOnly",
+        "SameSite=Lax",
+        "Secure",
+        "Path=/admin/outbox;",
+        "Max-Age=28800",
+    ] {
+        assert!(
+            cookie.contains(attribute) && !cookie.contains(TOKEN),
+            "{cookie}"
+        );
+    }
+    for page in ["", "/"] {
+        ann.get(page)
+            .await
+            .has("Signed in as ann")
+            .has("href=\"/admin/outbox/style.css\"");
+    }
+    let mut again = instance(TOKEN);
+    for outside in [
+        "//evil.test",
+        "https://evil.test",
+        "/../other",
+        "/\\evil.test",
+    ] {
+        assert_eq!(again.sign_in(TOKEN, outside).await.location(), PREFIX);
+    }
+    assert_ne!(again.cookie, ann.cookie);
+    let mut plain = Client {
+        origin: "http://ops.test",
+        ..instance(TOKEN)
+    };
+    plain
+        .sign_in(TOKEN, "/")
+        .await
+        .has("Signing in needs HTTPS");
+    assert_eq!(plain.cookie, "");
+
+    let with_cookie = |client: Client, cookie: &str| Client {
+        cookie: cookie.to_owned(),
+        ..client
+    };
+    with_cookie(instance(TOKEN), &ann.cookie)
+        .get("/")
+        .await
+        .has("Signed in as ann");
+    let new_token = instance("5be07d913ac48f26e1b7306c9d4a82f5");
+    with_cookie(new_token, &ann.cookie)
+        .get("/")
+        .await
+        .has("Your session has ended");
+    let expires = ann.cookie.split('.').nth(1).unwrap();
+    let prolonged = ann.cookie.replace(expires, &format!("{expires}0"));
+    with_cookie(ann.clone(), &prolonged)
+        .get("/")
+        .await
+        .has("Your session has ended");
+    let mut copy = ann.clone();
+    let sign_out = ann.get("/").await.form("Sign out");
+    ann.submit(sign_out, &[]).await.location();
+    assert_eq!(ann.cookie, "outbox-session=");
+    copy.get("/").await.has("Your session has ended");
+}
+
+/// Guesses by form and by cookie share one limit. The operator passes a queue of them.
+#[tokio::test]
+async fn guesses_are_slow_and_logged_and_lock_nobody_out() {
+    const GUESSES: u32 = 10;
+    let (bus, _db) = empty_service().await;
+    let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
+    let mut ann = Client::new(dashboard(
+        bus.admin(),
+        Access::token("ann", TOKEN, Role::Admin).unwrap(),
+    ));
+    let stranger = Client {
+        address: [10, 6, 6, 6],
+        ..ann.clone()
+    };
+    let guesses = (0..GUESSES).map(|guess| {
+        let mut stranger = stranger.clone();
         async move {
-            let request = Request::post("/admin/outbox/sign-in")
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .body(Body::from(format!("token={guess}")));
-            app.oneshot(request.unwrap()).await.unwrap().status()
+            stranger.cookie = format!("outbox-session={}.99999999999.guess", uuid::Uuid::new_v4());
+            let answer = match guess % 2 {
+                0 => stranger.sign_in("guess", "/").await,
+                _ => stranger.get("/").await,
+            };
+            assert_eq!(answer.status, StatusCode::UNAUTHORIZED);
         }
     });
-    let answers = futures_util::future::join_all(guesses).await;
-    let refused = |status| answers.iter().filter(|answer| **answer == status).count();
-    assert_eq!(refused(StatusCode::UNAUTHORIZED), 5, "{answers:?}");
-    assert_eq!(refused(StatusCode::TOO_MANY_REQUESTS), 3, "{answers:?}");
-
-    let cookies: Vec<_> = browser
-        .cookies
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    let request = Request::get("/admin/outbox/live").header(header::COOKIE, cookies.join("; "));
-    let response = browser
-        .app
-        .clone()
-        .oneshot(request.body(Body::empty()).unwrap())
-        .await
-        .unwrap();
-    let mut changes = response.into_body().into_data_stream();
-    let first = changes.next().await.unwrap().unwrap();
-    let first = String::from_utf8_lossy(&first).into_owned();
+    let began = Instant::now();
+    let (_, answer) = tokio::join!(biased; join_all(guesses), ann.sign_in(TOKEN, "/"));
+    assert!(began.elapsed() >= Duration::from_millis(200) * (GUESSES - 1));
+    assert_eq!(answer.location(), PREFIX);
+    let lines = log.lines();
+    for secret in ["wrong token", "wrong session cookie"] {
+        let logged = lines
+            .iter()
+            .filter(|line| line.contains(secret) && line.contains("10.6.6.6"));
+        assert_eq!(logged.count(), 5, "{lines:#?}");
+    }
+    let place = lines.iter().position(|line| line.contains("signed in"));
+    assert!(place.is_some_and(|place| place < 4), "{lines:#?}");
     assert!(
-        first.starts_with("data: <section") && first.contains("id=\"verdict\""),
-        "{first}"
+        !lines.concat().contains("guess") && !lines.concat().contains(TOKEN),
+        "{lines:#?}"
     );
+}
+
+/// Other servers on the loopback interface do not get the cookie, because they do not know its path.
+#[tokio::test]
+async fn one_link_opens_the_dashboard_once() {
+    let (bus, _db) = empty_service().await;
+    let (pages, link) = local(bus.admin(), "ann");
+    let (mut first, mut second) = (Client::of(pages.clone()), Client::of(pages));
+    let (home, _) = link.split_once("/sign-in").unwrap();
+    assert_eq!(second.follow("/").await.status, StatusCode::NOT_FOUND);
+    assert_eq!(
+        second.follow(&format!("{home}/sign-in?code=")).await.status,
+        StatusCode::UNAUTHORIZED
+    );
+    let answer = first.follow(&link).await;
+    let cookie = answer.headers[header::SET_COOKIE].to_str().unwrap();
+    assert!(
+        home.len() > 32 && cookie.contains(&format!("Path={home};")),
+        "{cookie}"
+    );
+    first
+        .follow(answer.location())
+        .await
+        .has("Signed in as ann");
+    second.follow(&link).await.has("A sign-in link works once");
+}
+
+/// Nobody enters without a token, changes anything from another page, or does more than the role allows. Text from
+/// messages and operators is shown, and not obeyed.
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_and_hostile_messages_do_no_harm() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let admin = shop.bus.admin().broker(shop.broker.clone());
+    let (relay, consumer) = (
+        shop.relay(),
+        shop.consumer(&Script::new(|_, _| Act::Reject), shipping()),
+    );
+    let hostile = "</pre><script>alert(1)</script>\u{202e}";
+    let message = format!("/message?id={}", shop.order_for(1, Some(hostile)).await);
+    shop.await_dead_letters(1).await;
+    let pause = Action::Pause(Component::Consumer("shipping".to_owned()));
+    admin.run(pause, hostile, hostile).await.unwrap();
+
+    let mut ann = Client::signed_in(&shop).await;
+    let mut stranger = Client {
+        cookie: String::new(),
+        ..ann.clone()
+    };
+    let pages = [
+        "/",
+        "/dead-letters",
+        "/dead-letter-list",
+        "/discarded",
+        "/messages?state=retrying",
+        "/consumers",
+        "/consumer?name=shipping",
+        "/processes",
+        "/audit-log",
+        "/replay?id=1",
+        &message,
+    ];
+    for page in pages {
+        let refused = stranger.get(page).await;
+        assert_eq!(refused.status, StatusCode::UNAUTHORIZED, "{page}");
+        assert!(!refused.html.contains("shop"), "{}", refused.html);
+        assert_eq!(ann.get(page).await.status, StatusCode::OK, "{page}");
+    }
+    ann.get("/audit-log")
+        .await
+        .has("&lt;script&gt;alert(1)&lt;/script&gt;\\u202e");
+    let page = ann.get(&message).await;
+    let (open, plan) = (page.form("Open"), page.form("Discard"));
+    ann.submit(open.clone(), &[])
+        .await
+        .has("&lt;script&gt;alert(1)");
+    let apply = ann
+        .submit(plan.clone(), &[])
+        .await
+        .form("Discard 1 dead letter");
+
+    let mut other_session = stranger.clone();
+    other_session.sign_in(TOKEN, "/").await;
+    let other_site = Client {
+        origin: "https://ops.test:8443",
+        ..ann.clone()
+    };
+    // The application's own sign-in knows bob, and tokens work beside it.
+    let bob = |headers: &HeaderMap| {
+        let operator = Operator {
+            name: "bob".to_owned(),
+            role: Role::Viewer,
+        };
+        (headers[header::COOKIE] == "user=bob").then_some(operator)
+    };
+    let access = Access::from_fn(bob)
+        .and_token("eve", TOKEN, Role::Inspector)
+        .unwrap();
+    let mut eve = Client::new(dashboard(admin.clone(), access));
+    let mut bob = Client {
+        cookie: "user=bob".to_owned(),
+        ..eve.clone()
+    };
+    assert!(
+        !bob.get(&message)
+            .await
+            .has("Signed in as bob")
+            .html
+            .contains("method=\"post\"")
+    );
+    for form in [open, plan, apply.clone()] {
+        assert_eq!(
+            stranger.submit(form.clone(), &[]).await.status,
+            StatusCode::UNAUTHORIZED
+        );
+        for mut client in [other_session.clone(), other_site.clone(), bob.clone()] {
+            assert_eq!(
+                client.submit(form.clone(), &[]).await.status,
+                StatusCode::FORBIDDEN
+            );
+        }
+    }
+    eve.sign_in(TOKEN, "/").await;
+    let (_, fields) = eve.get(&message).await.form("Open");
+    eve.submit(apply, &[("csrf_token", &fields[0].1)])
+        .await
+        .has("This needs the role Admin");
+    assert_eq!(shop.dead_letters().await.len(), 1, "still there");
+    let entries = admin.audit_log(None, 10).await.unwrap();
+    assert_eq!(
+        entries.len(),
+        2,
+        "only the pause and the opened payload: {entries:?}"
+    );
+
+    // This dashboard lacks the service's broker.
+    let mut blind = Client::new(dashboard(
+        shop.bus.admin(),
+        Access::token("ann", TOKEN, Role::Admin).unwrap(),
+    ));
+    blind.sign_in(TOKEN, "/").await;
+    blind
+        .get("/")
+        .await
+        .has("is unknown")
+        .has("Dead letters <b>?</b>");
+    blind
+        .get("/dead-letters")
+        .await
+        .has("This cannot be shown")
+        .has("NATS");
     relay.stop().await;
+    consumer.stop().await;
+}
+
+#[handler(consumer = "billing", backoff = Backoff::fixed(Duration::from_secs(3600)))]
+async fn bill(order: OrderPlaced, script: State<Script>) -> Result<(), HandlerError> {
+    match script.start(order.number) {
+        Act::Fail => Err(HandlerError::retry("the bank is closed")),
+        _ => Ok(()),
+    }
 }
 
 on_every_database! {
-    /// A handler is broken. The operator pauses it, sees the cause, replays in vain, and again after the repair.
-    async fn an_incident_is_resolved_by_clicks(db: TestDatabase) {
+    /// Dead letters that come after the question stay. If some of the question's are gone, the dashboard asks again.
+    async fn a_confirmed_question_changes_only_the_messages_that_it_showed(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let repaired = Arc::new(AtomicBool::new(false));
-        let broken = Arc::clone(&repaired);
-        let script = Script::new(move |_, _| if broken.load(Ordering::SeqCst) { Act::Ship } else { Act::Reject });
+        let script = Script::new(|number, _| if number < 100 { Act::Reject } else { Act::Ship });
         let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
-        let mut browser = Browser::signed_in(&shop, &consumer).await;
-        // The relay takes its lease, and the consumer subscribes.
-        eventually("a relay", DEADLINE, async || shop.bus.overview(&shop.broker).await.problems.is_empty()).await;
-        assert!(browser.get("/").await.1.contains("All is well"));
-        for number in 1..=5 {
+        let mut ann = Client::signed_in(&shop).await;
+        for number in 1..=2 {
             shop.order(number).await;
         }
-        shop.await_dead_letters(5).await;
-        let (_, page) = browser.get("/").await;
-        assert!(page.contains("5 messages could not be handled"), "{page}");
-        let (_, page) = browser.get("/dead-letters").await;
-        assert!(page.contains("5 dead letters, 1 cause") && page.contains("the carrier never goes there"), "{page}");
+        let causes = ann.sees("/dead-letters", "2 dead letters, 1 cause").await;
+        let two = ann.submit(causes.form("Discard"), &[]).await.form("Discard 2 dead letters");
+        shop.order(3).await;
+        let letters = shop.await_dead_letters(3).await;
+        let three = ann.submit(causes.form("Discard"), &[]).await.form("Discard 3 dead letters");
+        let applied = ann.submit(two, &[]).await;
+        ann.follow(applied.location()).await.has("2 dead letters discarded").has("1 dead letter, 1 cause");
+        ann.submit(three, &[]).await.has("Nothing was changed").has("Discard 1 dead letter?");
+        assert_eq!(shop.dead_letters().await, letters[2..]);
 
-        browser.click("/consumer/shipping", "pause").await;
-        consumer.await_pause().await;
-        let (_, page) = browser.get("/").await;
-        assert!(page.contains("shipping is paused by ann"), "{page}");
-        repaired.store(true, Ordering::SeqCst);
-        browser.click("/consumer/shipping", "resume").await;
-        let (status, _) = browser.click("/dead-letters", "replay-cause").await;
-        assert_eq!(status, StatusCode::SEE_OTHER);
-        shop.await_effects(1..=5).await;
-        let (_, page) = browser.get("/journal").await;
-        for done in ["pause consumer shipping", "resume consumer shipping", "replay dead letters with cause", "a test"] {
-            assert!(page.contains(done), "{done} in {page}");
-        }
+        let [first, second, third] = [0, 1, 2].map(|index| letters[index].id.to_string());
+        let discarded = ann.get("/discarded").await;
+        ann.submit(discarded.form("Erase"), &[]).await.has("no message is selected");
+        ann.change(&discarded, "Erase", &[("id", &first)], "Erase 1 message").await.has("1 message erased");
+        ann.change(&discarded, "Restore", &[("id", &second)], "Restore 1 message").await.has("No discarded message");
+        shop.await_dead_letters(2).await;
+
+        let open = ann.get(&format!("/message?id={third}")).await.has("is dead in shipping").form("Open and edit");
+        let editor = ann.submit(open, &[]).await;
+        ann.submit(editor.form("Edit and replay"), &[("payload", "x")]).await.has("the new payload is not JSON");
+        let payload = [("payload", r#"{"number":100,"customer":null}"#)];
+        ann.change(&editor, "Edit and replay", &payload, "Edit and replay 1").await.has("1 dead letter edited and replayed");
+        shop.await_effects([100]).await;
+        let original = ann.get("/audit-log").await.has("a test").form("Open the original");
+        ann.submit(original, &[]).await.has("&quot;number&quot;:3");
         relay.stop().await;
         consumer.stop().await;
     }
+}
 
-    /// An event that the broker refuses is shown with the reason, and so is one with a delay.
-    async fn held_events_are_shown_with_their_reasons(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        let consumer = shop.consumer(&Script::always_ship(), shipping());
-        let tx = shop.bus.begin().await.unwrap();
-        let event = OrderPlaced { number: 1, customer: None };
-        let delayed = PublishOptions::new().delay(Duration::from_secs(7230));
-        let id = shop.bus.publish_with(&tx, &event, delayed).await.unwrap();
-        tx.commit().await.unwrap();
-        let mut browser = Browser::signed_in(&shop, &consumer).await;
-        let (status, page) = browser.get("/held").await;
-        assert_eq!(status, StatusCode::OK);
-        assert!(page.contains(&id.to_string()) && page.contains("due in 2 h"), "{page}");
-        let (_, page) = browser.get(&format!("/message?id={id}")).await;
-        assert!(page.contains("It waits. You do not have to do anything"), "{page}");
-        consumer.stop().await;
-    }
-
-    /// Nobody enters without a token, changes anything from another page, or does more than the role allows. What others
-    /// wrote is shown and not obeyed.
-    async fn strangers_and_hostile_messages_do_no_harm(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        assert!(Access::token("ann", "short", Role::See).is_err());
-        let script = Script::new(|_, _| Act::Reject);
-        let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
-        let hostile = "</pre><script>alert(1)</script>\u{202e}";
-        let id = shop.order_for(1, Some(hostile)).await;
-        let letter = shop.await_dead_letters(1).await.remove(0);
-
-        let access = Access::token("ann", TOKEN, Role::Repair).unwrap();
-        let mut stranger = Browser::new(&shop, &consumer, access);
-        for page in ["/", "/dead-letters", "/journal", "/consumer/shipping", &format!("/message?id={id}")] {
-            let (status, html) = stranger.get(page).await;
-            assert_eq!(status, StatusCode::UNAUTHORIZED, "{page}");
-            assert!(!html.contains("shipping"), "{html}");
+/// Retrying and scheduled messages are listed with their reasons, and the ticked ones are changed.
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_are_shown_and_changed_before_they_die() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|number, before| {
+        if number < 3 && before == 0 {
+            Act::Fail
+        } else {
+            Act::Ship
         }
-        let (status, _) = stranger.post("/sign-in", &[("token", "0123456789abcdeX")]).await;
-        assert_eq!(status, StatusCode::UNAUTHORIZED);
-        let what = letter.id.to_string();
-        let change = [("forms", "guessed"), ("action", "discard"), ("what", what.as_str())];
-        assert_eq!(stranger.post("/do", &change).await.0, StatusCode::UNAUTHORIZED);
+    });
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, handlers![bill]));
+    let mut ann = Client::signed_in(&shop).await;
+    let ids = [shop.order(1).await, shop.order(2).await].map(|id| format!("billing:{id}"));
+    let tx = shop.bus.begin().await.unwrap();
+    let delayed = PublishOptions::new().delay(Duration::from_secs(7230));
+    let scheduled = shop
+        .bus
+        .publish_with(
+            &tx,
+            &OrderPlaced {
+                number: 3,
+                customer: None,
+            },
+            delayed,
+        )
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
 
-        let mut browser = Browser::signed_in(&shop, &consumer).await;
-        assert_eq!(browser.post("/do", &change).await.0, StatusCode::FORBIDDEN, "from another page");
-        let forms = browser.cookies["outbox-forms"].clone();
-        let foreign = Request::post("/admin/outbox/do")
-            .header("sec-fetch-site", "same-site")
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let body = format!("forms={forms}&action=discard&what={what}");
-        assert_eq!(browser.send(foreign, body).await.0, StatusCode::FORBIDDEN, "from another host");
-        let (status, html) = browser.click(&format!("/message?id={id}"), "open").await;
-        assert_eq!(status, StatusCode::OK, "{html}");
-        assert!(html.contains("&lt;script&gt;alert(1)"), "{html}");
-        assert!(!html.contains("<script>alert") && !html.contains('\u{202e}'), "{html}");
+    let retrying = eventually("two delayed retries", DEADLINE, async || {
+        let page = ann.clone().get("/messages?state=retrying").await;
+        if page.html.matches("Next attempt").count() == 2 {
+            Ok(page)
+        } else {
+            Err(page.html)
+        }
+    })
+    .await;
+    retrying
+        .has("2 retrying messages")
+        .has("the bank is closed");
+    assert!(
+        !ann.get("/")
+            .await
+            .has("retries 2 messages")
+            .html
+            .contains("All is well")
+    );
+    ann.get("/consumer?name=billing")
+        .await
+        .has("billing retries 2 messages")
+        .has("the bank is closed")
+        .has("bill</code>");
+    ann.change(
+        &retrying,
+        "Retry now",
+        &[("id", &ids[0])],
+        "Retry 1 message",
+    )
+    .await;
+    ann.sees(&format!("/message?id={}", ids[0]), "was handled")
+        .await;
+    ann.change(
+        &retrying,
+        "Dead-letter now",
+        &[("id", &ids[1])],
+        "Dead-letter 1 message",
+    )
+    .await;
+    ann.sees(&format!("/message?id={}", ids[1]), "is dead in billing")
+        .await;
 
-        let guest = |_: &axum::http::HeaderMap| Some(Operator { name: "bob".to_owned(), role: Role::See });
-        let mut guest = Browser::new(&shop, &consumer, Access::by(guest));
-        let (status, html) = guest.get(&format!("/message?id={id}")).await;
-        assert_eq!(status, StatusCode::OK);
-        assert!(!html.contains("/payload") && !html.contains("/do"), "no buttons: {html}");
-        let forms = guest.cookies["outbox-forms"].clone();
-        let change = [("forms", forms.as_str()), change[1], change[2]];
-        assert_eq!(guest.post("/do", &change).await.0, StatusCode::FORBIDDEN);
-        assert_eq!(guest.post("/payload", &change).await.0, StatusCode::FORBIDDEN);
-        assert_eq!(shop.dead_letters().await.len(), 1, "still there");
-        let journal = shop.bus.journal(None, 10).await.unwrap();
-        assert_eq!(journal.len(), 1, "only the opened payload: {journal:?}");
-        relay.stop().await;
-        consumer.stop().await;
-    }
+    ann.get("/messages?state=scheduled")
+        .await
+        .has("1 scheduled message")
+        .has("in 2 h");
+    let page = format!("/message?id={scheduled}");
+    let waiting = ann.get(&page).await;
+    ann.change(
+        waiting.has("waits in the outbox"),
+        "Publish now",
+        &[],
+        "Reschedule 1 scheduled event",
+    )
+    .await;
+    ann.sees(&page, "was handled").await;
+
+    consumer.stop().await;
+    let page = ann.sees("/consumer?name=billing", "Remove billing").await;
+    ann.change(&page, "Remove billing", &[], "Remove consumer billing")
+        .await
+        .has("Consumer billing is removed")
+        .has("0 consumers");
+    relay.stop().await;
 }

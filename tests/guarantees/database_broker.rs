@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use outbox::{DeadLetterFilter, Runtime};
+use outbox::{Runtime, admin::MessageFilter};
 use outbox_core::broker::{SubscribingBroker, Subscription};
+use outbox_tests::Operate;
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 
 use super::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping};
@@ -45,7 +46,7 @@ on_every_database! {
         let relay = Running::start(shop.bus.runtime().relay(relay()));
         let waits = shop.order_for(2, Some("ann")).await;
         shop.await_empty("outbox_event").await;
-        let letters = shop.bus.dead_letters(shop.bus.broker());
+        let letters = shop.bus.admin();
         let found = letters.with_key("ann").await.unwrap();
         let found: Vec<_> = found.iter().map(|message| (message.id, message.place.as_str())).collect();
         assert_eq!(found, [(handled, "was published to `database`"), (waits, "waits for shipping")]);
@@ -78,9 +79,9 @@ on_every_database! {
         for number in 1..=3 {
             shop.order(number).await;
         }
-        let letters = shop.bus.dead_letters(shop.bus.broker());
+        let letters = shop.bus.admin();
         let letter = eventually("the dead letter", DEADLINE, async || {
-            let mut found = letters.list(&DeadLetterFilter::default()).await.unwrap();
+            let mut found = letters.dead_letters(&MessageFilter::default()).await.unwrap();
             found.pop().ok_or("none")
         })
         .await;
@@ -90,7 +91,7 @@ on_every_database! {
         let after = Running::start(process(&shop, &Script::always_ship()));
         assert!(letters.replay(letter.id).await.unwrap());
         shop.await_effects(1..=3).await;
-        assert_eq!(letters.list(&DeadLetterFilter::default()).await.unwrap(), []);
+        assert_eq!(letters.dead_letters(&MessageFilter::default()).await.unwrap(), []);
         await_empty_queue(&shop).await;
         after.stop().await;
     }

@@ -6,6 +6,7 @@ use outbox::{
     Bus, HandlerError, IntegrationEvent, PublishOptions, SeaOrm, State, handler, handlers,
 };
 use outbox_tests::{Database, TestDatabase, connect, eventually, on_every_database, test_on};
+use outbox_tests::{Operate, sentences};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, Statement,
     TransactionTrait,
@@ -202,7 +203,7 @@ async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
     let expected = (1..=31).filter(|number| *number != 7);
     shop.await_effects(expected).await;
     let dead = shop.await_dead_letters(1).await;
-    let letters = shop.bus.dead_letters(shop.broker.clone());
+    let letters = shop.bus.admin().broker(shop.broker.clone());
     assert!(letters.discard(dead[0].id).await.unwrap());
     shop.await_empty("outbox_held").await;
     shop.await_empty("outbox_attempt").await;
@@ -278,7 +279,7 @@ on_servers! {
         let relay = shop.relay();
         let start = || shop.consumer(&Script::always_ship(), shipping().options(|options| options.max_attempts(1)));
         let consumer = start();
-        eventually("a durable", DEADLINE, async || consumer.health.report().consumers.iter().any(|it| it.pending.is_some())).await;
+        eventually("a durable", DEADLINE, async || consumer.health.report().consumers.iter().any(|it| it.backlog.is_some())).await;
         let admin = shop.db.connect(1).await;
         let read_only = |on: bool| match kind {
             Database::Postgres => format!(
@@ -302,7 +303,7 @@ on_servers! {
         .await;
         eventually("it is seen", DEADLINE, async || {
             let report = consumer.health.report();
-            let seen = !report.ready && report.problems.iter().any(|problem| problem.contains("cannot write to its database"));
+            let seen = !report.ready && sentences(&report).iter().any(|problem| problem.contains("cannot write to its database"));
             if seen { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;

@@ -76,5 +76,8 @@ async fn the_first_version_of_an_entity_replaces_no_newer_one() {
     let refused = store
         .set_version(&older, "worker", "entity", applied, 1)
         .await;
-    assert_eq!(refused.unwrap_err().kind(), outbox::StoreErrorKind::Busy);
+    assert_eq!(
+        refused.unwrap_err().kind(),
+        outbox::error::StoreErrorKind::Busy
+    );
 }

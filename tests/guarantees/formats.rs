@@ -7,7 +7,8 @@ use std::{
 };
 
 use async_nats::HeaderMap;
-use outbox::{DeadLetterFilter, PublishOptions};
+use outbox::{PublishOptions, admin::MessageFilter};
+use outbox_tests::Operate;
 use outbox_tests::{
     Database, NatsConfig, NatsServer, StoredMessage, TestDatabase, eventually, on_every_database,
     read_stream,
@@ -187,8 +188,11 @@ async fn a_dead_letter_is_read_and_replayed_as_it_always_was() {
         .await;
     let number = stored.unwrap().await.unwrap().sequence;
 
-    let letters = shop.bus.dead_letters(shop.broker.clone());
-    let listed = letters.list(&DeadLetterFilter::default()).await.unwrap();
+    let letters = shop.bus.admin().broker(shop.broker.clone());
+    let listed = letters
+        .dead_letters(&MessageFilter::default())
+        .await
+        .unwrap();
     assert_eq!(listed.len(), 1);
     let letter = &listed[0];
     let origin = letter.origin.as_ref().unwrap();
@@ -297,7 +301,7 @@ async fn a_large_dead_letter_is_read_and_replayed_as_it_always_was() {
     assert_eq!(listed.len(), 1);
     assert_eq!(listed[0].size, PAYLOAD.len());
     assert_eq!(listed[0].key.as_deref(), Some(KEY));
-    let letters = shop.bus.dead_letters(shop.broker.clone());
+    let letters = shop.bus.admin().broker(shop.broker.clone());
     assert!(letters.replay(listed[0].id).await.unwrap());
     let stream = read_stream(&jetstream, "OUTBOX_DLQ_shop").await;
     assert_eq!(stream.len(), 2, "the body and the replay");

@@ -38,14 +38,14 @@ fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
 }
 
 /// `outbox dashboard`, and the browser in which its link is open.
-struct Desk {
+struct Dashboard {
     browser: Browser,
     url: String,
     nats: Option<String>,
     _command: Child,
 }
 
-impl Desk {
+impl Dashboard {
     async fn open(url: &str, nats: Option<&str>) -> Self {
         let mut variables = vec![("DATABASE_URL", url)];
         variables.extend(nats.map(|nats| ("NATS_URL", nats)));
@@ -84,8 +84,7 @@ impl Desk {
                 }
                 self.browser.click(part).await;
                 if part.ends_with('…') {
-                    let question =
-                        "return document.querySelector('details[open] button').textContent";
+                    let question = "return document.getElementById('confirm').textContent";
                     let confirm = self.browser.run(question, &[]).await;
                     self.browser
                         .click(confirm.as_str().expect("a button"))
@@ -105,11 +104,11 @@ impl Desk {
         let mut last = None;
         loop {
             let progress = eventually("progress of the replay", DEADLINE, async || {
-                let now = run(&self.url, self.nats.as_deref(), "--json dead replays").await;
+                let now = run(&self.url, self.nats.as_deref(), "--json replays list").await;
                 let replays = now
                     .lines()
                     .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-                let running = replays.filter(|replay| replay["state"] == "runs");
+                let running = replays.filter(|replay| replay["state"] == "running");
                 let replayed: Vec<_> = running.map(|replay| replay["replayed"].as_u64()).collect();
                 if last.as_ref() == Some(&replayed) {
                     Err(now)
@@ -127,7 +126,7 @@ impl Desk {
 }
 
 /// Runs a command until it says what the runbook says.
-async fn obey(step: &str, command: &str, url: &str, nats: Option<&str>) {
+async fn run_step(step: &str, command: &str, url: &str, nats: Option<&str>) {
     let (command, expected) = command.split_once(" # ").unwrap_or((command, ""));
     // A replay returns when it is done. Thousands of dead letters can take more than a minute on a busy machine.
     let factor = if command.starts_with("dead replay") {
@@ -159,9 +158,9 @@ async fn repair(number: u32, way: Way) {
     let url = format!("sqlite://{}", file.display());
     let (commands, clicks) = steps(number);
     if way == Way::Clicks {
-        let desk = Desk::open(&url, None).await;
+        let dashboard = Dashboard::open(&url, None).await;
         for step in clicks {
-            if !desk.follow(step).await {
+            if !dashboard.follow(step).await {
                 incident.fix().await.unwrap();
             }
         }
@@ -172,7 +171,7 @@ async fn repair(number: u32, way: Way) {
                 incident.fix().await.unwrap();
                 continue;
             };
-            obey(step, command, &url, None).await;
+            run_step(step, command, &url, None).await;
         }
     }
 
@@ -228,14 +227,14 @@ async fn repair_nats(way: Way) {
     let (url, nats) = (&incident.database_url, Some(&incident.nats_url[..]));
     let (commands, clicks) = steps(5);
     if way == Way::Clicks {
-        let desk = Desk::open(url, nats).await;
+        let dashboard = Dashboard::open(url, nats).await;
         for step in clicks {
-            assert!(desk.follow(step).await, "{step}");
+            assert!(dashboard.follow(step).await, "{step}");
         }
     } else {
         for step in commands {
             let command = step.strip_prefix("$ outbox ").expect("a command");
-            obey(step, command, url, nats).await;
+            run_step(step, command, url, nats).await;
         }
     }
     let over = async || incident.is_over().await.unwrap();

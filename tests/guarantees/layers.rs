@@ -10,7 +10,7 @@ use std::{
 };
 
 use outbox::middleware::DeliveryService;
-use outbox::{BoxError, Delivery};
+use outbox::{BoxError, middleware::Delivery};
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 use tokio::sync::Notify;
 use tower::{

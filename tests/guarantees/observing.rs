@@ -6,14 +6,18 @@ use std::{
 };
 
 use outbox::{
-    Backoff, Bus, Clock, Context, DeadKeyPolicy, DeadLetterFilter, DeadLetterId, HandlerError,
-    IntegrationEvent, ManualClock, PublishOptions, RelayState, SeaOrm, TraceContext, handler,
-    handlers,
+    Backoff, Bus, Context, DeadKeyPolicy, HandlerError, IntegrationEvent, PublishOptions, SeaOrm,
+    TraceContext,
+    admin::{MessageFilter, MessageState},
+    handler, handlers,
+    health::RelayState,
+    store::{Clock, ManualClock},
 };
 use outbox_core::store::{
     AttemptStart, AttemptStore, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store,
 };
 use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database, test_on};
+use outbox_tests::{Operate, sentences};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::LevelFilter;
@@ -44,7 +48,7 @@ on_every_database! {
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         eventually("an active relay", DEADLINE, async || {
             let report = health.report();
-            let active = report.relay.as_ref().is_some_and(|relay| relay.state == RelayState::Active);
+            let active = report.relay.as_ref().is_some_and(|relay| relay.state == RelayState::Leader);
             if active && report.problems.is_empty() { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;
@@ -55,8 +59,8 @@ on_every_database! {
             let backlog = report.backlog.clone().unwrap_or_default();
             let seen = report.live
                 && report.ready
-                && report.problems.iter().any(|problem| problem.contains("broker"))
-                && backlog.waiting == 1
+                && sentences(&report).iter().any(|problem| problem.contains("broker"))
+                && backlog.pending == 1
                 && backlog.oldest_age.is_some();
             if seen { Ok(()) } else { Err(format!("{report:?}")) }
         })
@@ -65,7 +69,7 @@ on_every_database! {
         shop.await_published([1]).await;
         eventually("a report without problems", DEADLINE, async || {
             let report = health.report();
-            let well = report.problems.is_empty() && report.backlog.as_ref().is_some_and(|backlog| backlog.waiting == 0);
+            let well = report.problems.is_empty() && report.backlog.as_ref().is_some_and(|backlog| backlog.pending == 0);
             if well { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;
@@ -83,7 +87,7 @@ on_every_database! {
         let stop = tokio_util::sync::CancellationToken::new();
         let running = tokio::spawn(run_until(runtime, stop.clone()));
         eventually("an active relay", DEADLINE, async || {
-            health.report().relay.is_some_and(|relay| relay.state == RelayState::Active)
+            health.report().relay.is_some_and(|relay| relay.state == RelayState::Leader)
         })
         .await;
         shop.nats.kill();
@@ -94,7 +98,7 @@ on_every_database! {
         let report = health.report();
         let relay = report.relay.clone().unwrap();
         assert_eq!(relay.state, RelayState::Standby, "{report:?}");
-        assert!(report.problems.iter().any(|problem| problem.contains("broker")), "{report:?}");
+        assert!(sentences(&report).iter().any(|problem| problem.contains("broker")), "{report:?}");
         stop.cancel();
         running.await.unwrap().unwrap();
     }
@@ -105,7 +109,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let relay = shop.relay_with(crate::guarantees::shop::relay().lease_duration(Duration::from_secs(60)));
         eventually("an active relay", DEADLINE, async || {
-            relay.health.report().relay.is_some_and(|relay| relay.state == RelayState::Active)
+            relay.health.report().relay.is_some_and(|relay| relay.state == RelayState::Leader)
         })
         .await;
         shop.nats.kill();
@@ -117,8 +121,8 @@ on_every_database! {
         tx.commit().await.unwrap();
         let late = || {
             let report = relay.health.report();
-            let told = |problem: &String| problem.starts_with("the oldest event has been waiting for 72");
-            let waiting = report.backlog.as_ref().map(|backlog| backlog.waiting);
+            let told = |problem: &outbox::health::Problem| problem.since().is_some_and(|since| since.elapsed().unwrap().as_secs() / 100 == 72);
+            let waiting = report.backlog.as_ref().map(|backlog| backlog.pending);
             if report.problems.iter().any(told) && waiting == Some(Backlog::COUNT_LIMIT) {
                 Ok(report.backlog_age.unwrap())
             } else {
@@ -155,7 +159,7 @@ on_every_database! {
         tx.commit().await.unwrap();
         let running = Running::start(bus.runtime().broker(shop.broker.clone()).relay(crate::guarantees::shop::relay()));
         eventually("it is told", DEADLINE, async || {
-            let problems = running.health.report().problems;
+            let problems = sentences(&running.health.report());
             let told = problems.iter().any(|problem| problem.contains("`analytics`") && problem.contains("no relay"));
             if told { Ok(()) } else { Err(format!("{problems:?}")) }
         })
@@ -201,27 +205,27 @@ on_every_database! {
         shop.db.connection.execute_unprepared("UPDATE outbox_event SET headers = 'nonsense'").await.unwrap();
         let relay = shop.relay_with(crate::guarantees::shop::relay().on_dead_event(DeadKeyPolicy::Block));
         let dead = eventually("a dead row", DEADLINE, async || {
-            let rows = shop.bus.held(&[HeldReason::Dead], 0, 10).await.unwrap();
+            let rows = shop.dead_letters().await;
             (!rows.is_empty()).then_some(rows)
         })
         .await;
-        assert!(dead[0].last_error.as_deref().is_some_and(|error| error.contains("headers")), "{dead:?}");
-        let backlog = shop.bus.backlog().await.unwrap();
+        assert!(dead[0].error.contains("headers"), "{dead:?}");
+        let backlog = shop.bus.admin().backlog().await.unwrap();
         assert_eq!(backlog.held, [(HeldReason::Dead, 1)]);
         assert_eq!(backlog.oldest_age, None, "a dead row is no late one");
         for number in 2..=4 {
             shop.order_for(number, Some("k")).await;
         }
         let backlog = eventually("its followers blocked", DEADLINE, async || {
-            let backlog = shop.bus.backlog().await.unwrap();
+            let backlog = shop.bus.admin().backlog().await.unwrap();
             let blocked = backlog.held.contains(&(HeldReason::Blocked, 3)) && backlog.held.contains(&(HeldReason::Dead, 1));
             if blocked { Ok(backlog) } else { Err(format!("{backlog:?}")) }
         })
         .await;
         assert!(backlog.oldest_age.is_some(), "they are late: {backlog:?}");
-        let blocked = shop.bus.held(&[HeldReason::Blocked], 0, 10).await.unwrap();
-        assert!(blocked.len() == 3 && blocked.iter().all(|row| row.last_error.is_none()), "{blocked:?}");
-        assert!(shop.bus.dead_letters(shop.broker.clone()).discard(DeadLetterId::Outbox(dead[0].id)).await.unwrap());
+        let blocked = shop.bus.admin().messages(MessageState::Blocked, &MessageFilter::default()).await.unwrap();
+        assert!(blocked.len() == 3 && blocked.iter().all(|row| row.error.is_none()), "{blocked:?}");
+        assert!(shop.bus.admin().broker(shop.broker.clone()).discard(dead[0].id).await.unwrap());
         shop.await_published(2..=4).await;
         shop.await_empty("outbox_held").await;
         relay.stop().await;
@@ -244,12 +248,8 @@ on_every_database! {
         shop.await_empty("outbox_event").await;
         let letters = shop.dead_letters().await;
         assert_eq!(letters.len(), 25);
-        let after_outbox = match letters[9].id {
-            DeadLetterId::Outbox(id) => id,
-            other => panic!("{other}"),
-        };
-        let filter = DeadLetterFilter { after_outbox, limit: 12, ..DeadLetterFilter::default() };
-        let page = shop.bus.dead_letters(shop.broker.clone()).list(&filter).await.unwrap();
+        let filter = MessageFilter { after: Some(letters[9].id), limit: 12, ..MessageFilter::default() };
+        let page = shop.bus.admin().broker(shop.broker.clone()).dead_letters(&filter).await.unwrap();
         assert_eq!(page, letters[10..22]);
         relay.stop().await;
     }
@@ -439,7 +439,7 @@ async fn the_metrics_tell_how_many_rows_are_held_and_why() {
     };
     eventually("held rows", DEADLINE, async || metrics.are(&held(1.0, 2.0))).await;
     let dead = shop.await_dead_letters(1).await;
-    let letters = shop.bus.dead_letters(shop.broker.clone());
+    let letters = shop.bus.admin().broker(shop.broker.clone());
     assert!(letters.discard(dead[0].id).await.unwrap());
     eventually("no held rows", DEADLINE, async || {
         metrics.are(&held(0.0, 0.0))

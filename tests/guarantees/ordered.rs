@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use outbox::{
     Broker, Bus, Consumer, DeadKeyPolicy, HandlerError, Runtime, State, handler, handlers,
 };
+use outbox_tests::Operate;
 use outbox_tests::{Database, Proxy, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
 
@@ -262,9 +263,9 @@ on_every_database! {
         }
         let consumer = following().on_dead_event(DeadKeyPolicy::Block);
         let running = process(&shop.bus, shop.broker.clone(), &script, consumer);
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let letters = shop.bus.admin().broker(shop.broker.clone());
         let found = eventually("two dead letters", DEADLINE, async || {
-            let found = letters.list(&outbox::DeadLetterFilter::default()).await.unwrap();
+            let found = letters.dead_letters(&outbox::admin::MessageFilter::default()).await.unwrap();
             if found.len() == 2 { Ok(found) } else { Err(format!("{found:?}")) }
         })
         .await;

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use outbox::{Backoff, DeadKeyPolicy, Relay, RelayOptions};
+use outbox::{Backoff, DeadKeyPolicy, RelayOptions, relay::Relay};
+use outbox_tests::Operate;
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
 use sea_orm::ConnectionTrait;
 
@@ -115,7 +116,7 @@ on_every_database! {
         assert_eq!(of(&shop, 1, 5).await, [1, 3, 4, 5]);
         let dead = shop.await_dead_letters(1).await;
         mend(&shop).await;
-        assert!(shop.bus.dead_letters(shop.broker.clone()).replay(dead[0].id).await.unwrap());
+        assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_published([1, 2, 3, 4, 5]).await;
         relay.stop().await;
     }
@@ -138,7 +139,7 @@ on_every_database! {
         let relay = shop.relay_with(self::relay().on_dead_event(DeadKeyPolicy::Block));
         eventually("the late follower blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 4).await;
         mend(&shop).await;
-        assert!(shop.bus.dead_letters(shop.broker.clone()).replay(dead[0].id).await.unwrap());
+        assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_published([1, 2, 3, 4, 5, 6, 7]).await;
         let order: Vec<i64> = of(&shop, 1, 7).await.into_iter().filter(|number| *number != 6).collect();
         assert_eq!(order, [1, 2, 3, 4, 5, 7]);
@@ -156,7 +157,7 @@ on_every_database! {
         let relay = shop.relay_with(relay().on_dead_event(DeadKeyPolicy::Block));
         let dead = shop.await_dead_letters(1).await;
         eventually("the followers blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 2).await;
-        assert!(shop.bus.dead_letters(shop.broker.clone()).discard(dead[0].id).await.unwrap());
+        assert!(shop.bus.admin().broker(shop.broker.clone()).discard(dead[0].id).await.unwrap());
         shop.await_published([2, 3]).await;
         shop.await_empty("outbox_held").await;
         relay.stop().await;
@@ -173,7 +174,7 @@ on_every_database! {
             .with_options(RelayOptions::default().on_dead_event(DeadKeyPolicy::Block));
         assert_eq!(relay.dispatch_batch().await.unwrap().dead, 1);
         let dead = shop.await_dead_letters(1).await;
-        assert!(shop.bus.dead_letters(shop.broker.clone()).discard(dead[0].id).await.unwrap());
+        assert!(shop.bus.admin().broker(shop.broker.clone()).discard(dead[0].id).await.unwrap());
         assert_eq!(relay.dispatch_batch().await.unwrap().published, 2);
         assert_eq!(shop.published().await, [2, 3]);
         assert_eq!(shop.count("outbox_held").await, 0);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use outbox::{Bus, SeaOrm, StartAt};
+use outbox_tests::sentences;
 use outbox_tests::{Database, Proxy, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
@@ -113,7 +114,7 @@ on_every_database! {
         let hour = time::OffsetDateTime::now_utc() + Duration::from_secs(3_600);
         stream.pause_consumer("shop_shipping", hour).await.unwrap();
         eventually("a problem", DEADLINE, async || {
-            let problems = consumer.health.report().problems;
+            let problems = sentences(&consumer.health.report());
             let paused = |problem: &String| problem.contains("consumer `shipping` is paused at the broker");
             if problems.iter().any(paused) { Ok(()) } else { Err(format!("{problems:?}")) }
         })

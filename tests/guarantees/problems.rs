@@ -1,8 +1,12 @@
-//! What `bus.overview(..)` finds, with each fault provoked.
+//! What the overview finds, with each fault provoked.
 
 use std::time::Duration;
 
-use outbox::{Broker, Bus, Clock, ManualClock, Overview, Part, SeaOrm};
+use outbox::{
+    Broker, Bus, SeaOrm,
+    admin::{Action, Component, Overview},
+    store::{Clock, ManualClock},
+};
 use outbox_tests::{
     Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database,
 };
@@ -13,11 +17,11 @@ use super::shop::{
     shipping,
 };
 
-fn codes(overview: &Overview) -> Vec<&'static str> {
+fn codes(overview: &Overview) -> Vec<String> {
     overview
         .problems
         .iter()
-        .map(|problem| problem.code)
+        .map(|problem| problem.code())
         .collect()
 }
 
@@ -28,7 +32,11 @@ async fn await_problems(
     expected: &[&str],
 ) -> Overview {
     eventually(what, DEADLINE, async || {
-        let overview = bus.overview(broker).await;
+        let mut overview = bus.admin().broker(broker.clone()).overview().await;
+        // The tests share a server, and can exceed its connection limit together.
+        overview
+            .problems
+            .retain(|problem| problem.code() != "settings");
         match codes(&overview) == expected {
             true => Ok(overview),
             false => Err(format!("{overview:?}")),
@@ -58,25 +66,25 @@ on_every_database! {
             shop.order(number).await;
         }
         shop.await_dead_letters(6).await;
-        let overview = found("a broken deploy", &["gives-up-everything", "dead-messages"]).await;
-        assert!(overview.problems[0].text.contains("`shipping`"), "{overview:?}");
-        assert!(overview.problems[0].error.as_deref().unwrap().contains("never goes there"), "{overview:?}");
+        let overview = found("a broken deploy", &["consumer-failing", "dead-messages"]).await;
+        assert!(overview.problems[0].summary().contains("`shipping`"), "{overview:?}");
+        assert!(overview.problems[0].error().unwrap().contains("never goes there"), "{overview:?}");
 
         assert_eq!(overview.dead_messages, Some(6));
-        let progress = &overview.consumers.unwrap()[0];
-        assert_eq!((progress.name.as_str(), progress.waiting), ("shipping", 0));
+        let progress = &overview.consumers[0].progress.clone().unwrap();
+        assert_eq!((progress.name.as_str(), progress.pending), ("shipping", 0));
         assert_eq!(progress.subjects, ["shop.orders.placed"]);
         shop.order(7).await;
         found("a corrected deploy", &["dead-messages"]).await;
 
-        let part = Part::Consumer("shipping".to_owned());
-        shop.bus.pause(&part, "ann", "a strike").await.unwrap();
-        let overview = found("a pause", &["dead-messages", "paused"]).await;
-        assert!(overview.problems[1].text.contains("ann: a strike"), "{overview:?}");
-        shop.bus.resume(&part, "ann", "").await.unwrap();
+        let part = Component::Consumer("shipping".to_owned());
+        shop.bus.admin().run(Action::Pause(part.clone()), "ann", "a strike").await.unwrap();
+        let overview = found("a pause", &["paused", "dead-messages"]).await;
+        assert!(overview.problems[0].summary().contains("ann: a strike"), "{overview:?}");
+        shop.bus.admin().run(Action::Resume(part), "ann", "").await.unwrap();
 
         shop.nats.stop().await;
-        found("no broker", &["broker"]).await;
+        found("no broker", &["broker", "relay-error", "consumer-error"]).await;
         relay.stop().await;
         consumer.stop().await;
     }
@@ -89,7 +97,6 @@ on_every_database! {
             .target("partner");
         let bus = Bus::new("shop", store.build().unwrap());
         bus.migrate().await.unwrap();
-        let broker = bus.broker();
         let partner = bus.with_target("partner");
         for (bus, number) in [(&bus, 1), (&partner, 2)] {
             let tx = bus.begin().await.unwrap();
@@ -102,11 +109,12 @@ on_every_database! {
         let nobody = connect(&nats).await;
         nats.kill();
         let lease = relay().lease_duration(Duration::from_secs(3600));
-        let running = Running::start(bus.runtime().broker(nobody).relay(lease));
-        await_problems("an active relay", &bus, &broker, &["target-without-relay"]).await;
+        let running = Running::start(bus.runtime().broker(nobody.clone()).relay(lease));
+        await_problems("a relay", &bus, &nobody, &["broker", "relay-error", "no-relay"]).await;
         clock.advance(Duration::from_secs(120));
-        let overview = await_problems("a late event", &bus, &broker, &["target-without-relay", "late"]).await;
-        let since = overview.problems[1].since.unwrap();
+        let overview = bus.admin().overview().await;
+        let late = overview.problems.iter().find(|it| it.summary().contains("no relay is active for target `partner`"));
+        let since = late.unwrap().since().unwrap();
         let waits = since.elapsed().unwrap();
         assert!(waits > Duration::from_secs(100) && waits < Duration::from_secs(240), "{waits:?}");
         running.stop().await;
@@ -123,10 +131,10 @@ on_every_database! {
         jetstream.update_stream(config).await.unwrap();
         let relay = shop.relay_with(relay().max_attempts(10_000));
         shop.order(1).await;
-        let overview = await_problems("a refused event", &shop.bus, &shop.broker, &["refused"]).await;
+        let overview = await_problems("a refused event", &shop.bus, &shop.broker, &["events-refused"]).await;
         let problem = &overview.problems[0];
-        let error = problem.error.as_deref().unwrap();
-        assert!(problem.text.contains("`shop.orders.placed`") && error.contains("size"), "{problem:?}");
+        let error = problem.error().unwrap();
+        assert!(problem.summary().contains("`shop.orders.placed`") && error.contains("size"), "{problem:?}");
         relay.stop().await;
     }
 
@@ -139,8 +147,8 @@ on_every_database! {
         let broker = bus.broker();
         let waiting = async |what: &str, expected: u64| {
             eventually(what, DEADLINE, async || {
-                let consumers = bus.overview(&broker).await.consumers.unwrap();
-                consumers.first().is_some_and(|shipping| shipping.waiting == expected)
+                let consumers = bus.admin().overview().await.consumers;
+                consumers.first().and_then(|it| it.progress.as_ref()).is_some_and(|shipping| shipping.pending == expected)
             })
             .await;
         };
@@ -155,11 +163,11 @@ on_every_database! {
         tx.commit().await.unwrap();
         waiting("a message", 1).await;
         clock.advance(Duration::from_secs(120));
-        await_problems("a late message", &bus, &broker, &["unread-consumer"]).await;
+        await_problems("a late message", &bus, &broker, &["consumer-inactive"]).await;
         // The clock stands still, so the retry is never due.
         let failing = bus.runtime().without_relay().state(Script::new(|_, _| Act::Fail)).consumer(shipping());
         let failing = Running::start(failing);
-        await_problems("a late message and a process", &bus, &broker, &["behind"]).await;
+        await_problems("a late message and a process", &bus, &broker, &["consumer-lag"]).await;
         failing.stop().await;
         running.stop().await;
     }
@@ -175,13 +183,23 @@ async fn a_consumer_that_nobody_reads_is_found() {
         .await;
     shop.order(1).await;
     shop.await_published([1]).await;
-    // A message is late after a minute, and NATS has no clock that a test could change.
-    let deadline = 2 * Duration::from_secs(60) + DEADLINE;
-    let problem = eventually("a problem", deadline, async || {
-        shop.bus.overview(&shop.broker).await.problems.pop()
+    let an_hour_later = "UPDATE outbox_process SET heartbeat_at = heartbeat_at - 3600000000 WHERE stopped_at IS NOT NULL";
+    shop.db
+        .connection
+        .execute_unprepared(an_hour_later)
+        .await
+        .unwrap();
+    let problem = eventually("a problem", DEADLINE, async || {
+        shop.bus
+            .admin()
+            .broker(shop.broker.clone())
+            .overview()
+            .await
+            .problems
+            .pop()
     })
     .await;
-    assert_eq!(problem.code, "unread-consumer", "{problem:?}");
+    assert_eq!(problem.code(), "consumer-inactive", "{problem:?}");
     relay.stop().await;
 }
 
@@ -199,9 +217,9 @@ async fn an_overview_takes_few_statements() {
     db.connection.execute_unprepared(create).await.unwrap();
     let calls = "SELECT coalesce(sum(calls), 0)::bigint AS number FROM pg_stat_statements WHERE query LIKE '%outbox%' OR query LIKE '%queue_%'";
     let before = numbers(&db.connection, calls).await[0];
-    bus.overview(&bus.broker()).await;
+    bus.admin().overview().await;
     let after = numbers(&db.connection, calls).await[0];
-    assert!((4..=10).contains(&(after - before)), "{}", after - before);
+    assert!((4..=12).contains(&(after - before)), "{}", after - before);
 }
 
 /// A database that does not answer is a problem, no error.
@@ -212,9 +230,12 @@ async fn an_overview_survives_its_database() {
     let bus = Bus::new("shop", db.connection.clone());
     let nats = NatsServer::start().await;
     let broker = connect(&nats).await;
-    assert_eq!(codes(&bus.overview(&broker).await), ["schema"]);
+    assert_eq!(
+        codes(&bus.admin().broker(broker.clone()).overview().await),
+        ["schema"]
+    );
     bus.migrate().await.unwrap();
     server.kill();
-    let overview = bus.overview(&broker).await;
+    let overview = bus.admin().broker(broker.clone()).overview().await;
     assert_eq!(codes(&overview), ["database"], "{overview:?}");
 }

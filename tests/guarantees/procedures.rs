@@ -3,15 +3,15 @@
 use std::{fs, ops::Range};
 
 use outbox::{
-    Bus, Consumer, DeadLetterFilter, HandlerError, IntegrationEvent, PublishOptions, Running,
-    RuntimeError, SeaOrm, handler, handlers,
+    Bus, Consumer, HandlerError, IntegrationEvent, PublishOptions, Running, SeaOrm,
+    admin::MessageFilter, error::RuntimeError, handler, handlers,
 };
 use outbox_tests::{Database, NatsServer, TestDatabase, WorkDir, eventually, read_stream};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    command_line::run,
+    command_line::{Cli, run},
     recipes::not_quoted,
     shop::{DEADLINE, OrderPlaced, Shop, connect, numbers},
 };
@@ -144,17 +144,13 @@ async fn two_services_in_one_database_change_their_broker() {
 
     for (service, rest) in [("shop", new_shop.1), ("billing", new_billing.1)] {
         eventually("nothing is left in NATS", DEADLINE, async || {
-            let said = run(
-                &db.url,
-                Some(nats.nats().url()),
-                &format!("status --service {service}"),
-            )
-            .await;
-            let in_nats = "0 waiting, 0 under way (0 delivered again) in SHOP";
-            if said.contains(in_nats) {
+            let consumers = format!("consumers --service {service}");
+            let shipping = Cli::new(&db.url).json(&consumers, 0).await.remove(0);
+            let progress = &shipping["progress"];
+            if progress["pending"] == 0 && progress["ack_pending"] == 0 {
                 Ok(())
             } else {
-                Err(said)
+                Err(shipping.to_string())
             }
         })
         .await;
@@ -249,8 +245,8 @@ async fn ended_transactions_are_repaired() {
         .start()
         .await
         .unwrap();
-    let letters = bus.dead_letters(bus.broker());
-    let dead = async || letters.list(&DeadLetterFilter::default()).await.unwrap();
+    let admin = bus.admin();
+    let dead = async || admin.dead_letters(&MessageFilter::default()).await.unwrap();
     eventually("two dead letters", DEADLINE, async || {
         dead().await.len() == 2
     })
@@ -327,11 +323,13 @@ async fn a_target_is_added_renamed_and_removed() {
 
     let running = deploy(&["analytics", "partner"], &["default", "partner"]).await;
     eventually("the old target is empty", DEADLINE, async || {
-        let said = run(&shop.db.url, None, "--target analytics status").await;
-        let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        let is_empty =
-            words.contains("waiting 0 oldest - held -") && words.contains("0 of the relay");
-        if is_empty { Ok(()) } else { Err(said) }
+        let status = Cli::new(&shop.db.url).run("status").await.stdout;
+        let words = status.split_whitespace().collect::<Vec<_>>().join(" ");
+        if words.contains("analytics 0 - 0 0 0 0") {
+            Ok(())
+        } else {
+            Err(status)
+        }
     })
     .await;
     running.stop().await.unwrap();

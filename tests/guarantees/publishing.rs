@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use outbox::{
-    BoxError, Bus, Context, HandlerError, IntegrationEvent, PublishErrorKind, PublishOptions,
-    SeaOrm, State, StoreErrorKind, Transaction, handler, handlers,
+    BoxError, Bus, Context, HandlerError, IntegrationEvent, PublishOptions, SeaOrm, State,
+    Transaction,
+    error::{PublishErrorKind, StoreErrorKind},
+    handler, handlers,
 };
+use outbox_tests::Operate;
 use outbox_tests::{
     Database, NatsConfig, NatsServer, TestDatabase, eventually, on_every_database, test_on,
 };
@@ -133,7 +136,7 @@ on_every_database! {
         let dead = shop.await_dead_letters(1).await;
         assert_eq!(dead[0].reason, "rejected", "{dead:?}");
         assert!(dead[0].size > SIZE, "{dead:?}");
-        assert!(shop.bus.dead_letters(shop.broker.clone()).replay(dead[0].id).await.unwrap());
+        assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_effects([SIZE as i64]).await;
         shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;

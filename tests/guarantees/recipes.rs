@@ -282,7 +282,7 @@ async fn events_are_divided_between_targets_by_their_key() {
         .await;
     }
     for bus in &buses {
-        assert_eq!(bus.backlog().await.unwrap().waiting, 10);
+        assert_eq!(bus.admin().backlog().await.unwrap().pending, 10);
     }
     let start = async |target| {
         relays::relay(&bus, target, shop.broker.clone())
@@ -291,7 +291,7 @@ async fn events_are_divided_between_targets_by_their_key() {
     };
     let first = start(targets[0]).await;
     shop.await_messages(10).await;
-    assert_eq!(buses[1].backlog().await.unwrap().waiting, 10);
+    assert_eq!(buses[1].admin().backlog().await.unwrap().pending, 10);
     let others = [start(targets[0]).await, start(targets[1]).await];
     shop.await_published(0..20).await;
     let published = shop.published().await;

@@ -3,13 +3,17 @@
 use std::time::{Duration, Instant};
 
 use outbox::{
-    Backoff, Bus, Clock, DeadLetterFilter, DispatchError, IntegrationEvent, ManualClock,
-    PublishOptions, Relay, RelayOptions, RelayState, SeaOrm,
+    Backoff, Bus, IntegrationEvent, PublishOptions, RelayOptions, SeaOrm,
+    admin::MessageFilter,
+    error::DispatchError,
+    health::RelayState,
+    relay::Relay,
+    store::{Clock, ManualClock},
 };
-use outbox_core::store::HeldReason;
 use outbox_tests::{
     Database, NatsConfig, NatsServer, SqliteFile, TestDatabase, eventually, on_every_database,
 };
+use outbox_tests::{Operate, sentences};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -181,12 +185,10 @@ on_every_database! {
         let other = shop.relay();
         shop.await_published(2..=10).await;
         shop.await_empty("outbox_event_analytics").await;
-        let dead = bus.held(&[HeldReason::Dead], 0, 10).await.unwrap();
-        assert_eq!(dead.len(), 1);
-        assert!(shop.dead_letters().await.is_empty(), "it is none of the first target's");
+        assert_eq!(shop.count("outbox_held WHERE reason = 'dead' AND target = 'analytics'").await, 1);
         shop.db.connection.execute_unprepared("UPDATE outbox_held SET headers = ''").await.unwrap();
-        let letters = bus.dead_letters(shop.broker.clone());
-        let letter = letters.list(&DeadLetterFilter::default()).await.unwrap();
+        let letters = bus.admin().broker(shop.broker.clone());
+        let letter = letters.dead_letters(&MessageFilter::default()).await.unwrap();
         assert!(letters.replay(letter[0].id).await.unwrap());
         shop.await_published(1..=10).await;
         shop.await_empty("outbox_held").await;
@@ -305,7 +307,7 @@ on_every_database! {
         rename("outbox_event", "elsewhere").await;
         eventually("a report that names the database", DEADLINE, async || {
             let report = health.report();
-            let seen = !report.ready && report.problems.iter().any(|problem| problem.contains("database"));
+            let seen = !report.ready && sentences(&report).iter().any(|problem| problem.contains("database"));
             if seen { Ok(()) } else { Err(format!("{report:?}")) }
         })
         .await;
@@ -473,10 +475,10 @@ async fn everything_works_over_one_sqlite_connection() {
             }
         })
         .await;
-        let letters = bus.dead_letters(broker);
+        let letters = bus.admin().broker(broker);
         eventually("all dead letters", DEADLINE, async || {
             letters
-                .list(&DeadLetterFilter::default())
+                .dead_letters(&MessageFilter::default())
                 .await
                 .unwrap()
                 .len()
@@ -484,7 +486,7 @@ async fn everything_works_over_one_sqlite_connection() {
         })
         .await;
         eventually("an empty outbox", DEADLINE, async || {
-            bus.backlog().await.unwrap().waiting == 0
+            bus.admin().backlog().await.unwrap().pending == 0
         })
         .await;
         stop.cancel();
@@ -679,7 +681,7 @@ async fn learn_of_others_events(database: Database) {
         let report = relay.health.report();
         report
             .relay
-            .is_some_and(|relay| relay.state == RelayState::Active)
+            .is_some_and(|relay| relay.state == RelayState::Leader)
     })
     .await;
     let other = Bus::new("shop", shop.db.connection.clone());

@@ -1,4 +1,4 @@
-//! Replays of many dead letters, and what the journal knows of them.
+//! Replays of many dead letters, and what the audit log knows of them.
 
 use std::{
     sync::{
@@ -9,10 +9,10 @@ use std::{
 };
 
 use outbox::{
-    Broker, Bus, DeadKeyPolicy, DeadLetterFilter, DeadLetters, Replay, ReplayOptions,
-    ReplayOutcome, ReplayState, SeaOrm,
+    Broker, Bus, DeadKeyPolicy, SeaOrm,
+    admin::{Action, Admin, MessageFilter, Replay, ReplayOptions, ReplayOutcome, ReplayState},
 };
-use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
+use outbox_tests::{Database, Operate, TestDatabase, eventually, on_every_database, sentences};
 
 use super::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, relay, shipping};
 
@@ -45,19 +45,26 @@ async fn incident(db: TestDatabase) -> (Shop, Running, Script) {
     (shop, consumer, script)
 }
 
-fn slowly() -> ReplayOptions {
+/// Starts a replay of all dead letters without a canary. Returns its number.
+async fn start_replay(admin: &Admin<impl Broker>, per_second: u32, operator: &str) -> i64 {
     let mut options = ReplayOptions::default();
-    (options.trial, options.per_second) = (0, 10);
-    options
+    (options.canary, options.per_second) = (0, per_second);
+    let action = Action::StartReplay(MessageFilter::default().into(), options);
+    admin
+        .run(action, operator, "")
+        .await
+        .unwrap()
+        .replay
+        .unwrap()
 }
 
 async fn await_replay<B: Broker>(
-    letters: &DeadLetters<SeaOrm, B>,
+    admin: &Admin<B>,
     what: &str,
     is: impl Fn(&Replay) -> bool,
 ) -> Replay {
     eventually(what, DEADLINE, async || {
-        let replay = letters.replays().await.unwrap().remove(0);
+        let replay = admin.replays().await.unwrap().remove(0);
         if is(&replay) {
             Ok(replay)
         } else {
@@ -78,19 +85,19 @@ async fn replayed_and_waiting<B: Broker>(bus: &Bus, broker: B) {
     };
     bus.publish(&tx, &event).await.unwrap();
     tx.commit().await.unwrap();
-    let letters = bus.dead_letters(broker.clone());
+    let admin = bus.admin().broker(broker.clone());
     let letter = eventually("a dead letter", DEADLINE, async || {
-        letters
-            .list(&DeadLetterFilter::default())
+        admin
+            .dead_letters(&MessageFilter::default())
             .await
             .unwrap()
             .pop()
     })
     .await;
     running.stop().await;
-    assert!(letters.replay(letter.id).await.unwrap());
-    let consumers = bus.overview(&broker).await.consumers.unwrap();
-    assert_eq!((consumers[0].waiting, consumers[0].unsettled), (1, 0));
+    assert!(admin.replay(letter.id).await.unwrap());
+    let progress = admin.overview().await.consumers.remove(0).progress.unwrap();
+    assert_eq!((progress.pending, progress.ack_pending), (1, 0));
 }
 
 on_every_database! {
@@ -106,91 +113,87 @@ on_every_database! {
     /// The process that replays is killed. Another one continues, each message is handled once, and nothing is counted twice.
     async fn a_replay_survives_its_process(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
-        let letters = Arc::new(shop.bus.dead_letters(shop.broker.clone()));
-        let all = DeadLetterFilter::default();
-        assert!(letters.start_replay(&all, &slowly(), "ann", "repaired").await.unwrap());
+        let admin = Arc::new(shop.bus.admin().broker(shop.broker.clone()));
         consumer.abort().await;
-        let worker = Arc::clone(&letters);
+        start_replay(&admin, 10, "ann").await;
+        let worker = Arc::clone(&admin);
         let worker = tokio::spawn(async move { worker.run_replays().await });
-        await_replay(&letters, "the first letters", |replay| replay.replayed > 3).await;
+        await_replay(&admin, "the first letters", |replay| replay.replayed > 3).await;
         worker.abort();
         let _ = worker.await;
-        let replay = letters.replays().await.unwrap().remove(0);
-        assert_eq!((replay.state, replay.found), (ReplayState::Running, ORDERS as u64));
+        let replay = admin.replays().await.unwrap().remove(0);
+        assert_eq!((replay.state, replay.planned), (ReplayState::Running, ORDERS as u64));
         assert!(replay.replayed < ORDERS as u64, "{}", replay.replayed);
 
         let consumer = shop.consumer(&Script::always_ship(), shipping());
-        let replay = await_replay(&letters, "the end", |replay| replay.state == ReplayState::Done).await;
+        let replay = await_replay(&admin, "the end", |replay| replay.state == ReplayState::Done).await;
         assert_eq!((replay.replayed, replay.operator.as_str()), (ORDERS as u64, "ann"));
         shop.await_effects(1..=ORDERS).await;
-        let results = letters.replayed(replay.id, None, 1000).await.unwrap();
+        let results = admin.replayed(replay.id, 0, 1000).await.unwrap();
         assert_eq!(results.len(), ORDERS as usize);
-        assert!(results.iter().all(|(_, outcome)| *outcome == ReplayOutcome::Done), "{results:?}");
+        assert!(results.iter().all(|it| it.outcome == ReplayOutcome::Done), "{results:?}");
         consumer.stop().await;
     }
 
     /// Two people start the same replay, and two processes run it.
     async fn the_same_replay_runs_once(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        let all = DeadLetterFilter::default();
-        let mut options = slowly();
-        options.per_second = 1000;
-        let (one, other) = tokio::join!(
-            letters.start_replay(&all, &options, "ann", ""),
-            letters.start_replay(&all, &options, "bob", "")
-        );
-        assert_ne!(one.unwrap(), other.unwrap(), "one of them starts it");
-        let (one, other) = tokio::join!(letters.run_replays(), letters.run_replays());
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        // Without a runtime, the replay waits for the second person.
+        consumer.stop().await;
+        let first = start_replay(&admin, 1000, "ann").await;
+        assert_eq!(start_replay(&admin, 1000, "bob").await, first);
+        let consumer = shop.consumer(&Script::always_ship(), shipping());
+        let (one, other) = tokio::join!(admin.run_replays(), admin.run_replays());
         one.unwrap();
         other.unwrap();
-        let replay = await_replay(&letters, "the end", |replay| replay.state == ReplayState::Done).await;
+        let replay = await_replay(&admin, "the end", |replay| replay.state == ReplayState::Done).await;
         assert_eq!(replay.replayed, ORDERS as u64);
         shop.await_effects(1..=ORDERS).await;
         consumer.stop().await;
     }
 
-    /// A stopped replay leaves the other letters alone. It continues when it is started again.
-    async fn a_replay_is_stopped_and_started_again(db: TestDatabase) {
+    /// A stopped replay leaves the other letters alone. It continues when it is resumed.
+    async fn a_replay_is_stopped_and_resumed(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        let all = DeadLetterFilter::default();
-        assert!(letters.start_replay(&all, &slowly(), "ann", "").await.unwrap());
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let id = start_replay(&admin, 10, "ann").await;
         let stopping = async {
-            let replay = await_replay(&letters, "the first letters", |replay| replay.replayed > 3).await;
-            assert!(letters.stop_replay(replay.id, "bob", "too early").await.unwrap());
+            await_replay(&admin, "the first letters", |replay| replay.replayed > 3).await;
+            admin.run(Action::StopReplay(id), "bob", "too early").await.unwrap();
         };
-        let (ran, ()) = tokio::join!(letters.run_replays(), stopping);
+        let (ran, ()) = tokio::join!(admin.run_replays(), stopping);
         ran.unwrap();
-        let replay = letters.replays().await.unwrap().remove(0);
+        let replay = admin.replays().await.unwrap().remove(0);
         assert_eq!(replay.state, ReplayState::Stopped("bob has stopped it".to_owned()));
         let left = shop.dead_letters().await.len() as u64;
         assert!(left > 0 && replay.replayed + left == ORDERS as u64, "{left} left of {replay:?}");
-        assert!(!letters.stop_replay(replay.id, "bob", "").await.unwrap(), "it does not run");
-        assert!(letters.start_replay(&all, &ReplayOptions::default(), "ann", "").await.unwrap());
-        letters.run_replays().await.unwrap();
+        assert!(admin.plan(Action::StopReplay(id)).await.is_err(), "it does not run");
+        admin.run(Action::ResumeReplay(id), "ann", "").await.unwrap();
+        admin.run_replays().await.unwrap();
         shop.await_effects(1..=ORDERS).await;
         consumer.stop().await;
     }
 
-    /// Everything that operators did to a message is in its trace, and the journal has the body from before an edit.
-    async fn the_journal_knows_each_message(db: TestDatabase) {
+    /// Everything that operators did to a message is in its trace, and the audit log has the payload from before an edit.
+    async fn the_audit_log_knows_each_message(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let (script, _) = broken();
         let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
         let ids = [shop.order(1).await, shop.order(2).await];
         let found = shop.await_dead_letters(2).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let admin = shop.bus.admin().broker(shop.broker.clone());
         let first = found.iter().find(|letter| letter.message_id == Some(ids[0])).unwrap();
-        letters.record("ann", "edit", first.id, "a typo").await.unwrap();
-        letters.edit(first.id, r#"{"number":3,"customer":null}"#.into()).await.unwrap();
-        let journal = shop.bus.journal(None, 10).await.unwrap();
-        let original = shop.bus.original(journal[0].id).await.unwrap().unwrap();
+        let edit = Action::Edit(first.id.into(), r#"{"number":3,"customer":null}"#.into());
+        let entry = admin.run(edit, "ann", "a typo").await.unwrap().entry.unwrap();
+        let original = admin.original(entry, "ann").await.unwrap().unwrap();
         assert_eq!(original, r#"{"number":1,"customer":null}"#.as_bytes());
-        let discarded = letters.discard_all(&DeadLetterFilter::default(), "bob", "tests").await.unwrap();
-        assert_eq!(discarded, 2);
-        let texts = async |id| -> Vec<String> {
-            let story = letters.trace(id).await.unwrap().story();
+        // The edited message is rejected, too.
+        shop.await_dead_letters(2).await;
+        let discard = Action::Discard(MessageFilter::default().into());
+        assert_eq!(admin.run(discard, "bob", "tests").await.unwrap().changed.len(), 2);
+        let texts = async |id: uuid::Uuid| -> Vec<String> {
+            let story = admin.history(&id.into()).await.unwrap().entries;
             story.into_iter().map(|step| step.text).collect()
         };
         let story = texts(ids[0]).await;
@@ -217,12 +220,12 @@ on_every_database! {
             shop.order_for(number, Some("ann")).await;
         }
         let letter = shop.await_dead_letters(1).await.remove(0);
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        eventually("a blocked key", DEADLINE, async || letters.blocks_its_key(letter.id).await.unwrap()).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        eventually("a blocked key", DEADLINE, async || admin.blocks_its_key(letter.id).await.unwrap()).await;
         assert_eq!(shop.effects().await, Vec::<i64>::new());
-        assert!(letters.release_key(letter.id).await.unwrap());
+        assert!(admin.release_key(letter.id).await.unwrap());
         shop.await_effects([2, 3]).await;
-        assert!(!letters.release_key(letter.id).await.unwrap(), "nothing waits any more");
+        assert!(!admin.release_key(letter.id).await.unwrap(), "nothing waits any more");
         repaired.store(true, Ordering::SeqCst);
         shop.replay(&letter).await;
         shop.await_effects([1, 2, 3]).await;
@@ -240,10 +243,10 @@ on_every_database! {
         sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, edit).await.unwrap();
         let relay = shop.relay_with(relay().max_attempts(1).on_dead_event(DeadKeyPolicy::Block));
         let letter = shop.await_dead_letters(1).await.remove(0);
-        let letters = shop.bus.dead_letters(shop.broker.clone());
-        assert!(letters.blocks_its_key(letter.id).await.unwrap());
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        assert!(admin.blocks_its_key(letter.id).await.unwrap());
         assert_eq!(shop.published().await, Vec::<i64>::new());
-        assert!(letters.release_key(letter.id).await.unwrap());
+        assert!(admin.release_key(letter.id).await.unwrap());
         shop.await_published([2, 3]).await;
         assert_eq!(shop.dead_letters().await.len(), 1, "it stays");
         relay.stop().await;
@@ -252,7 +255,7 @@ on_every_database! {
     /// A message is found where it waits: in the outbox, then in its stream, by its id and by its key.
     async fn a_message_is_found_in_its_stream(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let letters = shop.bus.dead_letters(shop.broker.clone());
+        let admin = shop.bus.admin().broker(shop.broker.clone());
         let consumer = shop.consumer(&Script::always_ship(), shipping());
         shop.order(0).await;
         let relay = shop.relay();
@@ -260,15 +263,15 @@ on_every_database! {
         consumer.stop().await;
         relay.stop().await;
         let id = shop.order_for(1, Some("ann")).await;
-        let keyed = letters.with_key("ann").await.unwrap();
+        let keyed = admin.with_key("ann").await.unwrap();
         assert_eq!((keyed[0].id, keyed[0].place.as_str()), (id, "waits in the outbox"));
         let relay = shop.relay();
         shop.await_published([0, 1]).await;
-        let story = letters.trace(id).await.unwrap().story();
+        let story = admin.history(&id.into()).await.unwrap().entries;
         let texts: Vec<_> = story.iter().map(|step| step.text.as_str()).collect();
         assert!(texts.iter().any(|text| text.contains("of stream `SHOP`")), "{texts:?}");
-        assert!(texts.contains(&"published, and waits for consumer `shipping`"), "{texts:?}");
-        let keyed = letters.with_key("ann").await.unwrap();
+        assert!(texts.contains(&"published, and waits for consumer `shipping`; no process runs the consumer"), "{texts:?}");
+        let keyed = admin.with_key("ann").await.unwrap();
         let last = keyed.last().unwrap();
         assert_eq!((last.id, last.place.as_str()), (id, "waits for shipping"));
         let consumer = shop.consumer(&Script::always_ship(), shipping());
@@ -286,7 +289,7 @@ on_every_database! {
         eventually("the rate", DEADLINE, async || {
             number += 1;
             shop.order(number).await;
-            let relay = shop.bus.backlog().await.unwrap().relay;
+            let relay = shop.bus.admin().overview().await.targets.remove(0).backlog.relay;
             match relay {
                 Some(relay) if relay.process.ends_with(&own) && relay.per_minute > 0 => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -294,7 +297,7 @@ on_every_database! {
         })
         .await;
         relay.stop().await;
-        assert_eq!(shop.bus.backlog().await.unwrap().relay, None);
+        assert_eq!(shop.bus.admin().overview().await.targets.remove(0).backlog.relay, None);
     }
 }
 
@@ -308,25 +311,31 @@ async fn dangerous_settings_are_named() {
     config.max_age = Duration::from_secs(30 * 86_400);
     (config.max_messages, config.discard) = (10, async_nats::jetstream::stream::DiscardPolicy::Old);
     jetstream.update_stream(config).await.unwrap();
-    let [database, broker] = shop.bus.servers(&shop.broker).await.unwrap();
+    let [database, broker] = shop
+        .bus
+        .admin()
+        .broker(shop.broker.clone())
+        .servers()
+        .await
+        .unwrap();
     assert!(database.version.starts_with("PostgreSQL 1"), "{database:?}");
     assert!(broker.version.starts_with("NATS 2."), "{broker:?}");
-    let hazards = [database.hazards, broker.hazards].concat();
+    let warnings = [database.warnings, broker.warnings].concat();
     // The test's server is fast, and not safe.
     assert!(
-        hazards.iter().any(|hazard| hazard.contains("fsync")),
-        "{hazards:?}"
+        warnings.iter().any(|warning| warning.contains("fsync")),
+        "{warnings:?}"
     );
     assert!(
-        hazards
+        warnings
             .iter()
-            .any(|hazard| hazard.contains("`SHOP` drops its oldest")),
-        "{hazards:?}"
+            .any(|warning| warning.contains("`SHOP` drops its oldest")),
+        "{warnings:?}"
     );
 
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     eventually("a warning of the retention", DEADLINE, async || {
-        let problems = consumer.health.report().problems;
+        let problems = sentences(&consumer.health.report());
         match problems
             .iter()
             .any(|problem| problem.contains("the inbox forgets"))

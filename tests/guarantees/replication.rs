@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use outbox::{Bus, SeaOrm, StoreErrorKind};
+use outbox::{Bus, SeaOrm, error::StoreErrorKind};
+use outbox_tests::sentences;
 use outbox_tests::{Database, Log, Postgres, PostgresConfig, TestDatabase, connect, eventually};
 use sea_orm::{ConnectionTrait, DbBackend, Statement, TransactionTrait};
 use tokio_util::sync::CancellationToken;
@@ -269,7 +270,7 @@ async fn an_operator_creates_the_publication() {
         let statement = log.find("CREATE PUBLICATION").map(|start| &log[start..]);
         match statement.and_then(|statement| statement.split_once(')')) {
             Some((statement, _)) => Ok(format!("{statement})")),
-            None => Err(format!("{log} {:?}", relay.health.report().problems)),
+            None => Err(format!("{log} {:?}", sentences(&relay.health.report()))),
         }
     })
     .await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, Placement, RetentionPolicy};
 use outbox::{IntegrationEvent, JetStream, RelayOptions};
+use outbox_tests::sentences;
 use outbox_tests::{
     Database, NatsServer, Proxy, TestDatabase, eventually, nats_cluster, on_every_database,
 };
@@ -270,7 +271,7 @@ async fn a_stream_that_boots_late_gets_its_lost_events_first() {
     shop.await_empty("outbox_confirmed WHERE stream = 'MAIL'")
         .await;
     assert_eq!(shop.count("outbox_confirmed").await, 20);
-    let problems = || relay.health.report().problems.join("\n");
+    let problems = || sentences(&relay.health.report()).join("\n");
     eventually("a problem", DEADLINE, async || {
         problems().contains("whether stream `SHOP` has lost")
     })

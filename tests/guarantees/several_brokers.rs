@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use outbox::{Bus, SeaOrm};
+use outbox_tests::sentences;
 use outbox_tests::{
     NatsServer, StoredMessage, TestDatabase, chain, eventually, on_every_database, read_stream,
 };
@@ -112,7 +113,7 @@ on_every_database! {
         assert_eq!(await_orders("the analytics broker", ORDERS, of_analytics).await, in_shop);
         assert_eq!(shop.count("outbox_event_away").await + shop.count("outbox_held WHERE target = 'away'").await, ORDERS);
         eventually("health names the broker that is away", DEADLINE, async || {
-            let problems = running.health.report().problems;
+            let problems = sentences(&running.health.report());
             let told = matches!(&problems[..], [problem] if problem.contains("`away`"));
             if told { Ok(()) } else { Err(format!("{problems:?}")) }
         })

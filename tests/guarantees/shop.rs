@@ -8,10 +8,14 @@ use std::{
 
 use async_nats::jetstream::consumer::pull::Config;
 use outbox::{
-    Backoff, Broker, Bus, Consumer, Context, DeadLetterFilter, DeadLetterSummary, HandlerError,
-    Health, IntegrationEvent, JetStream, RelayOptions, Runtime, RuntimeError, State, Stopped,
-    StreamSpec, handler, handlers,
+    Backoff, Broker, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream,
+    RelayOptions, Runtime, State, StreamSpec,
+    admin::{DeadLetterSummary, MessageFilter},
+    error::RuntimeError,
+    handler, handlers,
+    health::{Health, ShutdownReport},
 };
+use outbox_tests::Operate;
 use outbox_tests::{NatsServer, StoredMessage, TestDatabase, eventually, read_stream};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement,
@@ -165,7 +169,7 @@ pub(crate) struct Shop {
 pub(crate) async fn run_until<B: Broker>(
     runtime: Runtime<B>,
     stop: CancellationToken,
-) -> Result<Stopped, RuntimeError> {
+) -> Result<ShutdownReport, RuntimeError> {
     runtime.start().await?.until(stop.cancelled()).await
 }
 
@@ -173,7 +177,7 @@ pub(crate) async fn run_until<B: Broker>(
 pub(crate) struct Running {
     pub(crate) health: Health,
     pub(crate) stop: CancellationToken,
-    task: JoinHandle<Result<Stopped, RuntimeError>>,
+    task: JoinHandle<Result<ShutdownReport, RuntimeError>>,
 }
 
 impl Running {
@@ -200,7 +204,7 @@ impl Running {
         .await;
     }
 
-    pub(crate) async fn stop(self) -> Stopped {
+    pub(crate) async fn stop(self) -> ShutdownReport {
         self.stop.cancel();
         self.task
             .await
@@ -454,8 +458,9 @@ impl Shop {
 
     pub(crate) async fn dead_letters(&self) -> Vec<DeadLetterSummary> {
         self.bus
-            .dead_letters(self.broker.clone())
-            .list(&DeadLetterFilter::default())
+            .admin()
+            .broker(self.broker.clone())
+            .dead_letters(&MessageFilter::default())
             .await
             .unwrap()
     }
@@ -483,7 +488,7 @@ impl Shop {
     }
 
     pub(crate) async fn replay(&self, letter: &DeadLetterSummary) {
-        let letters = self.bus.dead_letters(self.broker.clone());
+        let letters = self.bus.admin().broker(self.broker.clone());
         assert!(letters.replay(letter.id).await.unwrap(), "{letter:?}");
     }
 

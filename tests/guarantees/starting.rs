@@ -3,10 +3,13 @@
 use std::time::{Duration, Instant};
 
 use outbox::{
-    Broker, Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, RuntimeError,
-    SeaOrm, State, StoreErrorKind, StreamSpec, handler, handlers,
+    Broker, Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, SeaOrm, State,
+    StreamSpec,
+    error::{RuntimeError, StoreErrorKind},
+    handler, handlers,
 };
 use outbox_core::{broker::BrokerErrorKind, store::Store};
+use outbox_tests::sentences;
 use outbox_tests::{
     Database, Log, MySql, MySqlConfig, Postgres, Proxy, TestDatabase, eventually,
     on_every_database, test_on,
@@ -180,7 +183,7 @@ async fn a_runtime_that_cannot_start_says_why_in_log_and_health() {
     ];
     for (runtime, why) in runtimes {
         let health = runtime.health();
-        assert_eq!(health.report().problems, ["the runtime is not running"]);
+        assert_eq!(sentences(&health.report()), ["the runtime is not running"]);
         let runtime = runtime.relay(crate::guarantees::shop::relay());
         tokio::spawn(run_until(runtime, CancellationToken::new()))
             .await
@@ -188,7 +191,7 @@ async fn a_runtime_that_cannot_start_says_why_in_log_and_health() {
             .expect_err("it must not start");
         let report = health.report();
         assert!(!report.live && !report.ready);
-        let problem = report.problems.join("; ");
+        let problem = sentences(&report).join("; ");
         assert!(
             problem.contains("the runtime could not start: ") && problem.contains(why),
             "{problem}"
@@ -292,7 +295,7 @@ async fn a_binary_log_of_statements_is_refused_by_its_name(kind: Database) {
     spoiled.execute_unprepared(spoil).await.unwrap();
     spoiled.commit().await.unwrap();
     eventually("a problem that names it", DEADLINE, async || {
-        let problems = relay.health.report().problems;
+        let problems = sentences(&relay.health.report());
         let named = |problem: &String| problem.contains("BINLOG_FORMAT");
         if problems.iter().any(named) {
             Ok(())

@@ -142,7 +142,7 @@ async fn a_stop_during_a_broker_outage_ends_at_once() {
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     eventually("a consumer that knows its backlog", DEADLINE, async || {
         let report = consumer.health.report();
-        report.consumers[0].pending.is_some()
+        report.consumers[0].backlog.is_some()
     })
     .await;
     shop.nats.kill();

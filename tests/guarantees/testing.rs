@@ -29,7 +29,7 @@ async fn order(
     test: &Test,
     number: i64,
     options: PublishOptions,
-) -> Result<(), outbox::StoreError> {
+) -> Result<(), outbox::error::StoreError> {
     let tx = test.bus().begin().await?;
     let event = OrderPlaced {
         number,

@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
+use axum::http::Method;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use fantoccini::actions::{InputSource, KeyAction, KeyActions};
+use fantoccini::elements::Element;
+use fantoccini::wd::WebDriverCompatibleCommand;
+use fantoccini::{Client, ClientBuilder};
+use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use url::Url;
 
 use crate::startup::start_on_free_port;
 use crate::{Recipe, ServerProcess, WorkDir, eventually, program};
@@ -26,12 +31,12 @@ pub struct Browser {
     // Fields drop in order: the processes end before their directory goes.
     _process: ServerProcess,
     _dir: WorkDir,
-    port: u16,
-    session: String,
+    client: Client,
 }
 
 impl Browser {
-    /// Starts a browser that has visited no page.
+    /// Starts a browser that has visited no page. It finds every host of the domain `test` on this machine, and accepts
+    /// any certificate.
     ///
     /// # Panics
     ///
@@ -43,12 +48,7 @@ impl Browser {
             recipe.envs = vec![("HOME".into(), dir.path().into())];
             recipe.args([format!("--port={port}")])
         };
-        let (process, port) = start_on_free_port(recipe, async |port| {
-            request(port, "GET", "/status", &Value::Null)
-                .await
-                .map(drop)
-        })
-        .await;
+        let (process, port) = start_on_free_port(recipe, async |_| Ok(())).await;
         let profile = format!("--user-data-dir={}", dir.path().join("profile").display());
         let mut arguments = vec![
             "--headless=new",
@@ -56,6 +56,8 @@ impl Browser {
             "--disable-component-update",
             "--disable-dev-shm-usage",
             "--disable-gpu",
+            "--host-resolver-rules=MAP *.test 127.0.0.1",
+            "--no-proxy-server",
             &profile,
         ];
         // The sandbox does not start as root.
@@ -63,25 +65,23 @@ impl Browser {
             arguments.push("--no-sandbox");
         }
         let binary = program("chromium", "chromium");
-        let wanted = json!({ "capabilities": { "alwaysMatch": {
-            "browserName": "chrome", "goog:chromeOptions": { "binary": binary, "args": arguments }
-        } } });
-        let session = request(port, "POST", "/session", &wanted).await;
-        let session = session.expect("a session")["sessionId"]
-            .as_str()
-            .expect("its id")
-            .to_owned();
+        let capabilities = [
+            ("acceptInsecureCerts", json!(true)),
+            (
+                "goog:chromeOptions",
+                json!({ "binary": binary, "args": arguments }),
+            ),
+        ];
+        let capabilities = capabilities.map(|(name, value)| (name.to_owned(), value));
+        let client = ClientBuilder::new(HttpConnector::new())
+            .capabilities(capabilities.into_iter().collect())
+            .connect(&format!("http://127.0.0.1:{port}"))
+            .await;
         Self {
             _process: process,
             _dir: dir,
-            port,
-            session,
+            client: client.expect("a session"),
         }
-    }
-
-    async fn ask(&self, path: &str, body: Value) -> Result<Value, String> {
-        let path = format!("/session/{}/{path}", self.session);
-        request(self.port, "POST", &path, &body).await
     }
 
     /// Opens a page.
@@ -90,9 +90,7 @@ impl Browser {
     ///
     /// When it does not load.
     pub async fn open(&self, url: &str) {
-        self.ask("url", json!({ "url": url }))
-            .await
-            .expect("the page");
+        self.client.goto(url).await.expect("the page");
     }
 
     /// Runs a script in the page, and returns its value.
@@ -101,14 +99,17 @@ impl Browser {
     ///
     /// When it fails.
     pub async fn run(&self, script: &str, arguments: &[&str]) -> Value {
-        let body = json!({ "script": script, "args": arguments });
-        self.ask("execute/sync", body)
-            .await
-            .expect("the script's value")
+        let arguments = arguments.iter().map(|argument| json!(argument)).collect();
+        let value = self.client.execute(script, arguments).await;
+        value.expect("the script's value")
     }
 
     async fn text(&self) -> String {
-        let text = self.run("return document.body.innerText", &[]).await;
+        // A page that is being replaced has no text.
+        let text = self
+            .client
+            .execute("return document.body.innerText", Vec::new());
+        let text = text.await.unwrap_or_default();
         text.as_str().unwrap_or_default().to_owned()
     }
 
@@ -130,18 +131,29 @@ impl Browser {
         .await;
     }
 
-    /// Clicks the first visible link or button that begins with a text.
+    /// Clicks the first visible link or button that begins with a text, and waits for the next page.
     pub async fn click(&self, text: &str) {
-        let find = "return [...document.querySelectorAll('a, button, summary')]\
+        let find = "window.isOldPage = true; return [...document.querySelectorAll('a, button')]\
                     .find(part => part.checkVisibility() && part.textContent.trim().startsWith(arguments[0]))";
         eventually(text, DEADLINE, async || {
-            let found = self.run(find, &[text]).await;
+            let found = self.client.execute(find, vec![json!(text)]).await;
+            let found = found.map_err(|error| error.to_string())?;
             let id = found
                 .as_object()
-                .and_then(|part| part.values().next()?.as_str().map(str::to_owned));
-            let id = id.ok_or("there is none")?;
+                .and_then(|part| part.values().next()?.as_str());
+            let Some(id) = id else {
+                return Err(self.text().await);
+            };
+            let element = Element::from_element_id(self.client.clone(), id.to_owned().into());
             // It can be replaced just before the click.
-            self.ask(&format!("element/{id}/click"), json!({})).await
+            element.click().await.map_err(|error| error.to_string())
+        })
+        .await;
+        // The driver can return before a form's request has begun.
+        let is_loaded = "return !window.isOldPage && document.readyState === 'complete'";
+        eventually("the next page", DEADLINE, async || {
+            let loaded = self.client.execute(is_loaded, Vec::new()).await;
+            loaded.is_ok_and(|loaded| loaded == true)
         })
         .await;
     }
@@ -152,13 +164,14 @@ impl Browser {
     ///
     /// When the browser does not answer.
     pub async fn type_keys(&self, text: &str) {
-        let keys = text.chars().flat_map(|key| {
-            ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key.to_string() }))
-        });
-        let keys = json!({ "type": "key", "id": "keyboard", "actions": keys.collect::<Vec<_>>() });
-        self.ask("actions", json!({ "actions": [keys] }))
-            .await
-            .expect("the keys are pressed");
+        let mut keys = KeyActions::new("keyboard".to_owned());
+        for value in text.chars() {
+            keys = keys
+                .then(KeyAction::Down { value })
+                .then(KeyAction::Up { value });
+        }
+        let pressed = self.client.perform_actions(keys).await;
+        pressed.expect("the keys are pressed");
     }
 
     /// Moves the focus with the Tab key to a control that begins with a text.
@@ -199,57 +212,41 @@ impl Browser {
                 json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] }),
             ),
         ] {
-            let body = json!({ "cmd": command, "params": settings });
-            self.ask("goog/cdp/execute", body).await.expect("it is set");
+            let set = self.client.issue_cmd(DevTools(command, settings)).await;
+            set.expect("it is set");
         }
     }
 
-    /// A picture of the page, as PNG.
+    /// A picture of the whole page, as PNG.
     ///
     /// # Panics
     ///
     /// When the browser does not answer.
     pub async fn picture(&self) -> Vec<u8> {
-        let body = json!({ "cmd": "Page.captureScreenshot", "params": {} });
-        let picture = self.ask("goog/cdp/execute", body).await.expect("a picture");
+        let size = "const { scrollWidth: width, scrollHeight: height } = document.documentElement;\
+                    return { x: 0, y: 0, width, height, scale: 1 }";
+        let settings = json!({ "captureBeyondViewport": true, "clip": self.run(size, &[]).await });
+        let picture = self
+            .client
+            .issue_cmd(DevTools("Page.captureScreenshot", settings));
+        let picture = picture.await.expect("a picture");
         let data = picture["data"].as_str().expect("its data");
         BASE64_STANDARD.decode(data).expect("valid data")
     }
 }
 
-/// Sends a command to the driver, and returns the value of the answer.
-async fn request(port: u16, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-    let body = match body {
-        Value::Null => String::new(),
-        body => body.to_string(),
-    };
-    let exchange = async {
-        let mut connection = TcpStream::connect(("127.0.0.1", port)).await?;
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-            body.len()
-        );
-        connection
-            .write_all(format!("{head}{body}").as_bytes())
-            .await?;
-        // The driver leaves the connection open.
-        let mut connection = BufReader::new(connection);
-        let (mut head, mut length) = (String::new(), 0);
-        while connection.read_line(&mut head).await? > 2 {
-            let line = head.lines().last().unwrap_or_default().to_ascii_lowercase();
-            if let Some(value) = line.strip_prefix("content-length:") {
-                length = value.trim().parse().unwrap_or(0);
-            }
-        }
-        let mut body = vec![0; length];
-        connection.read_exact(&mut body).await?;
-        Ok::<_, std::io::Error>((head, body))
-    };
-    let (head, body) = exchange.await.map_err(|error| error.to_string())?;
-    let body: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-    if head.contains(" 200 ") {
-        Ok(body["value"].clone())
-    } else {
-        Err(body["value"].to_string())
+/// A command of Chromium's own protocol, with its parameters.
+#[derive(Debug)]
+struct DevTools(&'static str, Value);
+
+impl WebDriverCompatibleCommand for DevTools {
+    fn endpoint(&self, base: &Url, session: Option<&str>) -> Result<Url, url::ParseError> {
+        let session = session.unwrap_or_default();
+        base.join(&format!("session/{session}/goog/cdp/execute"))
+    }
+
+    fn method_and_body(&self, _: &Url) -> (Method, Option<String>) {
+        let body = json!({ "cmd": self.0, "params": self.1 });
+        (Method::POST, Some(body.to_string()))
     }
 }

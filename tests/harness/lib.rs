@@ -9,6 +9,7 @@
 //! | a cluster of them | [`nats_cluster`] |
 //! | a RabbitMQ server | [`RabbitMqServer::start`] |
 //! | a browser | [`Browser::start`] |
+//! | a reverse proxy with TLS | [`Nginx::start`] |
 //! | a whole shop under random faults | [`history`] |
 //! | a broken network | [`Proxy::start`] |
 //! | what is logged | [`Log::of_this_thread`] |
@@ -40,6 +41,8 @@ mod mysql;
 mod nats;
 mod nats_cluster;
 mod nats_config;
+mod nginx;
+mod operate;
 mod pgbouncer;
 mod ports;
 mod postgres;
@@ -66,6 +69,7 @@ pub use self::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
 pub use self::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};
 pub use self::nats_cluster::nats_cluster;
 pub use self::nats_config::NatsConfig;
+pub use self::nginx::Nginx;
 pub use self::pgbouncer::PgBouncer;
 pub use self::ports::free_port;
 pub use self::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
@@ -77,3 +81,4 @@ pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream
 pub use self::template::{TEMPLATES, templates};
 pub use self::tools::{is_enabled, program};
 pub use self::workdir::{DATA_DIR, WorkDir};
+pub use operate::{Operate, sentences};

@@ -7,8 +7,11 @@ use std::{
 };
 
 use outbox::{
-    __private::Handler, Backoff, Bus, Context, Envelope, FromDelivery, HandlerCall, HandlerError,
-    HandlerErrorKind, HandlerOptions, Requirements, State, handler, handlers,
+    __private::Handler,
+    Backoff, Bus, Context, Envelope, HandlerError, HandlerOptions, State,
+    error::HandlerErrorKind,
+    extract::{FromDelivery, HandlerCall, Requirements},
+    handler, handlers,
 };
 use sea_orm::{Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,8 @@
 //! The services of one database share its relay, so they need the same broker.
 
-use outbox::{AdminError, JetStream, RuntimeError, handlers};
+use outbox::admin::Action;
+use outbox::{JetStream, admin::AdminError, error::RuntimeError, handlers};
+use outbox_tests::sentences;
 use outbox_tests::{Database, NatsServer, chain, count_messages, test_on};
 
 use super::support::{Service, confirm, count, database, jetstream, stop};
@@ -31,20 +33,28 @@ async fn refused_until_forgotten(kind: Database, brokers: [Option<&JetStream>; 2
     let depot = Service::new("depot", &db, brokers[1]).await;
     let running = shop.start(handlers![confirm]).await;
     assert_conflict(&depot).await;
-    let forgotten = shop.bus.forget_service("ann", "retired").await;
+    let forgotten = shop
+        .bus
+        .admin()
+        .run(Action::ForgetService, "ann", "retired")
+        .await;
     assert!(
         matches!(forgotten, Err(AdminError::Refused(_))),
         "{forgotten:?}"
     );
-    assert_eq!(running.health().report().problems, [""; 0]);
+    assert_eq!(sentences(&running.health().report()), [""; 0]);
     stop([running]).await;
     assert_conflict(&depot).await;
     // The refused starts do not count against the shop.
     stop([shop.start(handlers![confirm]).await]).await;
 
-    shop.bus.forget_service("ann", "retired").await.unwrap();
+    shop.bus
+        .admin()
+        .run(Action::ForgetService, "ann", "retired")
+        .await
+        .unwrap();
     assert_eq!(
-        shop.bus.journal(None, 10).await.unwrap()[0].action,
+        shop.bus.admin().audit_log(None, 10).await.unwrap()[0].action,
         "forget"
     );
     let running = depot.start(handlers![confirm]).await;

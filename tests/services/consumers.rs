@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outbox::{RuntimeError, handlers};
+use outbox::{error::RuntimeError, handlers};
 use outbox_tests::{Database, chain};
 
 use super::support::{

@@ -1,7 +1,8 @@
 //! One service name in several databases on one NATS.
 
 use futures_util::TryStreamExt;
-use outbox::{RuntimeError, handlers};
+use outbox::admin::Action;
+use outbox::{error::RuntimeError, handlers};
 use outbox_tests::{
     Database, NatsServer, TestDatabase, chain, count_messages, eventually, shared_postgres, unique,
 };
@@ -35,16 +36,18 @@ async fn assert_refused(service: &Service, own: &TestDatabase, owner: &TestDatab
 }
 
 /// Takes over as soon as NATS has noticed that the previous owner has stopped.
-async fn take_over(service: &Service) -> Vec<String> {
+async fn take_over(service: &Service) -> String {
     let nats = service.nats.as_ref().unwrap();
     let take = async || {
         service
             .bus
-            .take_over(nats, "ann", "restored")
+            .admin()
+            .broker(nats.clone())
+            .run(Action::TakeOver, "ann", "restored")
             .await
             .map_err(|error| chain(&error))
     };
-    eventually("the takeover", SOON, take).await
+    eventually("the takeover", SOON, take).await.summary
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,9 +68,9 @@ async fn a_second_database_is_refused_until_it_takes_over() {
     assert_refused(&new, &second, &first).await;
 
     let taken = take_over(&new).await;
-    assert!(taken.iter().any(|name| name == "shop_mails"), "{taken:?}");
+    assert!(taken.contains("shop_mails"), "{taken:?}");
     assert_eq!(
-        new.bus.journal(None, 10).await.unwrap()[0].action,
+        new.bus.admin().audit_log(None, 10).await.unwrap()[0].action,
         "take-over"
     );
     let running = new.start(handlers![confirm]).await;

@@ -1,7 +1,13 @@
 //! What an operator does to one service leaves the other service unchanged.
 
-use outbox::{Broker, DeadLetterFilter, DeadLetterId, Part, handlers};
+use outbox::admin::Action;
+use outbox::{
+    Broker,
+    admin::{Component, DeadLetterId, MessageFilter},
+    handlers,
+};
 use outbox_tests::{Database, eventually, test_on};
+use outbox_tests::{Operate, sentences};
 
 use super::support::{Pair, SOON, Service, Sharing, confirm, count, execute, stop, test_sharing};
 
@@ -27,14 +33,14 @@ async fn letters_of<B: Broker>(pair: &Pair, [of_shop, of_depot]: [B; 2]) {
     ];
     shop.place(0..5).await;
     let (own, theirs) = (
-        shop.bus.dead_letters(of_shop),
-        depot.bus.dead_letters(of_depot),
+        shop.bus.admin().broker(of_shop),
+        depot.bus.admin().broker(of_depot),
     );
-    let all = DeadLetterFilter::default();
+    let all = MessageFilter::default();
     let (letters, kept) = eventually("five letters each", SOON, async || {
         let both = (
-            own.list(&all).await.unwrap(),
-            theirs.list(&all).await.unwrap(),
+            own.dead_letters(&all).await.unwrap(),
+            theirs.dead_letters(&all).await.unwrap(),
         );
         (both.0.len() == 5 && both.1.len() == 5).then_some(both)
     })
@@ -52,18 +58,26 @@ async fn letters_of<B: Broker>(pair: &Pair, [of_shop, of_depot]: [B; 2]) {
     })
     .await;
     assert!(own.discard(letters[1].id).await.unwrap());
-    assert_eq!(own.discard_all(&all, "ann", "obsolete").await.unwrap(), 3);
+    assert_eq!(
+        own.run(Action::Discard(all.clone().into()), "ann", "")
+            .await
+            .unwrap()
+            .changed
+            .len(),
+        3
+    );
     for letter in &kept {
-        assert!(own.show(letter.id).await.unwrap().is_none());
+        assert_eq!(own.dead_letters_of(&letter.id.into()).await.unwrap(), []);
         assert!(!own.replay(letter.id).await.unwrap());
         assert!(!own.discard(letter.id).await.unwrap());
     }
-    assert_eq!(own.count_of_consumers().await.unwrap(), 0);
-    assert_eq!(theirs.count_of_consumers().await.unwrap(), 5);
-    assert_eq!(theirs.list(&all).await.unwrap(), kept);
+    assert_eq!(own.overview().await.dead_messages, Some(0));
+    assert_eq!(theirs.overview().await.dead_messages, Some(5));
+    assert_eq!(theirs.dead_letters(&all).await.unwrap(), kept);
     assert_eq!(depot.mailed_by("mails").await, [0; 0]);
-    assert_eq!(shop.bus.journal(None, 10).await.unwrap().len(), 1);
-    assert_eq!(depot.bus.journal(None, 10).await.unwrap(), []);
+    assert_eq!(shop.bus.admin().audit_log(None, 10).await.unwrap().len(), 3);
+    assert_eq!(theirs.discarded(&all).await.unwrap(), []);
+    assert_eq!(depot.bus.admin().audit_log(None, 10).await.unwrap(), []);
 
     // The shop's inbox has recorded the discards. They do not count for the depot.
     for letter in &kept {
@@ -89,22 +103,29 @@ async fn dead_events_are_separate(kind: Database) {
     .await;
     stop([running]).await;
 
-    let [own, theirs] = [shop, depot].map(|service| service.bus.dead_letters(service.bus.broker()));
-    let all = DeadLetterFilter::default();
+    let [own, theirs] = [shop, depot].map(|service| service.bus.admin());
+    let all = MessageFilter::default();
     let (letters, kept) = (
-        own.list(&all).await.unwrap(),
-        theirs.list(&all).await.unwrap(),
+        own.dead_letters(&all).await.unwrap(),
+        theirs.dead_letters(&all).await.unwrap(),
     );
     assert_eq!((letters.len(), kept.len()), (3, 2));
     for letter in &kept {
         assert!(matches!(letter.id, DeadLetterId::Outbox(_)));
-        assert!(own.show(letter.id).await.unwrap().is_none());
+        assert_eq!(own.dead_letters_of(&letter.id.into()).await.unwrap(), []);
         assert!(!own.replay(letter.id).await.unwrap());
         assert!(!own.discard(letter.id).await.unwrap());
     }
     assert!(own.discard(letters[0].id).await.unwrap());
-    assert_eq!(own.discard_all(&all, "ann", "obsolete").await.unwrap(), 2);
-    assert_eq!(theirs.list(&all).await.unwrap(), kept);
+    assert_eq!(
+        own.run(Action::Discard(all.clone().into()), "ann", "")
+            .await
+            .unwrap()
+            .changed
+            .len(),
+        2
+    );
+    assert_eq!(theirs.dead_letters(&all).await.unwrap(), kept);
     assert_eq!(count(&shop.db, dead).await, 2);
 
     // A replayed event still belongs to its service when it dies again.
@@ -116,8 +137,8 @@ async fn dead_events_are_separate(kind: Database) {
     })
     .await;
     stop([running]).await;
-    assert_eq!(own.list(&all).await.unwrap(), []);
-    assert_eq!(theirs.list(&all).await.unwrap().len(), 2);
+    assert_eq!(own.dead_letters(&all).await.unwrap(), []);
+    assert_eq!(theirs.dead_letters(&all).await.unwrap().len(), 2);
 }
 
 test_on!(dead_events_are_separate: postgres, mariadb, mysql, sqlite);
@@ -125,35 +146,49 @@ test_on!(dead_events_are_separate: postgres, mariadb, mysql, sqlite);
 async fn pauses_are_separate(kind: Database) {
     let pair = Pair::new(kind, Sharing::Database).await;
     let (shop, depot) = (&pair.shop, &pair.depot);
-    let mails = Part::Consumer("mails".to_owned());
+    for service in [shop, depot] {
+        stop([service.start(handlers![confirm]).await]).await;
+    }
+    let is_paused = async |service: &Service| {
+        service.bus.admin().overview().await.consumers[0]
+            .paused
+            .is_some()
+    };
+    let mails = Component::Consumer("mails".to_owned());
     shop.bus
-        .pause(&mails, "ann", "new templates")
+        .admin()
+        .run(Action::Pause(mails.clone()), "ann", "new templates")
         .await
         .unwrap();
-    assert_eq!(depot.bus.paused().await.unwrap(), []);
-    assert_eq!(depot.bus.journal(None, 10).await.unwrap(), []);
+    assert!(!is_paused(depot).await);
+    assert_eq!(depot.bus.admin().audit_log(None, 10).await.unwrap(), []);
     depot
         .bus
-        .resume(&mails, "bob", "just in case")
+        .admin()
+        .run(Action::Resume(mails.clone()), "bob", "just in case")
         .await
         .unwrap();
     let operators = async |service: &Service| {
-        let journal = service.bus.journal(None, 10).await.unwrap();
-        Vec::from_iter(journal.into_iter().map(|entry| entry.operator))
+        let entries = service.bus.admin().audit_log(None, 10).await.unwrap();
+        Vec::from_iter(entries.into_iter().map(|entry| entry.operator))
     };
     assert_eq!(operators(shop).await, ["ann"]);
     assert_eq!(operators(depot).await, ["bob"]);
-    assert_eq!(shop.bus.paused().await.unwrap().len(), 1);
+    assert!(is_paused(shop).await);
 
     let paused = shop.start(handlers![confirm]).await;
     let running = depot.start(handlers![confirm]).await;
     shop.place(0..5).await;
     depot.await_mails(0..5).await;
-    assert_eq!(running.health().report().problems, [""; 0]);
+    assert_eq!(sentences(&running.health().report()), [""; 0]);
     stop([paused]).await;
     assert_eq!(shop.mailed_by("mails").await, [0; 0]);
 
-    shop.bus.resume(&mails, "ann", "done").await.unwrap();
+    shop.bus
+        .admin()
+        .run(Action::Resume(mails.clone()), "ann", "done")
+        .await
+        .unwrap();
     let resumed = shop.start(handlers![confirm]).await;
     shop.await_mails(0..5).await;
     stop([resumed, running]).await;

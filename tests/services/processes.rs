@@ -42,7 +42,7 @@ async fn a_process_is_described_without_secrets_and_its_row_is_made_again() {
 
     // Another service sees it, too.
     let depot = Service::new("depot", &database, None).await;
-    let [process] = &depot.bus.processes().await.unwrap()[..] else {
+    let [process] = &depot.bus.admin().processes().await.unwrap()[..] else {
         panic!("there is one process");
     };
     let description = &process.description;
@@ -69,7 +69,7 @@ async fn a_process_is_described_without_secrets_and_its_row_is_made_again() {
     execute(&shop.db, "DELETE FROM outbox_process").await;
     server.kill();
     let again = eventually("the row, with an error", SOON, async || {
-        let processes = shop.bus.processes().await.unwrap();
+        let processes = shop.bus.admin().processes().await.unwrap();
         processes.into_iter().find(|it| it.last_error.is_some())
     })
     .await;
@@ -82,5 +82,5 @@ async fn a_process_is_described_without_secrets_and_its_row_is_made_again() {
 
     server.restart().await;
     stop([running]).await;
-    assert!(!shop.bus.processes().await.unwrap()[0].is_live());
+    assert!(!shop.bus.admin().processes().await.unwrap()[0].is_live());
 }

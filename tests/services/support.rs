@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use outbox::{
-    Bus, Consumer, ConsumerState, Context, HandlerError, IntegrationEvent, JetStream, Running,
-    Runtime, RuntimeError, SeaOrm, StreamSpec, handler,
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
+    StreamSpec, error::RuntimeError, handler, health::ConsumerState,
 };
 use outbox_tests::{Database, NatsServer, TestDatabase, chain, eventually};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, Relay, StartAt};
+use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, relay::Relay};
 use outbox_core::broker::{
     ConsumerSpec, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle, History,
     SubscribingBroker, Subscription,
@@ -41,7 +41,7 @@ async fn next_after_termination(
     bus.publish_all(&tx, [&step, &step]).await.unwrap();
     tx.commit().await.unwrap();
     let relay = Relay::new(bus.clone(), broker.clone());
-    while bus.backlog().await.unwrap().waiting > 0 {
+    while bus.admin().backlog().await.unwrap().pending > 0 {
         relay.dispatch_batch().await.unwrap();
     }
     let mut subscription = broker.subscribe(&spec).await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
-use outbox::{BoxError, HandlerError, SeaOrm, StoreErrorKind};
+use outbox::{BoxError, HandlerError, SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{Pool, Store};
 use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{

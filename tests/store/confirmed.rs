@@ -85,7 +85,7 @@ on_every_database! {
         assert_eq!(store.last_kept(TARGET, "S", u64::MAX).await.expect("last"), Some((30, rows[29].id)));
         store.release(&lease).await.expect("release");
         let error = store.return_kept(&lease, "T", 0, 10).await.expect_err("the lease is gone");
-        assert_eq!(error.kind(), outbox::StoreErrorKind::Fenced);
+        assert_eq!(error.kind(), outbox::error::StoreErrorKind::Fenced);
         assert_eq!(count(&db).await, 40);
     }
 

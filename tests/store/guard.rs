@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::StoreErrorKind;
+use outbox::error::StoreErrorKind;
 use outbox_core::store::{Pool, Store};
 use outbox_tests::{Database, TestDatabase, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};

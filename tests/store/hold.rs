@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outbox_core::store::HeldChange;
 use outbox_core::store::{AdminStore, HeldFilter, HeldFrom, HeldReason, HeldRow, RelayStore};
 use outbox_tests::{Database, TestDatabase, on_every_database};
 use uuid::Uuid;
@@ -33,9 +34,8 @@ on_every_database! {
         assert_eq!((moved[0].reason, moved[0].attempts, moved[0].due_in), (HeldReason::Retrying, 2, Duration::from_secs(7)));
         assert_eq!((moved[0].first_error.as_deref(), moved[0].last_error.as_deref()), (Some("first"), Some("first")));
         assert_eq!((moved[0].held_at, moved[0].changed_at), (moved[0].row.occurred_at + Duration::from_secs(3), moved[0].held_at));
-        assert_eq!(store.held_row(TARGET, moved[0].id).await.expect("read").as_ref(), Some(&moved[0]));
-        assert_eq!(store.held_row("other", moved[0].id).await.expect("read"), None);
-        assert_eq!(store.held_row(TARGET, 999).await.expect("read"), None);
+        assert_eq!(store.held_row(moved[0].id).await.expect("read").as_ref(), Some(&moved[0]));
+        assert_eq!(store.held_row(999).await.expect("read"), None);
     }
 
     async fn all_are_moved_or_none(db: TestDatabase) {
@@ -226,22 +226,21 @@ on_every_database! {
         dead.attempts = 10;
         store.hold(&lease, &[dead, to_held(&rows[1], HeldReason::Blocked)], true).await.expect("hold");
         let all = held(&store, all_held()).await;
-        assert!(!store.replay_dead(TARGET, all[1].id).await.expect("replay"));
-        assert!(!store.discard_dead(TARGET, all[1].id).await.expect("discard"));
-        assert!(!store.replay_dead("other", all[0].id).await.expect("replay"));
+        assert!(!store.change_held(all[1].id, &HeldChange::Replay).await.expect("replay"));
+        assert!(!store.change_held(all[1].id, &HeldChange::Delete(HeldReason::Dead)).await.expect("discard"));
         clock.advance(MINUTE);
-        assert!(store.replay_dead(TARGET, all[0].id).await.expect("replay"));
-        let row = store.held_row(TARGET, all[0].id).await.expect("read").expect("still there");
+        assert!(store.change_held(all[0].id, &HeldChange::Replay).await.expect("replay"));
+        let row = store.held_row(all[0].id).await.expect("read").expect("still there");
         assert_eq!((row.reason, row.attempts, row.due_in), (HeldReason::Retrying, 0, Duration::ZERO));
-        assert!(!store.replay_dead(TARGET, all[0].id).await.expect("not dead any more"));
-        assert!(!store.discard_dead(TARGET, all[0].id).await.expect("not dead any more"));
+        assert!(!store.change_held(all[0].id, &HeldChange::Replay).await.expect("not dead any more"));
+        assert!(!store.change_held(all[0].id, &HeldChange::Delete(HeldReason::Dead)).await.expect("not dead any more"));
         let heads = store.held_due(TARGET, &[], 10).await.expect("what is due");
         store.requeue(&lease, &heads).await.expect("bring back");
         let back = read(&store, everything()).await;
         assert_eq!((back.len(), back[0].id, back[0].attempts), (1, rows[0].id, 0));
         store.hold(&lease, &[to_held(&back[0], HeldReason::Dead)], false).await.expect("hold");
         let id = held(&store, all_held()).await.iter().find(|row| row.reason == HeldReason::Dead).expect("dead").id;
-        assert!(store.discard_dead(TARGET, id).await.expect("discard"));
-        assert!(!store.discard_dead(TARGET, id).await.expect("gone"));
+        assert!(store.change_held(id, &HeldChange::Delete(HeldReason::Dead)).await.expect("discard"));
+        assert!(!store.change_held(id, &HeldChange::Delete(HeldReason::Dead)).await.expect("gone"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, StoreErrorKind};
+use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{
     AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore,
     InboxWriter, MessageKey, Pool, Pruned, Recorded, Store,

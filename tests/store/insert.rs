@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::StoreErrorKind;
+use outbox::error::StoreErrorKind;
 use outbox_core::store::{HeldReason, HoldMove, Pool, RelayStore, Store};
 use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, SeaOrmBuilder, StoreErrorKind, migration_sql};
+use outbox::{SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
 use outbox_core::store::{AdminStore, HeldReason, Pool, RelayStore, Store};
 use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_every_database};
 use sea_orm::{ConnectionTrait, DbErr, Statement, TransactionTrait};
@@ -151,7 +151,7 @@ on_every_database! {
         store(&alone).await;
         assert_eq!(together, schema(&alone).await);
         let migrations = number(&db.connection, "SELECT COUNT(*) FROM outbox_migration").await;
-        assert_eq!(migrations, 22, "one version of each table");
+        assert_eq!(migrations, 23, "one version of each table");
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_installation").await, 1);
         use_all(&store(&db).await).await;
     }
@@ -310,21 +310,21 @@ on_every_database! {
     }
 
     async fn missing_rights_and_wrong_clocks_are_named(db: TestDatabase) {
-        let clock = outbox::ManualClock::default();
+        let clock = outbox::store::ManualClock::default();
         let build = |connection: &sea_orm::DatabaseConnection| {
-            let builder = SeaOrm::builder(connection.clone()).clock(outbox::Clock::Manual(clock.clone()));
+            let builder = SeaOrm::builder(connection.clone()).clock(outbox::store::Clock::Manual(clock.clone()));
             builder.build().expect("a store")
         };
-        let hazards = async |store: SeaOrm| {
-            let mut hazards = store.server().await.expect("the server").hazards;
-            hazards.retain(|hazard| hazard.contains("clock"));
-            hazards.extend(store.missing_rights().await.expect("the rights"));
-            hazards
+        let warnings = async |store: SeaOrm| {
+            let mut warnings = store.server().await.expect("the server").warnings;
+            warnings.retain(|hazard| hazard.contains("clock"));
+            warnings.extend(store.check_permissions().await.expect("the rights"));
+            warnings
         };
         migrated(build(&db.connection)).await;
-        assert_eq!(hazards(build(&db.connection)).await, [""; 0]);
+        assert_eq!(warnings(build(&db.connection)).await, [""; 0]);
         clock.advance(Duration::from_secs(3600));
-        let [found] = &hazards(build(&db.connection)).await[..] else { panic!("one wrong clock") };
+        let [found] = &warnings(build(&db.connection)).await[..] else { panic!("one wrong clock") };
         assert!(found.contains("differ by 3") && found.contains("seconds"), "{found}");
         clock.set(std::time::SystemTime::now());
         // MySQL allows 32 characters.
@@ -338,7 +338,7 @@ on_every_database! {
         run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE ON {tables} TO {name}")).await;
         let url = db.url.replacen(own, &format!("{name}@"), 1);
         let restricted = sea_orm::Database::connect(url).await.expect("connect");
-        let [found] = &hazards(build(&restricted)).await[..] else { panic!("one missing right") };
+        let [found] = &warnings(build(&restricted)).await[..] else { panic!("one missing right") };
         assert!(found.contains("no right to DELETE in `outbox_event`, `outbox_held`, "), "{found}");
     }
 

@@ -6,7 +6,7 @@ use outbox::SeaOrm;
 use outbox_core::{
     broker::{DeadLetterBroker, DeliveryHandle, SubscribingBroker, Subscription},
     store::{
-        AdminStore, HeldFrom, JournalStore, Lease, LeaseStore, ReadQuery, RelayStore, Store,
+        AdminStore, AuditStore, HeldFrom, Lease, LeaseStore, ReadQuery, RelayStore, Store,
         TombstoneStore,
     },
 };
@@ -16,7 +16,7 @@ use sea_orm::{DatabaseConnection, IsolationLevel, TransactionTrait};
 use super::support::*;
 use crate::broker::spec;
 
-/// Inserts `rows` of each kind: settled, waiting, delayed and dead messages, and entries of the inbox and the journal.
+/// Inserts `rows` of each kind: settled, waiting, delayed and dead messages, and entries of the inbox and the audit log.
 async fn fill(db: &TestDatabase, rows: u32) {
     let postgres = db.kind == Database::Postgres;
     let (id, now) = match postgres {
@@ -67,8 +67,8 @@ async fn fill(db: &TestDatabase, rows: u32) {
             "INSERT INTO outbox_inbox (message_id, fingerprint, consumer, processed_at) SELECT {id}, {id}, 'shop.c', {past} {all}"
         ),
         format!(
-            "INSERT INTO outbox_journal (service, at, operator, action, subject, reason) \
-             SELECT 'shop', {now}, 'ann', 'pause', 'consumer c', '' {all}"
+            "INSERT INTO outbox_audit_log (request, service, at, operator, action, subject, reason, state, result) \
+             SELECT {id}, 'shop', {now}, 'ann', 'pause', 'consumer c', '', 'done', '' {all}"
         ),
         format!("UPDATE outbox_stream SET last_seq = {rows}"),
         format!(
@@ -81,7 +81,7 @@ async fn fill(db: &TestDatabase, rows: u32) {
         true => "ANALYZE",
         false => {
             "ANALYZE TABLE outbox_event, outbox_held, outbox_stream_message, outbox_queue_message, outbox_queue_claim, \
-             outbox_dead_letter, outbox_tombstone, outbox_inbox, outbox_journal"
+             outbox_dead_letter, outbox_tombstone, outbox_inbox, outbox_audit_log"
         }
     };
     run(&db.connection, analyze).await;
@@ -128,6 +128,14 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
     ] {
         run(&db.connection, &format!("DELETE FROM {table}")).await;
     }
+    if db.kind.speaks_mysql() {
+        // InnoDB does this some seconds later. Its statistics then say that these tables are empty.
+        run(
+            &db.connection,
+            "ANALYZE TABLE outbox_event, outbox_queue_claim",
+        )
+        .await;
+    }
     let lease = Lease {
         first_seq: last + 1,
         length: 10 * MINUTE,
@@ -173,7 +181,7 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
         "prune the inbox": store.prune_some(7 * 24 * 60 * MINUTE, 1000),
         "throughput": store.handled_by_minute(),
         "pauses": store.in_effect(),
-        "prune the journal": store.prune_journal(60 * MINUTE, 1000),
+        "prune the audit log": store.prune_audit_log(60 * MINUTE, 1000),
         "tombstones": store.consumers_with_tombstones(&consumers, MINUTE),
     }
     pages
@@ -200,9 +208,11 @@ async fn more_rows_cost_no_more_pages(kind: Database) {
         few.iter().any(|(_, pages)| *pages > 0),
         "nothing is counted"
     );
+    // MySQL's planner reads some pages per range and level of an index. A scan of the further rows would read over 200.
+    let slack = if kind == Database::MySql { 100 } else { 40 };
     let pairs = few.iter().zip(&many);
     let grown: Vec<_> = pairs
-        .filter(|((_, few), (_, many))| *many > few + few / 4 + 40)
+        .filter(|((_, few), (_, many))| *many > few + few / 4 + slack)
         .collect();
     assert!(grown.is_empty(), "{grown:?}");
 }

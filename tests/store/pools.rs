@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, StoreErrorKind};
+use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{AttemptStore, LeaseStore, Pool, RelayStore, Store};
 use outbox_tests::{Database, Direction, Proxy, SqliteFile, TestDatabase, on_every_database};
 use sea_orm::{ConnectOptions, TransactionTrait};

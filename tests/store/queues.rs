@@ -116,7 +116,7 @@ on_every_database! {
         let publisher = store.broker().publisher().await.expect("a publisher");
         join_all((0..MESSAGES).map(|_| publisher.publish(message()))).await;
         let mut subscription = store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
-        assert_eq!(subscription.pending().await.expect("count").waiting, MESSAGES as u64);
+        assert_eq!(subscription.pending().await.expect("count").pending, MESSAGES as u64);
         make_older(&db, "seq > 0", 25).await;
         let mut sequences = Vec::new();
         while sequences.len() <= MESSAGES {

@@ -206,7 +206,7 @@ on_every_database! {
         publish(&store, &[record(None), delayed, record(None)]).await;
         clock.advance(Duration::from_secs(20));
         let backlog = store.backlog(TARGET).await.expect("backlog");
-        assert_eq!((backlog.waiting, backlog.oldest_age), (2, Some(Duration::from_secs(20))));
+        assert_eq!((backlog.pending, backlog.oldest_age), (2, Some(Duration::from_secs(20))));
         assert_eq!(backlog.held, [(outbox_core::store::HeldReason::Scheduled, 1)]);
         let rows = read(&store, everything()).await;
         store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use outbox::{Clock, ManualClock, SeaOrm, StoreError};
+use outbox::{
+    SeaOrm,
+    error::StoreError,
+    store::{Clock, ManualClock},
+};
 use outbox_core::store::{
     AdminStore, AttemptStart, AttemptStore, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow,
     HoldMove, InboxStore, InboxWriter, Lease, LeaseStore, MessageKey, OutboxRecord, OutboxRow,
@@ -215,7 +219,7 @@ pub fn all_held() -> HeldFilter {
 }
 
 pub async fn held(store: &SeaOrm, filter: HeldFilter) -> Vec<HeldRow> {
-    store.held(TARGET, &filter).await.expect("read held rows")
+    store.held(&filter).await.expect("read held rows")
 }
 
 /// The held rows that have a number.

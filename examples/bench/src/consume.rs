@@ -11,7 +11,7 @@ use std::{
 
 use async_nats::jetstream::{AckKind, consumer::pull};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all};
-use outbox::{Bus, Consumer, HandlerError, JetStream, Relay, State, handler, handlers};
+use outbox::{Bus, Consumer, HandlerError, JetStream, State, handler, handlers, relay::Relay};
 use outbox_core::{
     broker::{ConsumerSpec, History, StartAt, SubscribingBroker},
     store::{InboxStore, InboxWriter, MessageKey},

@@ -8,7 +8,8 @@ use axum::{
     http::Request,
 };
 use outbox::{
-    Broker, Origin,
+    Broker,
+    broker::StreamPosition,
     dashboard::{Access, Operator, Role, dashboard},
 };
 use outbox_core::{
@@ -34,7 +35,7 @@ const MOST_IN_NATS: usize = 100_000;
 const PAGES: [(&str, &str); 3] = [
     ("/", "overview"),
     ("/dead-letters", "causes of dead letters"),
-    ("/held", "held events"),
+    ("/messages?state=blocked", "blocked messages"),
 ];
 
 fn letter(number: usize) -> Outcome<DeadLetter> {
@@ -54,7 +55,7 @@ fn letter(number: usize) -> Outcome<DeadLetter> {
     let message: WireMessage = wire::outgoing(&row, "bench")?;
     Ok(DeadLetter {
         consumer: "shipping".to_owned(),
-        origin: Origin {
+        origin: StreamPosition {
             stream: "BENCH".to_owned(),
             sequence: number as u64 + 1,
             stored_at: now,
@@ -143,13 +144,13 @@ async fn with<B: Broker>(
         multiply(world, "outbox_dead_letter", &columns, &copied, rows / 10).await?;
     }
     world.settle_down().await?;
-    let access = Access::by(|_| {
+    let access = Access::from_fn(|_| {
         Some(Operator {
             name: "ann".to_owned(),
-            role: Role::Repair,
+            role: Role::Admin,
         })
     });
-    let app = dashboard(&world.bus, broker, None, access);
+    let app = dashboard(world.bus.admin().broker(broker), access);
     for (page, name) in PAGES {
         fetch(&app, page).await?;
         let mut times = Vec::new();

@@ -23,7 +23,8 @@ use lapin::{
 };
 use outbox_core::{
     broker::{
-        BrokerError, FailureKind, PublishFailure, Publisher, PublishingBroker, Receipt, WireMessage,
+        BrokerError, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker,
+        WireMessage,
     },
     subject,
 };
@@ -134,7 +135,7 @@ impl Publisher for RabbitPublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static {
+    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
         let link = self.link.borrow().clone();
         let (exchange, confirmed) = (Arc::clone(&self.exchange), Arc::clone(&self.confirmed));
         async move {
@@ -171,7 +172,7 @@ impl Publisher for RabbitPublisher {
             let answer = timeout(ANSWER, answer).await;
             let answer = answer.map_err(|_| failed(FailureKind::TimedOut, "no confirmation"))?;
             match answer.map_err(lost)? {
-                Confirmation::Ack(None) => Ok(Receipt {
+                Confirmation::Ack(None) => Ok(PublishAck {
                     sequence: confirmed.fetch_add(1, Ordering::Relaxed) + 1,
                     stream: exchange,
                     duplicate: false,

@@ -125,7 +125,7 @@ async fn events_arrive_in_order_although_the_server_dies() {
         let problems = running.health().report().problems;
         let told = problems
             .iter()
-            .any(|problem| problem.contains("no queue is bound"));
+            .any(|problem| problem.to_string().contains("no queue is bound"));
         if told {
             Ok(())
         } else {

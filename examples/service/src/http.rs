@@ -8,7 +8,7 @@ use axum::{
     routing::{get, post},
 };
 use metrics_exporter_prometheus::PrometheusHandle;
-use outbox::{Bus, Health};
+use outbox::{Bus, health::Health};
 use sea_orm::{DatabaseConnection, EntityTrait};
 
 use crate::orders;

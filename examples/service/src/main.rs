@@ -1,7 +1,7 @@
 //! A service that takes orders and ships them.
 //!
 //! `DATABASE_URL` names its database. With `NATS_URL`, events go through NATS, otherwise through the database.
-//! `my-service migrate` creates and updates the tables.
+//! `my-service --help` lists its commands.
 
 mod events;
 mod http;
@@ -11,22 +11,40 @@ mod shipping;
 #[cfg(test)]
 mod tests;
 
-use std::{env, time::Duration};
+use std::{env, io, process::ExitCode, time::Duration};
 
 use anyhow::{Context, anyhow};
+use clap::{Parser, Subcommand};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use outbox::{Broker, Bus, JetStream, Runtime, StreamSpec, handlers};
+use outbox::{Broker, Bus, JetStream, Runtime, StreamSpec, cli::Commands, handlers};
 use sea_orm::Database;
 use sea_orm_migration::MigratorTrait;
 use tokio::{net::TcpListener, time::timeout};
 use tracing_subscriber::EnvFilter;
 
+/// Takes orders and ships them. Without a command, it runs the service.
+#[derive(Parser)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Create the tables, or update them
+    Migrate,
+    /// Show which messages wait or fail, and repair them
+    Outbox(Commands),
+}
+
 #[tokio::main]
-async fn main() -> anyhow::Result<()> {
+async fn main() -> anyhow::Result<ExitCode> {
+    let arguments = Arguments::parse();
     let filter = env::var("RUST_LOG");
     let filter = filter.unwrap_or_else(|_| "info,sqlx=warn,async_nats=off".to_owned());
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
+        .with_writer(io::stderr)
         .init();
     // In seconds. Add larger ones if your handlers take longer.
     let buckets = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0];
@@ -42,10 +60,20 @@ async fn main() -> anyhow::Result<()> {
         anyhow!(error.to_string().replace(&quoted, "in DATABASE_URL"))
     })?;
     let bus = Bus::new("shop", db.clone());
-    if env::args().nth(1).as_deref() == Some("migrate") {
+    if let Some(Command::Migrate) = arguments.command {
         bus.migrate().await?;
         migrations::Migrator::up(&db, None).await?;
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(Command::Outbox(commands)) = arguments.command {
+        let (program, admin) = (concat!(env!("CARGO_BIN_NAME"), " outbox"), bus.admin());
+        return Ok(match env::var("NATS_URL") {
+            Ok(url) => {
+                let admin = admin.broker(connect(&url).await?);
+                commands.run(program, admin).await
+            }
+            Err(_) => commands.run(program, admin).await,
+        });
     }
 
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:3000".to_owned());
@@ -65,7 +93,7 @@ async fn main() -> anyhow::Result<()> {
     // For requests that still run.
     let _ = timeout(Duration::from_secs(5), app).await;
     stopped?;
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Adds the handlers to a runtime. The tests run the same ones.

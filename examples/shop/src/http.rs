@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use outbox::{Bus, Health};
+use outbox::{Bus, health::Health};
 use sea_orm::{
     ColumnTrait, DatabaseConnection, EntityTrait, PaginatorTrait, QueryFilter, QuerySelect,
 };
@@ -80,8 +80,9 @@ async fn live(State(app): State<App>) -> StatusCode {
 /// For a readiness probe: if this fails, send no requests. The shop stays ready while the broker is away.
 async fn ready(State(app): State<App>) -> (StatusCode, Json<Value>) {
     let report = app.health.report();
-    let waiting = report.backlog.map(|backlog| backlog.waiting);
-    let body = json!({ "problems": report.problems, "waiting_events": waiting });
+    let waiting = report.backlog.map(|backlog| backlog.pending);
+    let problems: Vec<_> = report.problems.iter().map(ToString::to_string).collect();
+    let body = json!({ "problems": problems, "waiting_events": waiting });
     (status(report.ready), Json(body))
 }
 

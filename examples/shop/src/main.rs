@@ -48,8 +48,8 @@ async fn main() -> anyhow::Result<()> {
     // The API stops together with the runtime.
     let mut api = http::router(db, bus.clone(), running.health());
     if let Ok(token) = env::var("DASHBOARD_TOKEN") {
-        let access = Access::token("admin", &token, Role::Repair)?;
-        api = api.nest("/outbox", dashboard(&bus, nats, running.health(), access));
+        let access = Access::token("admin", &token, Role::Admin)?;
+        api = api.nest_service("/outbox", dashboard(bus.admin().broker(nats), access));
     }
     let api = axum::serve(listener, api).with_graceful_shutdown(running.stopping());
     let api = tokio::spawn(api.into_future());

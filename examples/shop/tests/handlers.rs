@@ -2,7 +2,7 @@
 
 use std::{error::Error, fs};
 
-use outbox::{Bus, Context, HandlerErrorKind, Running, State, testing::Test};
+use outbox::{Bus, Context, Running, State, error::HandlerErrorKind, testing::Test};
 use sea_orm::{Database, DatabaseConnection, EntityTrait, PaginatorTrait};
 use shop::{
     billing::charge_customer,
@@ -84,7 +84,7 @@ async fn an_order_is_shipped_after_an_outage_of_the_broker() -> Result {
     let shop = Shop::start().await?;
     shop.test.disconnect_broker(true);
     place_order(shop.test.bus(), new_order(4990)).await?;
-    assert_eq!(shop.test.bus().backlog().await?.waiting, 1);
+    assert_eq!(shop.test.bus().admin().backlog().await?.pending, 1);
     shop.test.disconnect_broker(false);
     shop.test.settle().await?;
     assert_eq!(shipment::Entity::find().count(&shop.db).await?, 1);

@@ -1,121 +1,118 @@
-//! Changes of a deployment that need an operator: a recreated database, a removed consumer, a retired service.
+//! Actions that concern a whole consumer or service: a removed consumer, a retired service, and expired messages.
 
-use super::error::AdminError;
-use crate::store::part::Part;
+use super::{error::AdminError, handle::Admin, plan::Plan};
 use crate::{
     broker::{Broker, SubscribingBroker},
-    bus::Bus,
-    error::StoreError,
-    store::{AdminStore, OrderedStore, Process},
+    expiry,
+    problem::Problem,
+    store::{AdminStore, Component, OrderedStore, Process},
+    text::counted,
 };
 
-impl<S: AdminStore + OrderedStore> Bus<S> {
-    /// The runtimes of all services in this database, in the order of their starts. Recently ended ones are included.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable, or the tables are missing.
-    pub async fn processes(&self) -> Result<Vec<Process>, StoreError> {
-        self.store().processes().await
+impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
+    pub(super) async fn plan_removal(&self, name: &str, plan: &mut Plan) -> Result<(), AdminError> {
+        self.check_consumer(name).await?;
+        // With another broker, the inbox would be deleted, and the consumer would stay.
+        self.compare_broker(&self.ended_processes(Some(name)).await?)?;
+        plan.subject = Component::Consumer(name.to_owned()).to_string();
+        let progress = self.broker.consumers().await?.into_iter();
+        let count = progress
+            .filter(|it| it.name == name)
+            .map(|it| it.pending + it.ack_pending)
+            .sum();
+        plan.warnings.push(format!(
+            "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay.",
+            counted(count, "message")
+        ));
+        Ok(())
     }
 
-    /// Makes this database the owner of the service's durable consumers and dead letters in the broker. Returns their
-    /// names. Call it after the database was recreated or renamed.
-    ///
-    /// The consumers keep their positions, so acknowledged messages are not delivered again.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError::Broker`] if a process of the previous owner still reads messages, or if a right is missing.
-    pub async fn take_over<B: Broker>(
-        &self,
-        broker: &B,
-        operator: &str,
-        reason: &str,
-    ) -> Result<Vec<String>, AdminError> {
-        let taken = self.store().ordered(broker.clone()).take_over().await?;
-        if !taken.is_empty() {
-            self.record(operator, "take-over", &taken.join(", "), reason)
-                .await?;
+    pub(super) async fn remove_consumer(&self, name: &str) -> Result<(), AdminError> {
+        self.ended_processes(Some(name)).await?;
+        let (store, own) = (self.store(), self.own_processes().await?);
+        self.broker.remove_consumer(name).await?;
+        store.forget_consumer(name).await?;
+        store
+            .set_pause(&Component::Consumer(name.to_owned()), None)
+            .await?;
+        // Otherwise the tools would still list the consumer.
+        for process in own
+            .iter()
+            .filter(|process| process.consumer(name).is_some())
+        {
+            let mut description = process.description.clone();
+            description
+                .consumers
+                .retain(|consumer| consumer.name != name);
+            store.set_description(process.id, &description).await?;
         }
-        Ok(taken)
+        Ok(())
     }
 
-    /// Deletes a consumer of this service: its waiting messages, its position in the broker, its inbox rows and its pause.
-    /// Its dead letters stay.
-    ///
-    /// A later consumer of this name is new. It also handles those messages of the stream that this one has handled.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError::Refused`] if a live process runs the consumer, or if the service has no such consumer. After another
-    /// error, call this method again.
-    pub async fn remove_consumer<B: Broker>(
-        &self,
-        broker: &B,
-        name: &str,
-        operator: &str,
-        reason: &str,
-    ) -> Result<(), AdminError> {
-        let (store, service) = (self.store(), self.service());
-        let own = self.own_processes().await?;
-        let mut processes = own.clone();
-        processes.retain(|process| process.consumer(name).is_some());
-        refuse_live(&processes, &format!("consumer `{name}`"))?;
-        let existed = store.ordered(broker.clone()).remove_consumer(name).await?;
-        if !store.forget_consumer(name).await? && !existed && processes.is_empty() {
-            return Err(AdminError::Refused(format!(
-                "service `{service}` has no consumer `{name}`: `outbox status` lists its consumers"
-            )));
-        }
-        let part = Part::Consumer(name.to_owned());
-        store.set_pause(&part, None).await?;
-        // The last entry of the service and of each other consumer stays.
-        for (place, process) in own.iter().enumerate() {
-            let later = own.get(place + 1..).unwrap_or_default();
-            let has_successor = |other| later.iter().any(|it| it.consumer(other).is_some());
-            let mut consumers = process.description.consumers.iter();
-            if process.consumer(name).is_some()
-                && !later.is_empty()
-                && consumers.all(|other| other.name == name || has_successor(&other.name))
-            {
-                store.delete_process(process.id).await?;
-            }
-        }
-        Ok(self
-            .record(operator, "remove", &part.to_string(), reason)
-            .await?)
-    }
-
-    /// Deletes the entries of this service's ended runtimes, so that other services in the database can start with another
-    /// broker. Events of this service that wait in the outbox then go to that broker, too.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError::Refused`] if a runtime of the service is live.
-    pub async fn forget_service(&self, operator: &str, reason: &str) -> Result<(), AdminError> {
-        let processes = self.own_processes().await?;
-        refuse_live(&processes, &format!("service `{}`", self.service()))?;
-        for process in processes {
+    pub(super) async fn forget_service(&self) -> Result<(), AdminError> {
+        for process in self.ended_processes(None).await? {
             self.store().delete_process(process.id).await?;
         }
-        let subject = format!("service {}", self.service());
-        Ok(self.record(operator, "forget", &subject, reason).await?)
+        Ok(())
     }
 
-    pub(super) async fn own_processes(&self) -> Result<Vec<Process>, StoreError> {
-        let mut processes = self.processes().await?;
-        processes.retain(|process| process.service == self.service());
-        Ok(processes)
-    }
-}
-
-fn refuse_live(processes: &[Process], what: &str) -> Result<(), AdminError> {
-    match processes.iter().find(|process| process.is_live()) {
-        Some(process) => Err(AdminError::Refused(format!(
+    /// The processes of one consumer, or of the service. Refuses if one of them is live.
+    pub(super) async fn ended_processes(
+        &self,
+        consumer: Option<&str>,
+    ) -> Result<Vec<Process>, AdminError> {
+        let mut processes = self.own_processes().await?;
+        processes.retain(|process| consumer.is_none_or(|name| process.consumer(name).is_some()));
+        let Some(live) = processes.iter().find(|process| process.is_live()) else {
+            return Ok(processes);
+        };
+        let what = match consumer {
+            Some(name) => format!("consumer `{name}`"),
+            None => format!("service `{}`", self.bus.service()),
+        };
+        Err(AdminError::Refused(format!(
             "{what} still runs ({}): stop it first. A killed process counts as running for 50 seconds",
-            process.description.host
-        ))),
-        None => Ok(()),
+            live.description.host
+        )))
+    }
+
+    pub(super) async fn plan_acknowledgement(
+        &self,
+        name: &str,
+        plan: &mut Plan,
+    ) -> Result<(), AdminError> {
+        self.check_broker().await?;
+        self.check_consumer(name).await?;
+        let (expiries, progress) = (
+            self.store().expiries().await?,
+            self.broker.consumers().await?,
+        );
+        let last = expiries.iter().find(|it| it.consumer == name);
+        let loss =
+            last.and_then(|last| expiry::expired(last, progress.iter().find(|it| it.name == name)));
+        let Some(Problem::MessagesExpired { count, .. }) = loss else {
+            return Err(AdminError::Refused(format!(
+                "consumer `{name}` has no loss to acknowledge"
+            )));
+        };
+        plan.lost = count;
+        plan.subject = format!(
+            "the loss of {} of consumer {name}",
+            counted(count, "message")
+        );
+        Ok(())
+    }
+
+    /// A part of `count` can be newer than the last checkpoint, so that is stored first.
+    pub(super) async fn acknowledge_loss(&self, name: &str, count: u64) -> Result<(), AdminError> {
+        let (expiries, progress) = (
+            self.store().expiries().await?,
+            self.broker.consumers().await?,
+        );
+        if let Some(progress) = progress.iter().find(|it| it.name == name) {
+            let last = expiries.iter().find(|it| it.consumer == name);
+            expiry::record(self.store(), last, progress, true).await?;
+        }
+        Ok(self.store().acknowledge_loss(name, count).await?)
     }
 }

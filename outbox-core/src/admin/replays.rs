@@ -1,59 +1,60 @@
-//! Replaying many dead letters.
+//! Replays many dead letters in the background.
 //!
-//! The database stores each replay. If the process that runs it ends, another process with a runtime continues. It is harmless if two
-//! processes run the same replay, because each dead letter can be replayed once.
+//! The database stores each replay with its plan. If the process that runs it ends, another process with a runtime continues.
+//! It is harmless if two processes run the same replay, because each dead letter can be replayed once.
 
 use std::{
     collections::HashMap,
-    fmt,
     time::{Duration, SystemTime},
 };
 
+use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use super::{
-    dead_letters::{DeadLetterFilter, DeadLetterSummary, DeadLetters, of_letter},
+    action::{Action, ReplayOptions},
     error::AdminError,
-    id::DeadLetterId,
+    handle::Admin,
+    plan::Plan,
+    summary::of_letter,
 };
 use crate::{
-    broker::{Broker, BrokerErrorKind, DeadLetterBroker},
-    error::StoreErrorKind,
-    store::{AdminStore, Backlog, HeldReason, OrderedStore, Replay, ReplayState, ReplayedLetter},
+    broker::{Broker, DeadLetterBroker, DeadLetterId, PublishingBroker},
+    store::{
+        AdminStore, AuditKey, AuditState, AuditedMessage, Backlog, ChangeState, HeldChange,
+        HeldReason, OrderedStore, Replay, ReplayState,
+    },
     telemetry::Chain,
 };
 
-/// How long to wait for the outcome of the letters that are replayed first.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A process that runs a replay says so each second. After this time without a sign, another one continues.
+/// How long to wait for the result of the canary.
+const CANARY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A process renews its claim each second. After this time without a renewal, another process continues.
 const CLAIM: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
-/// Messages that fail again are among the latest dead letters.
+/// Messages that fail again are among so many of the latest dead letters.
 const LATEST: usize = 32;
 
-/// How to replay many dead letters.
-#[derive(Debug, Clone)]
+/// A dead letter that a replay has replayed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct ReplayOptions {
-    /// How many dead letters to replay as a test. The others are replayed after these were handled or published. 0 replays all
-    /// without a test. Default 3.
-    pub trial: u32,
-    /// How many to replay per second. Default 200.
-    pub per_second: u32,
+pub struct ReplayedMessage {
+    /// Its position in the replay's plan, from 1.
+    pub position: u64,
+    /// The dead letter that it was.
+    pub id: DeadLetterId,
+    /// The message's id, if it could be read.
+    pub message_id: Option<Uuid>,
+    /// Its consumer. `None` for an event of the outbox.
+    pub consumer: Option<String>,
+    /// The result.
+    pub outcome: ReplayOutcome,
 }
 
-impl Default for ReplayOptions {
-    fn default() -> Self {
-        Self {
-            trial: 3,
-            per_second: 200,
-        }
-    }
-}
-
-/// What became of a replayed dead letter.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The result of a replayed dead letter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayOutcome {
     /// It still waits, or its result is not known. A consumer without an inbox does not record what it has handled.
@@ -64,196 +65,85 @@ pub enum ReplayOutcome {
     Failed(String),
 }
 
-impl fmt::Display for DeadLetterFilter {
-    /// Such as `dead letters of shipping`. This is how the journal names them.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.consumer.is_none() && self.cause.is_none() {
-            return f.write_str("all dead letters");
-        }
-        f.write_str("dead letters")?;
-        if let Some(consumer) = &self.consumer {
-            write!(f, " of {consumer}")?;
-        }
-        match &self.cause {
-            Some(cause) => write!(f, " with cause {cause}"),
-            None => Ok(()),
-        }
+const fn key(entry: i64, position: u64) -> AuditKey {
+    AuditKey {
+        entry,
+        position: position.cast_signed(),
     }
 }
 
-impl Replay {
-    /// Which dead letters are still to be replayed.
-    #[must_use]
-    pub fn filter(&self) -> DeadLetterFilter {
-        DeadLetterFilter {
-            consumer: self.consumer.clone(),
-            cause: self.cause.clone(),
-            until: self.until,
-            after_outbox: self.after_outbox,
-            after_consumer: self.after_consumer,
-            limit: self.per_second,
-        }
-    }
-}
-
-impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
-    /// Starts to replay all dead letters that match. It begins with a few, and stops if one of them fails again, or has no result
-    /// after 30 seconds. Dead letters that are added later are left alone. Returns `false` if the same replay runs already.
-    ///
-    /// The processes with a runtime for this target do the work, so it goes on if this process ends. To see how far it is, call
-    /// [`replays`](Self::replays).
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`].
-    pub async fn start_replay(
-        &self,
-        filter: &DeadLetterFilter,
-        options: &ReplayOptions,
-        operator: &str,
-        reason: &str,
-    ) -> Result<bool, AdminError> {
-        let store = self.store();
-        let subject = filter.to_string();
-        let id = store
-            .write_journal(operator, "replay", &subject, reason)
-            .await?;
-        let replay = Replay {
-            id,
-            operator: operator.to_owned(),
-            reason: reason.to_owned(),
-            started_at: SystemTime::now(),
-            consumer: filter.consumer.clone(),
-            cause: filter.cause.clone(),
-            until: filter.until.map(rounded_up),
-            trial: options.trial,
-            per_second: options.per_second.max(1),
-            found: 0,
-            replayed: 0,
-            state: ReplayState::Running,
-            idle: Duration::ZERO,
-            after_outbox: filter.after_outbox,
-            after_consumer: filter.after_consumer,
-        };
-        Ok(store.start_replay(self.target(), &replay).await?)
-    }
-
-    /// The replays of this target, the latest first: for each consumer and cause the last one.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`].
+#[allow(clippy::missing_errors_doc, reason = "the type describes them")]
+impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
+    /// The running replays and the 20 latest ones, the latest first.
     pub async fn replays(&self) -> Result<Vec<Replay>, AdminError> {
-        Ok(self.store().replays(self.target()).await?)
+        Ok(self.store().replays().await?)
     }
 
-    /// Stops a running replay. The dead letters that it has not replayed yet are unchanged, and the same replay can be started
-    /// again. Returns `false` if it does not run.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`].
-    pub async fn stop_replay(
-        &self,
-        id: i64,
-        operator: &str,
-        reason: &str,
-    ) -> Result<bool, AdminError> {
-        let store = self.store();
-        let subject = format!("replay {id}");
-        store
-            .write_journal(operator, "stop", &subject, reason)
-            .await?;
-        let why = format!("{operator} has stopped it");
-        Ok(store.stop_replay(id, &why).await?)
-    }
-
-    /// What became of the dead letters of a replay, up to `limit` of them. For the next page, pass the last id as `after`.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`].
+    /// The results of a replay's dead letters after a position, up to `limit` of them. The first page is after 0.
     pub async fn replayed(
         &self,
         id: i64,
-        after: Option<DeadLetterId>,
+        after: u64,
         limit: u32,
-    ) -> Result<Vec<(ReplayedLetter, ReplayOutcome)>, AdminError> {
-        let letters = self.store().replayed_letters(id, after, limit).await?;
+    ) -> Result<Vec<ReplayedMessage>, AdminError> {
+        let progress = self.store().replay_progress(key(id, after), limit).await?;
         let mut failed = HashMap::new();
-        for (number, letter) in self.broker().latest_dead_letters(LATEST).await? {
+        for (number, letter) in self.broker.latest_dead_letters(LATEST).await? {
             let letter = of_letter(number, &letter);
             if letter.replays > 0 {
-                failed.insert((letter.message_id, letter.consumer), letter.error);
+                failed.insert(
+                    (letter.message_id, letter.consumer),
+                    (letter.id, letter.error),
+                );
             }
         }
-        let mut known = Vec::with_capacity(letters.len());
-        for letter in letters {
-            let outcome = match (&letter.consumer, letter.message_id) {
-                _ if letter.handled => ReplayOutcome::Done,
+        let mut results = Vec::with_capacity(progress.len());
+        for progress in progress {
+            let AuditedMessage {
+                key,
+                reference,
+                message_id,
+                consumer,
+                ..
+            } = progress.message;
+            let Ok(id) = reference.parse() else { continue };
+            let outcome = match (&consumer, message_id) {
+                _ if progress.handled => ReplayOutcome::Done,
                 // A replay begins with no attempts.
-                _ if letter.attempts > 0 => {
-                    ReplayOutcome::Failed(letter.last_error.clone().unwrap_or_default())
+                _ if progress.attempts > 0 => {
+                    ReplayOutcome::Failed(progress.last_error.unwrap_or_default())
                 }
-                (Some(_), message) => {
-                    let error = failed.remove(&(message, letter.consumer.clone()));
-                    error.map_or(ReplayOutcome::Unknown, ReplayOutcome::Failed)
-                }
-                (None, Some(message)) => self.published(letter.id, message).await?,
+                (Some(_), _) => match failed.remove(&(message_id, consumer.clone())) {
+                    Some((again, error)) if again != id => ReplayOutcome::Failed(error),
+                    _ => ReplayOutcome::Unknown,
+                },
+                (None, Some(message)) => self.published(id, message).await?,
                 (None, None) => ReplayOutcome::Unknown,
             };
-            known.push((letter, outcome));
+            let position = key.position.cast_unsigned();
+            results.push(ReplayedMessage {
+                position,
+                id,
+                message_id,
+                consumer,
+                outcome,
+            });
         }
-        Ok(known)
-    }
-
-    /// Whether an event of the outbox was published after its replay.
-    async fn published(
-        &self,
-        letter: DeadLetterId,
-        message: Uuid,
-    ) -> Result<ReplayOutcome, AdminError> {
-        // It stays in its place until the relay takes it. One that is still dead was not replayed, since its process has ended.
-        if let DeadLetterId::Outbox(id) = letter
-            && let Some(row) = self.store().held_row(self.target(), id).await?
-            && (row.attempts == 0 || row.reason == HeldReason::Dead)
-        {
-            return Ok(ReplayOutcome::Unknown);
-        }
-        let trace = self.store().trace(self.target(), message, &[]).await?;
-        let mut held = trace.held.iter();
-        let refused = held.find(|row| row.reason != HeldReason::Scheduled);
-        Ok(match refused {
-            Some(row) if row.attempts > 0 => {
-                ReplayOutcome::Failed(row.last_error.clone().unwrap_or_default())
-            }
-            None if trace.waiting_since.is_none() => {
-                // Behind very many others it would not have been found.
-                let backlog = self.store().backlog(self.target()).await?;
-                if backlog.waiting < Backlog::COUNT_LIMIT {
-                    ReplayOutcome::Done
-                } else {
-                    ReplayOutcome::Unknown
-                }
-            }
-            _ => ReplayOutcome::Unknown,
-        })
+        Ok(results)
     }
 
     /// Continues all running replays that no other process runs, and returns when none is left. Runtimes do this every few
-    /// seconds. Call it only where no runtime runs, such as in a tool.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`]. Another call continues.
+    /// seconds. A tool can call it, so that a replay starts at once. After an error, another call continues.
     pub async fn run_replays(&self) -> Result<(), AdminError> {
-        let store = self.store();
-        let process = Uuid::new_v4();
+        let (store, process) = (self.store(), Uuid::new_v4());
+        let broker = self.broker.describe().kind;
         loop {
             let next = Instant::now() + SECOND;
             let mut runs = false;
             let mut replays = self.replays().await?;
-            replays.retain(|replay| replay.state == ReplayState::Running);
+            // Another broker has other dead letters under the same numbers.
+            replays
+                .retain(|replay| replay.state == ReplayState::Running && replay.broker == broker);
             for id in replays.into_iter().map(|replay| replay.id) {
                 if !store.claim_replay(id, process, CLAIM).await? {
                     continue;
@@ -263,7 +153,6 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
                 let Some(mut replay) = now.find(|replay| replay.id == id) else {
                     continue;
                 };
-                // Counting a million dead letters takes longer than a claim lasts.
                 let claiming = async {
                     loop {
                         sleep(CLAIM / 3).await;
@@ -275,12 +164,12 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
                     worked = self.continue_replay(&mut replay) => worked,
                     never = claiming => never,
                 };
-                if let Err(error) = worked {
-                    if is_outage(&error) {
-                        return Err(error);
-                    }
-                    replay.state = ReplayState::Stopped(Chain(&error).to_string());
+                match worked {
+                    Err(error) if error.is_outage() => return Err(error),
+                    Err(error) => replay.state = ReplayState::Stopped(Chain(&error).to_string()),
+                    Ok(()) => {}
                 }
+                self.record_end(&replay).await?;
                 store.save_replay(&replay, process).await?;
                 runs = true;
             }
@@ -291,56 +180,130 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
         }
     }
 
+    /// The audit log has the plan's messages under `entry`.
+    pub(super) async fn start_replay(
+        &self,
+        entry: i64,
+        planned: u64,
+        options: &ReplayOptions,
+    ) -> Result<(), AdminError> {
+        let replay = Replay {
+            id: entry,
+            operator: String::new(),
+            reason: String::new(),
+            subject: String::new(),
+            started_at: SystemTime::now(),
+            broker: self.broker.describe().kind,
+            canary: options.canary,
+            canary_after: 0,
+            per_second: options.per_second.max(1),
+            planned,
+            replayed: 0,
+            skipped: 0,
+            state: ReplayState::Running,
+            idle: Duration::ZERO,
+        };
+        Ok(self.store().start_replay(&replay).await?)
+    }
+
+    /// A running replay with the same selection that ends with the same dead letter.
+    pub(super) async fn same_replay(&self, plan: &Plan) -> Result<Option<i64>, AdminError> {
+        let (Action::StartReplay(..), Some(last)) = (&plan.action, plan.messages.last()) else {
+            return Ok(None);
+        };
+        for replay in self.replays().await? {
+            let left = replay.planned.saturating_sub(replay.position());
+            let can_contain = replay.subject == plan.subject && plan.messages.len() as u64 <= left;
+            if replay.state == ReplayState::Running && can_contain {
+                let theirs = self
+                    .store()
+                    .messages_after(key(replay.id, replay.planned - 1), 1)
+                    .await?;
+                if theirs.iter().any(|it| it.reference == last.id.to_string()) {
+                    return Ok(Some(replay.id));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn stop_replay(&self, id: i64, operator: &str) -> Result<bool, AdminError> {
+        let stopped = self
+            .store()
+            .stop_replay(id, &format!("{operator} has stopped it"))
+            .await?;
+        if let Some(replay) = self.replays().await?.iter().find(|replay| replay.id == id) {
+            self.record_end(replay).await?;
+        }
+        Ok(stopped)
+    }
+
+    async fn record_end(&self, replay: &Replay) -> Result<(), AdminError> {
+        let done = format!("{} of {} replayed", replay.replayed, replay.planned);
+        let (state, result) = match &replay.state {
+            ReplayState::Running => return Ok(()),
+            ReplayState::Done => (AuditState::Done, done),
+            ReplayState::Stopped(reason) => (AuditState::Failed, format!("{done}, then: {reason}")),
+        };
+        Ok(self.store().finish_entry(replay.id, state, &result).await?)
+    }
+
+    /// Replays one dead letter. `false` if it is gone.
+    pub(super) async fn replay(&self, id: DeadLetterId) -> Result<bool, AdminError> {
+        match id {
+            DeadLetterId::Outbox(id) => {
+                let replayed = self.store().change_held(id, &HeldChange::Replay).await?;
+                self.bus.notify_relay();
+                Ok(replayed)
+            }
+            DeadLetterId::Consumer(number) => Ok(self.broker.replay(number).await?),
+        }
+    }
+
     /// Works for about a second.
     async fn continue_replay(&self, replay: &mut Replay) -> Result<(), AdminError> {
-        if replay.found == 0 {
-            let mut last = None;
-            self.each(&replay.filter(), |letter| {
-                replay.found += 1;
-                last = last.max(Some(letter.dead_at));
-            })
-            .await?;
-            // If a process has ended before it could save this.
-            replay.found += replay.replayed;
-            replay.until = replay.until.or(last.map(rounded_up));
-            if replay.found == 0 {
-                replay.state = ReplayState::Done;
-            }
-            // Counting can take minutes. The next turn checks whether an operator has stopped the replay.
-            return Ok(());
-        }
+        let is_at_end = replay.position() >= replay.planned;
         let mut room = replay.per_second;
-        if replay.trial > 0 {
-            let left = u64::from(replay.trial).saturating_sub(replay.replayed);
-            // One shows whether any are left.
-            room = room.min(left.max(1).try_into().unwrap_or(u32::MAX));
-        }
-        let mut next = replay.filter();
-        next.limit = room;
-        let letters = self.list(&next).await?;
-        // The first dead letters are the trial, or all of them if there are fewer. The replay waits for their results.
-        let all = letters.is_empty() && replay.replayed > 0;
-        if replay.trial > 0 && (all || replay.replayed >= replay.trial.into()) {
-            match self.outcome_of_trial(replay).await? {
-                ReplayOutcome::Unknown => {}
-                ReplayOutcome::Done => replay.trial = 0,
-                ReplayOutcome::Failed(why) => replay.state = ReplayState::Stopped(why),
+        if replay.canary > 0 {
+            let mut canary = self
+                .replayed(replay.id, replay.canary_after, replay.canary)
+                .await?;
+            // A process that has ended can have marked dead letters that it did not replay. They have their turn again.
+            canary.retain(|message| message.position <= replay.position());
+            let missing = replay.canary - canary.len() as u32;
+            if missing == 0 || is_at_end {
+                judge_canary(replay, &canary);
+                return Ok(());
             }
-            return Ok(());
-        }
-        if letters.is_empty() {
+            room = room.min(missing);
+        } else if is_at_end {
             replay.state = ReplayState::Done;
             return Ok(());
         }
         let end = Instant::now() + SECOND;
-        for letter in letters.iter().take(room as usize) {
-            if let Err(error) = self.replay_one(replay, letter).await {
-                if is_outage(&error) {
-                    return Err(error);
+        let page = self
+            .store()
+            .messages_after(key(replay.id, replay.position()), room)
+            .await?;
+        if page.is_empty() {
+            replay.skipped = replay.planned - replay.replayed;
+        }
+        for message in page {
+            match self.replay_planned(&message).await {
+                Ok(true) => replay.replayed += 1,
+                Ok(false) => replay.skipped += 1,
+                Err(error) if error.is_outage() => return Err(error),
+                Err(error) => {
+                    self.store()
+                        .set_change_state(message.key, ChangeState::Planned)
+                        .await?;
+                    let reason = format!(
+                        "{} cannot be replayed: {}",
+                        message.reference,
+                        Chain(&error)
+                    );
+                    return Err(AdminError::Refused(reason));
                 }
-                let why = format!("{} cannot be replayed: {}", letter.id, Chain(&error));
-                replay.state = ReplayState::Stopped(why);
-                return Ok(());
             }
             if Instant::now() > end {
                 break;
@@ -349,75 +312,77 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
         Ok(())
     }
 
-    /// The letter is noted first. If the process ends in between, the letter is still there, and the next process replays it.
-    async fn replay_one(
+    /// The message is marked first. If the process ends before it has saved its position, the next process finds the mark,
+    /// and counts the message although its dead letter is gone.
+    async fn replay_planned(&self, message: &AuditedMessage) -> Result<bool, AdminError> {
+        let (store, Ok(id)) = (self.store(), message.reference.parse()) else {
+            return Ok(false);
+        };
+        store
+            .set_change_state(message.key, ChangeState::Changed)
+            .await?;
+        if self.replay(id).await? || message.state == ChangeState::Changed {
+            return Ok(true);
+        }
+        store
+            .set_change_state(message.key, ChangeState::Skipped)
+            .await?;
+        Ok(false)
+    }
+
+    /// Whether an event of the outbox was published after its replay.
+    async fn published(
         &self,
-        replay: &mut Replay,
-        letter: &DeadLetterSummary,
-    ) -> Result<(), AdminError> {
-        let store = self.store();
-        let added = store.add_letter(replay.id, &letter.changed()).await?;
-        match self.replay(letter.id).await {
-            Ok(true) => replay.replayed += 1,
-            // Another process or operator has replayed or discarded it.
-            Ok(false) if added => store.remove_letter(replay.id, letter.id).await?,
-            Ok(false) => {}
-            Err(error) => {
-                // After an outage, the letter may have been replayed. If not, it is still there, and its turn comes again.
-                if !is_outage(&error) {
-                    store.remove_letter(replay.id, letter.id).await?;
-                }
-                return Err(error);
-            }
+        letter: DeadLetterId,
+        message: Uuid,
+    ) -> Result<ReplayOutcome, AdminError> {
+        // It stays in its place until the relay takes it.
+        if let DeadLetterId::Outbox(id) = letter
+            && let Some(row) = self.store().held_row(id).await?
+            && (row.attempts == 0 || row.reason == HeldReason::Dead)
+        {
+            return Ok(ReplayOutcome::Unknown);
         }
-        match letter.id {
-            DeadLetterId::Outbox(id) => replay.after_outbox = id,
-            DeadLetterId::Consumer(number) => replay.after_consumer = number,
-        }
-        Ok(())
-    }
-
-    /// Whether the others may follow the first ones.
-    async fn outcome_of_trial(&self, replay: &Replay) -> Result<ReplayOutcome, AdminError> {
-        let mut unknown = None;
-        for (letter, outcome) in self.replayed(replay.id, None, replay.trial).await? {
-            match outcome {
-                ReplayOutcome::Done => {}
-                ReplayOutcome::Unknown => {
-                    // Its process may have ended after it had noted the letter, and before the replay.
-                    self.replay(letter.id).await?;
-                    unknown = Some(letter.id);
-                }
-                ReplayOutcome::Failed(error) => {
-                    let why = format!("{} failed again: {error}", letter.id);
-                    return Ok(ReplayOutcome::Failed(why));
-                }
-            }
-        }
-        Ok(match unknown {
-            None => ReplayOutcome::Done,
-            Some(letter) if replay.idle > PATIENCE => ReplayOutcome::Failed(format!(
-                "nothing is known of {letter} after {} s. Check that its relay or consumer runs and is not paused. A consumer \
-                 without an inbox does not record what it has handled: replay its dead letters without a trial",
-                PATIENCE.as_secs()
+        let trace = self.store().trace(message).await?;
+        let mut held = trace.held.iter();
+        match held.find(|row| row.reason != HeldReason::Scheduled) {
+            Some(row) if row.attempts > 0 => Ok(ReplayOutcome::Failed(
+                row.last_error.clone().unwrap_or_default(),
             )),
-            Some(_) => ReplayOutcome::Unknown,
-        })
+            None if trace.waiting.is_none() => {
+                // Behind very many other events, it would not have been found.
+                for target in self.store().targets() {
+                    if self.store().backlog(&target).await?.pending >= Backlog::COUNT_LIMIT {
+                        return Ok(ReplayOutcome::Unknown);
+                    }
+                }
+                Ok(ReplayOutcome::Done)
+            }
+            _ => Ok(ReplayOutcome::Unknown),
+        }
     }
 }
 
-/// Databases store whole microseconds.
-fn rounded_up(time: SystemTime) -> SystemTime {
-    time + Duration::from_micros(1)
-}
-
-fn is_outage(error: &AdminError) -> bool {
-    match error {
-        AdminError::Store(error) => matches!(
-            error.kind(),
-            StoreErrorKind::Unavailable | StoreErrorKind::Busy
-        ),
-        AdminError::Broker(error) => error.kind() == BrokerErrorKind::Unavailable,
-        AdminError::Refused(_) => false,
+/// Ends the canary or stops the replay, unless a result is still to come.
+fn judge_canary(replay: &mut Replay, canary: &[ReplayedMessage]) {
+    let failure = canary.iter().find_map(|message| match &message.outcome {
+        ReplayOutcome::Failed(error) => Some(format!("{} failed again: {error}", message.id)),
+        _ => None,
+    });
+    let unknown = canary
+        .iter()
+        .find(|it| it.outcome == ReplayOutcome::Unknown);
+    match (failure, unknown) {
+        (Some(reason), _) => replay.state = ReplayState::Stopped(reason),
+        (None, None) => replay.canary = 0,
+        (None, Some(message)) if replay.idle > CANARY_TIMEOUT => {
+            replay.state = ReplayState::Stopped(format!(
+                "nothing is known of {} after {} s. Check that its relay or consumer runs and is not paused. A consumer \
+                 without an inbox does not record what it has handled: replay its dead letters without a canary",
+                message.id,
+                CANARY_TIMEOUT.as_secs()
+            ));
+        }
+        (None, Some(_)) => {}
     }
 }

@@ -2,38 +2,38 @@
 
 use std::time::SystemTime;
 
+use serde::Serialize;
 use uuid::Uuid;
 
-use super::{dead_letters::DeadLetters, error::AdminError};
+use super::{error::AdminError, handle::Admin};
 use crate::{
-    broker::{Broker, SubscribingBroker, Wanted},
+    broker::{Broker, MessageQuery, SubscribingBroker},
     store::{AdminStore, HeldReason, OrderedStore},
     telemetry::{Chain, one_line},
 };
 
 /// A message with a certain ordering key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct KeyedMessage {
-    /// Its id, for [`DeadLetters::trace`].
+    /// Its id, for [`Admin::history`].
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
     /// When it was written to this place.
+    #[serde(with = "crate::serde_time")]
     pub at: SystemTime,
     /// The place, such as "waits in the outbox".
     pub place: String,
 }
 
-impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
+#[allow(clippy::missing_errors_doc, reason = "the type describes them")]
+impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     /// Looks for messages with an ordering key: in the outbox, among the held events, among the latest messages of the broker, and
     /// among the dead letters. Returns them in the order of time.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`].
     pub async fn with_key(&self, key: &str) -> Result<Vec<KeyedMessage>, AdminError> {
-        let waiting = self.store().waiting_with_key(self.target(), key).await?;
+        self.check_broker().await?;
+        let waiting = self.store().waiting_with_key(key).await?;
         let mut found: Vec<_> = waiting
             .into_iter()
             .map(|message| KeyedMessage {
@@ -49,8 +49,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> DeadLetters<S, B> {
                 },
             })
             .collect();
-        let wanted = Wanted::Key(key.to_owned());
-        let published = match self.broker().find(&wanted).await {
+        let wanted = MessageQuery::Key(key.to_owned());
+        let published = match self.broker.find(&wanted).await {
             Ok(published) => published,
             Err(error) => {
                 tracing::debug!(error = %Chain(&error), "the streams cannot be searched");

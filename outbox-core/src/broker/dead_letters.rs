@@ -4,8 +4,8 @@ use std::{fmt, future::Future, time::SystemTime};
 
 use super::{
     error::BrokerError,
-    finding::Wanted,
-    message::{Origin, WireMessage},
+    finding::MessageQuery,
+    message::{StreamPosition, WireMessage},
     subscribing::{ConsumerSpec, SubscribingBroker},
 };
 
@@ -58,7 +58,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     /// [`BrokerError`].
     fn dead_letters_with(
         &self,
-        wanted: &Wanted,
+        wanted: &MessageQuery,
     ) -> impl Future<Output = Result<Vec<(u64, DeadLetter)>, BrokerError>> + Send {
         let _ = wanted;
         async {
@@ -151,7 +151,7 @@ pub struct DeadLetter {
     /// The consumer that gave it up.
     pub consumer: String,
     /// Where the original is stored.
-    pub origin: Origin,
+    pub origin: StreamPosition,
     /// The original message.
     pub message: WireMessage,
     /// Why.
@@ -194,10 +194,12 @@ pub enum DeadReason {
     ReusedId,
     /// It has waited as long as allowed for another service or for an earlier version.
     Unavailable,
+    /// An operator has ended its retries.
+    Operator,
 }
 
 impl DeadReason {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Undecodable,
         Self::UnknownType,
         Self::NewerVersion,
@@ -207,6 +209,7 @@ impl DeadReason {
         Self::TransactionEnded,
         Self::ReusedId,
         Self::Unavailable,
+        Self::Operator,
     ];
 
     /// The name in headers and metrics.
@@ -222,6 +225,7 @@ impl DeadReason {
             Self::TransactionEnded => "transaction-ended",
             Self::ReusedId => "reused-id",
             Self::Unavailable => "unavailable",
+            Self::Operator => "operator",
         }
     }
 

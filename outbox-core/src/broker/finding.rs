@@ -1,31 +1,32 @@
 //! What operators ask of a broker: its server, and messages that it stores.
 
+use serde::Serialize;
 use uuid::Uuid;
 
-use super::message::{ORDERING_KEY, Origin};
+use super::message::{ORDERING_KEY, StreamPosition};
 use crate::wire::encode;
 
 /// A database or broker server.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[allow(clippy::exhaustive_structs, reason = "adapters build it")]
 pub struct ServerInfo {
     /// Its product and version, such as `PostgreSQL 17.2`.
     pub version: String,
     /// What to correct, a sentence for each: a wrong clock, or a setting with which the server can lose data.
-    pub hazards: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Which messages to look for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "broker adapters match it")]
-pub enum Wanted {
+pub enum MessageQuery {
     /// The message with this id.
     Id(Uuid),
     /// Messages with this ordering key.
     Key(String),
 }
 
-impl Wanted {
+impl MessageQuery {
     /// The header of messages with this key: its name and value. `None` for an id.
     #[must_use]
     pub fn header(&self) -> Option<(&'static str, String)> {
@@ -46,8 +47,10 @@ pub struct FoundMessage {
     pub source: String,
     /// The event's stable name.
     pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
     /// Where it is stored.
-    pub origin: Origin,
+    pub origin: StreamPosition,
     /// The consumers that may not have handled it yet.
     pub waits_for: Vec<String>,
 }

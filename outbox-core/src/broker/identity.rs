@@ -1,6 +1,6 @@
 //! Who uses a broker, and which broker it is.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -27,6 +27,9 @@ pub struct BrokerInfo {
     pub addresses: Vec<String>,
     /// The namespace of its subjects and streams.
     pub namespace: Option<String>,
+    /// Further settings that tools need to find a service's consumers and dead letters. Their names depend on the broker.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
 }
 
 impl BrokerInfo {
@@ -36,6 +39,7 @@ impl BrokerInfo {
             kind: kind.into(),
             addresses: Vec::new(),
             namespace: None,
+            settings: BTreeMap::new(),
         }
     }
 

@@ -3,9 +3,10 @@
 use std::{fmt, time::SystemTime};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::headers::Headers;
+use crate::{headers::Headers, serde_time};
 
 /// A message as it travels: subject, headers, bytes.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -47,13 +48,14 @@ impl fmt::Debug for WireMessage {
 }
 
 /// Where a message is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct Origin {
+pub struct StreamPosition {
     /// The stream. For a replayed dead letter, the original stream.
     pub stream: String,
     /// The message's sequence in the stream.
     pub sequence: u64,
     /// When the stream stored the message.
+    #[serde(with = "serde_time")]
     pub stored_at: SystemTime,
 }

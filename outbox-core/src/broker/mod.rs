@@ -1,23 +1,27 @@
 #![doc = include_str!("../../docs/broker.md")]
 
+mod dead_letter_id;
 mod dead_letters;
 mod error;
 mod finding;
 mod identity;
 mod message;
+mod progress;
 mod publishing;
 mod subscribing;
 
 pub(crate) use message::ORDERING_KEY;
 pub use {
+    dead_letter_id::{DeadLetterId, InvalidDeadLetterId},
     dead_letters::{DeadLetter, DeadLetterBroker, DeadReason, FIRST_OF_ORDERED},
     error::{BrokerError, BrokerErrorKind},
-    finding::{FoundMessage, ServerInfo, Wanted},
+    finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::{BrokerInfo, Owner},
-    message::{Origin, WireMessage},
-    publishing::{Confirmed, FailureKind, PublishFailure, Publisher, PublishingBroker, Receipt},
+    message::{StreamPosition, WireMessage},
+    progress::{BlockedMessage, ConsumerProgress, StreamWindow},
+    publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     subscribing::{
-        ConsumerProgress, ConsumerSpec, Delivered, DeliveryHandle, History, Pending, StartAt,
+        ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, StartAt,
         SubscribingBroker, Subscription,
     },
 };

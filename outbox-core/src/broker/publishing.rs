@@ -33,7 +33,7 @@ pub trait Publisher: Send + Sync + 'static {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static;
+    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static;
 
     /// The number of the present connection; `None` while there is none. Each connection has another number.
     fn connection(&self) -> Option<u64>;
@@ -64,7 +64,7 @@ pub trait Publisher: Send + Sync + 'static {
 /// The broker's confirmation that it has stored a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct Receipt {
+pub struct PublishAck {
     /// The stream that stored it.
     pub stream: Arc<str>,
     /// Its sequence there.

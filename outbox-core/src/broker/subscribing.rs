@@ -4,9 +4,10 @@ use std::{future::Future, time::Duration};
 
 use super::{
     error::BrokerError,
-    finding::{FoundMessage, ServerInfo, Wanted},
+    finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::Owner,
-    message::{Origin, WireMessage},
+    message::{StreamPosition, WireMessage},
+    progress::{BlockedMessage, ConsumerProgress},
 };
 use crate::policy::DeadKeyPolicy;
 
@@ -113,6 +114,53 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
         async { Ok(Vec::new()) }
     }
 
+    /// The progress of one consumer that handles these subjects. `None` if the broker does not have it. A runtime calls this
+    /// for its own consumers, so it should need only their permissions. Replayed dead letters need not count.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or no stream carries the subjects.
+    fn progress(
+        &self,
+        consumer: &str,
+        subjects: &[String],
+    ) -> impl Future<Output = Result<Option<ConsumerProgress>, BrokerError>> + Send {
+        let _ = subjects;
+        async move {
+            Ok(self
+                .consumers()
+                .await?
+                .into_iter()
+                .find(|it| it.name == consumer))
+        }
+    }
+
+    /// Lists messages that wait for an earlier message of their key: those of one consumer, or of all. The default is an
+    /// empty list.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable.
+    fn blocked(
+        &self,
+        consumer: Option<&str>,
+        limit: u32,
+    ) -> impl Future<Output = Result<Vec<BlockedMessage>, BrokerError>> + Send {
+        let _ = (consumer, limit);
+        async { Ok(Vec::new()) }
+    }
+
+    /// Ends the delay of a [`nak`](DeliveryHandle::nak), in any process. `receipt` is [that](DeliveryHandle::receipt) of the
+    /// delivery. Returns `false`, the default, if the broker cannot do this.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or the permission to acknowledge the consumer's messages is missing.
+    fn redeliver(&self, receipt: &str) -> impl Future<Output = Result<bool, BrokerError>> + Send {
+        let _ = receipt;
+        async { Ok(false) }
+    }
+
     /// Looks for messages among those that the broker stores. Of a large stream, only a part is searched: for an id the messages
     /// that were stored after the id was created, and for a key the latest ones. The default finds nothing.
     ///
@@ -121,7 +169,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     /// [`BrokerError`].
     fn find(
         &self,
-        wanted: &Wanted,
+        wanted: &MessageQuery,
     ) -> impl Future<Output = Result<Vec<FoundMessage>, BrokerError>> + Send {
         let _ = wanted;
         async { Ok(Vec::new()) }
@@ -142,7 +190,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`BrokerError`].
-    fn missing_rights(
+    fn check_permissions(
         &self,
         publishes: &[String],
         reads: &[(String, String)],
@@ -264,7 +312,7 @@ pub trait Subscription: Send + 'static {
     }
 
     /// Returns up to `max` messages that the consumer had passed before their subject was added to it, in the order of the
-    /// stream. Call it while [`Pending::needs_backfill`] is set.
+    /// stream. Call it while [`ConsumerBacklog::needs_backfill`] is set.
     ///
     /// The next call confirms these messages, so store them first. After [`close`](Self::close), unconfirmed messages are
     /// returned again. An empty result ends the backfill, and is the default.
@@ -278,7 +326,7 @@ pub trait Subscription: Send + 'static {
         &mut self,
         max: usize,
         in_order: bool,
-    ) -> impl Future<Output = Result<Vec<(WireMessage, Origin)>, BrokerError>> + Send {
+    ) -> impl Future<Output = Result<Vec<(WireMessage, StreamPosition)>, BrokerError>> + Send {
         let _ = (max, in_order);
         async { Ok(Vec::new()) }
     }
@@ -293,45 +341,25 @@ pub trait Subscription: Send + 'static {
     /// # Errors
     ///
     /// [`BrokerError`].
-    fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static;
+    fn pending(
+        &self,
+    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static;
 }
 
 /// What lies between a stream and its consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct Pending {
+pub struct ConsumerBacklog {
     /// Messages not delivered yet.
-    pub waiting: u64,
+    pub pending: u64,
     /// Messages delivered and not settled.
-    pub unsettled: u64,
+    pub ack_pending: u64,
     /// Ordering keys that a dead letter blocks.
     pub blocked_keys: u64,
     /// For how long the consumer is still paused at the broker; `None` if it is not paused.
     pub paused_for: Option<Duration>,
     /// Whether older messages of an added subject are still to be [copied](Subscription::backfill) for the consumer.
     pub needs_backfill: bool,
-}
-
-/// How far a consumer is, whichever processes it runs in.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct ConsumerProgress {
-    /// The consumer's name.
-    pub name: String,
-    /// The stream that it reads.
-    pub stream: String,
-    /// The subjects of the events that it handles.
-    pub subjects: Vec<String>,
-    /// Messages not delivered yet.
-    pub waiting: u64,
-    /// Messages delivered and not settled.
-    pub unsettled: u64,
-    /// Of these, the messages that were delivered more than once.
-    pub redelivered: u64,
-    /// The age of the oldest message that is not settled. `None` if there is none.
-    pub oldest: Option<Duration>,
-    /// Whether a process asks for messages. `None` if that is not known.
-    pub read: Option<bool>,
 }
 
 /// A delivered message.
@@ -341,7 +369,7 @@ pub struct Delivered<H> {
     /// The message.
     pub message: WireMessage,
     /// Where it is stored.
-    pub origin: Origin,
+    pub origin: StreamPosition,
     /// How often it has been delivered, this time included.
     pub deliveries: u64,
     /// Set if this is a replayed dead letter: how often it has been replayed, this time included.
@@ -352,6 +380,11 @@ pub struct Delivered<H> {
 
 /// Settles one delivery. Each method resolves when the broker has confirmed.
 pub trait DeliveryHandle: Send + Sync + 'static {
+    /// Identifies this delivery for [`SubscribingBroker::redeliver`]. The default is `None`.
+    fn receipt(&self) -> Option<String> {
+        None
+    }
+
     /// The message is done.
     ///
     /// # Errors

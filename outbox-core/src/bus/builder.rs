@@ -38,6 +38,7 @@ impl<S: Store> Bus<S> {
 pub struct BusBuilder<S: Store> {
     service: String,
     version: Option<String>,
+    environment: Option<String>,
     store: S,
     target: Arc<str>,
     routes: Vec<(String, Vec<Arc<str>>)>,
@@ -56,6 +57,7 @@ impl<S: Store> BusBuilder<S> {
             source: service.clone(),
             service,
             version: None,
+            environment: None,
             limit: DEFAULT_MAX_MESSAGE_BYTES,
             verify: true,
             trace: None,
@@ -71,6 +73,13 @@ impl<S: Store> BusBuilder<S> {
     /// The version of the service, which operators see for each [process](crate::store::Process). Default: none.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.version = Some(version.into());
+        self
+    }
+
+    /// The environment, such as `production`. The command and the dashboard show it beside the service's name. Default: the
+    /// broker's namespace, if it has one.
+    pub fn environment(mut self, environment: impl Into<String>) -> Self {
+        self.environment = Some(environment.into());
         self
     }
 
@@ -139,6 +148,7 @@ impl<S: Store> BusBuilder<S> {
                 name_error: name::check(&self.service).err(),
                 service: self.service.into(),
                 version: self.version,
+                environment: self.environment,
                 store: self.store,
                 prepare: Arc::new(prepare),
                 signals,

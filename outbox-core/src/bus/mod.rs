@@ -63,6 +63,7 @@ struct Inner<S> {
     /// Why the name of the service is not allowed.
     name_error: Option<String>,
     version: Option<String>,
+    environment: Option<String>,
     store: S,
     prepare: Arc<Prepare>,
     signals: Signals,
@@ -102,6 +103,10 @@ impl<S: Store> Bus<S> {
 
     pub(crate) fn version(&self) -> Option<&str> {
         self.inner.version.as_deref()
+    }
+
+    pub(crate) fn environment(&self) -> Option<&str> {
+        self.inner.environment.as_deref()
     }
 
     pub(crate) fn check_service(&self) -> Result<(), StoreError> {

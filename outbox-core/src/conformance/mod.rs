@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::{
     broker::{
-        ConsumerSpec, Delivered, History, Publisher, PublishingBroker, Receipt, StartAt,
+        ConsumerSpec, Delivered, History, PublishAck, Publisher, PublishingBroker, StartAt,
         SubscribingBroker, Subscription, WireMessage,
     },
     headers::Headers,
@@ -83,7 +83,7 @@ impl<B> Setup<B> {
 }
 
 impl<B: PublishingBroker> Setup<B> {
-    async fn publish(&self, texts: &[&str]) -> Vec<Receipt> {
+    async fn publish(&self, texts: &[&str]) -> Vec<PublishAck> {
         let publisher = self.broker.publisher().await.expect("a publisher");
         let mut receipts = Vec::new();
         for text in texts {

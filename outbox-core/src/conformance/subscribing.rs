@@ -58,7 +58,7 @@ pub async fn acknowledged_and_terminated_messages_do_not_return<
         .await
         .expect("terminated");
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (0, 0));
+    assert_eq!((pending.pending, pending.ack_pending), (0, 0));
     nothing(&mut subscription, ACK_WAIT + MOMENT).await;
 }
 
@@ -274,7 +274,7 @@ pub async fn pending_counts_waiting_and_unsettled<B: PublishingBroker + Subscrib
     setup.publish(&["a", "b", "c"]).await;
     let _held = one(&mut subscription).await;
     let pending = subscription.pending().await.expect("pending");
-    assert_eq!((pending.waiting, pending.unsettled), (2, 1));
+    assert_eq!((pending.pending, pending.ack_pending), (2, 1));
 }
 
 /// Closing hands back what has arrived and not been returned, so that others get it at once.

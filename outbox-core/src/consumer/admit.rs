@@ -17,7 +17,7 @@ use crate::{
     handler::Message,
     middleware::InboxMode,
     policy::Backoff,
-    store::{AttemptLog, AttemptStart, InboxStore},
+    store::{AttemptLog, AttemptStart, InboxStore, OperatorRequest},
     wire,
 };
 
@@ -68,16 +68,16 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         &self,
         attempt: &mut Attempt<'_, H>,
     ) -> Option<&HandlerSettings> {
-        let postponed =
-            (attempt.message.deliveries > 1).then(|| self.retries().postpone(attempt.log_id()));
-        if let Some(delay) = postponed.flatten() {
-            self.nak(attempt.flight, delay).await;
-            return None;
-        }
         let Some(log) = self.read_log(attempt).await else {
             self.nak(attempt.flight, Duration::ZERO).await;
             return None;
         };
+        let can_wait = attempt.message.deliveries > 1 && log.request.is_none();
+        let postponed = can_wait.then(|| self.retries().postpone(attempt.log_id()));
+        if let Some(delay) = postponed.flatten() {
+            self.retry(attempt, delay).await;
+            return None;
+        }
         // It is not known yet whether that start is a crash.
         if log.running {
             let delay = BLOCKED.delay(attempt.flight.deliveries());
@@ -87,12 +87,14 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         attempt.message.attempt = log.attempts + 1;
         attempt.log = log;
         let (log, event_type) = (&attempt.log, &attempt.message.envelope.event_type);
-        let Some(handler) = self.settings.handler(event_type) else {
-            Box::pin(self.settle_unhandled(attempt)).await;
-            return None;
-        };
-        let Some(reason) = exhausted(log, &handler.options) else {
-            return Some(handler);
+        let handler = self.settings.handler(event_type);
+        let ended = handler.and_then(|handler| exhausted(log, &handler.options));
+        let requested = log.request == Some(OperatorRequest::DeadLetter);
+        let Some(reason) = ended.or(requested.then_some(DeadReason::Operator)) else {
+            if handler.is_none() {
+                Box::pin(self.settle_unhandled(attempt)).await;
+            }
+            return handler;
         };
         let error = match reason {
             DeadReason::Crashed => format!(

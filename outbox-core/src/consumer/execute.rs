@@ -145,7 +145,13 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
 
         let progress = Progress::new(handler.options.timeout, self.connections.clone());
         progress.state().fetch_permit = fetch_permit;
+        let message = &group.first()?.message;
+        let running = self
+            .status
+            .running()
+            .enter(message, handler.options.timeout);
         let result = self.call(&mut group, handler, &progress).await;
+        drop(running);
         let wait = match result.as_ref().map_err(|failure| failure.class) {
             Err(FailureClass::Outage | FailureClass::Cancelled) => SHORT_ROLLBACK_WAIT,
             _ => ROLLBACK_WAIT,

@@ -220,7 +220,11 @@ impl Pause {
 impl Drop for Pause {
     fn drop(&mut self) {
         self.tell(false);
-        self.status.update(|status| status.paused_by = None);
+        let mut by = None;
+        self.status.update(|status| by = status.paused_by.take());
+        if by.is_some() {
+            self.status.retries().resumed();
+        }
     }
 }
 
@@ -256,7 +260,9 @@ impl BacklogReport {
         self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let asked_at = Instant::now();
             let pending = pending.await;
-            let is_empty = pending.as_ref().is_ok_and(|pending| pending.unsettled == 0);
+            let is_empty = pending
+                .as_ref()
+                .is_ok_and(|pending| pending.ack_pending == 0);
             status.retries().expire(is_empty.then_some(asked_at));
             let error = pending
                 .as_ref()
@@ -265,7 +271,7 @@ impl BacklogReport {
             status.update(|status| status.broker_error = error);
             if let Ok(pending) = pending {
                 telemetry::consumer_pending(&consumer, pending);
-                status.update(|status| status.pending = Some(pending));
+                status.update(|status| status.backlog = Some(pending));
             }
         })));
     }

@@ -20,10 +20,10 @@ use super::{
     status::SharedConsumerStatus,
 };
 use crate::{
-    admin::Part,
     broker::{BrokerError, BrokerErrorKind, DeadLetterBroker},
     bus::Bus,
     pauses::Pauses,
+    store::Component,
     store::InboxStore,
     telemetry::Chain,
 };
@@ -83,7 +83,7 @@ impl Group {
                 broker: broker.clone(),
                 service_name: Arc::clone(bus.shared_service()),
                 process,
-                part: Part::Consumer(built.settings.name.to_string()).to_string(),
+                part: Component::Consumer(built.settings.name.to_string()).to_string(),
                 pauses: pauses.clone(),
                 settings: built.settings,
                 service: built.service.into(),

@@ -5,6 +5,8 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::problem::Problem;
+
 /// Health reports a message after so many failures.
 const STUCK_FAILURES: u32 = 3;
 /// Health reports a message whose failed attempt and delay take so long together.
@@ -29,6 +31,14 @@ pub(super) struct Retries {
     /// A retry has succeeded since the last failure.
     retries_succeed: bool,
     last_failure: Option<(Instant, String)>,
+    pub(super) totals: Totals,
+}
+
+/// Counts since the start of the runtime.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Totals {
+    pub(crate) failed: u64,
+    pub(crate) dead: u64,
 }
 
 #[derive(Debug)]
@@ -70,8 +80,14 @@ impl Retries {
     }
 
     pub(super) fn failed(&mut self, error: &str) {
+        self.totals.failed += 1;
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
         self.last_failure = Some((Instant::now(), error.to_owned()));
+    }
+
+    /// An operator resumes a consumer when the cause of its failures is removed.
+    pub(super) const fn resumed(&mut self) {
+        self.failures_in_a_row = 0;
     }
 
     /// The least delay with which retries use under two thirds of the consumer's time.
@@ -126,8 +142,8 @@ impl Retries {
         self.cost = self.waiting.values().map(|retry| retry.cost).sum();
     }
 
-    /// The sentence for the health report, if messages are stuck or all attempts fail.
-    pub(super) fn problem(&self) -> Option<String> {
+    /// Reports that messages are stuck, or that all attempts fail.
+    pub(super) fn problem(&self, consumer: &str) -> Option<Problem> {
         let (at, error) = self.last_failure.as_ref()?;
         let stuck = self
             .waiting
@@ -136,13 +152,21 @@ impl Retries {
             .count();
         let failures = self.failures_in_a_row;
         let only_fails = failures >= FAILING_STREAK && (stuck > 0 || at.elapsed() < FAILING_TIME);
-        let state = match (only_fails, stuck) {
-            (true, _) => format!("its last {failures} deliveries have all failed"),
-            (false, 0) => return None,
-            (false, 1) => "1 message has failed and waits for a retry".to_owned(),
-            (false, _) => format!("{stuck} messages have failed and wait for a retry"),
-        };
-        Some(format!("{state}; the latest error: {error}"))
+        let (consumer, error, since) = (consumer.to_owned(), error.clone(), None);
+        if only_fails {
+            return Some(Problem::ConsumerFailing {
+                consumer,
+                error,
+                since,
+            });
+        }
+        let count = stuck as u64;
+        (count > 0).then_some(Problem::MessagesRetrying {
+            consumer,
+            count,
+            error,
+            since,
+        })
     }
 }
 
@@ -195,10 +219,10 @@ mod tests {
                 },
             );
             retries.expire(None);
-            assert!(retries.problem().is_some());
+            assert!(retries.problem("c").is_some());
             tokio::time::advance(if broker_is_empty { SECOND } else { 2 * OVERDUE }).await;
             retries.expire(broker_is_empty.then(Instant::now));
-            assert_eq!(retries.problem(), None);
+            assert_eq!(retries.problem("c"), None);
         }
     }
 }

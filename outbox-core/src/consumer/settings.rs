@@ -68,6 +68,7 @@ pub(crate) struct Settings {
 /// The settings of one handler.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandlerSettings {
+    pub(crate) name: &'static str,
     pub(crate) options: HandlerOptions,
     pub(crate) mode: InboxMode,
     /// A delivery can have several messages.
@@ -86,6 +87,7 @@ impl HandlerSettings {
             (true, false) => InboxMode::Transaction,
         };
         Self {
+            name: info.name,
             options: options
                 .max_attempts(options.max_attempts.max(1))
                 .max_crashes(options.max_crashes.max(1))
@@ -122,6 +124,7 @@ impl Settings {
 
     pub(crate) fn describe(&self) -> ConsumerDescription {
         let handler = |(event_type, handler): (&&str, &HandlerSettings)| HandlerDescription {
+            name: handler.name.to_owned(),
             event_type: (*event_type).to_owned(),
             max_attempts: handler.options.max_attempts,
             timeout: handler.options.timeout,

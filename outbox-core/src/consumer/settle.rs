@@ -13,11 +13,10 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    admin::DeadLetterId,
-    broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle},
+    broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadLetterId, DeadReason, DeliveryHandle},
     middleware::{MessageOutcome, TransactionEnded},
     policy::Backoff,
-    store::{AttemptEnd, AttemptLog, Charge, InboxStore, MessageKey, Recorded},
+    store::{AttemptEnd, AttemptLog, Charge, InboxStore, MessageKey, Recorded, RetryNote},
     telemetry::{self, Chain, one_line, short},
 };
 
@@ -118,8 +117,30 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             let cost = cost.min(limits.options.timeout);
             let delay = self.schedule_retry(attempt, class, &log, cost, delay);
             self.report_failure(attempt, failure, &format!("next attempt in {delay:.1?}"));
-            self.nak(flight, delay).await;
+            match class {
+                FailureClass::Outage => self.nak(flight, delay).await,
+                _ => self.retry(attempt, delay).await,
+            }
         })
+    }
+
+    /// Redelivers a message after `delay`, and records that for operators.
+    ///
+    /// The record comes first. Otherwise it could overwrite that of the next attempt.
+    pub(super) async fn retry<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>, delay: Duration) {
+        let (consumer, envelope) = (&self.settings.name, &attempt.message.envelope);
+        let note = RetryNote {
+            message_id: envelope.id,
+            event_type: one_line(&envelope.event_type, 200),
+            key: envelope.key.as_deref().map(|key| one_line(key, 200)),
+            delay,
+            receipt: attempt.flight.delivered.handle.receipt(),
+        };
+        let noted = Box::pin(self.store.note_retry(consumer, attempt.log_id(), &note));
+        if let Some(Err(error)) = self.abandon.run_until_cancelled(noted).await {
+            tracing::debug!(%consumer, error = %Chain(&error), "the time of a retry could not be recorded");
+        }
+        self.nak(attempt.flight, delay).await;
     }
 
     /// Records the end of an attempt, and returns the new log. `None` if the runtime stops meanwhile.
@@ -303,6 +324,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             }
         };
         self.retries().remove(id);
+        self.retries().totals.dead += 1;
         telemetry::dead_lettered(consumer, reason.as_str());
         tracing::error!(
             %consumer, stream = %origin.stream, sequence = origin.sequence,

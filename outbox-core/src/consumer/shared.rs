@@ -40,7 +40,7 @@ pub(super) struct Shared<S, B> {
     pub(super) suspended_at: Mutex<Option<Instant>>,
     pub(super) database: DatabaseWatch,
     pub(super) pauses: Pauses,
-    /// The consumer's name in the journal.
+    /// The consumer's name in the audit log.
     pub(super) part: String,
     /// Cancelled when no further handler must start.
     pub(super) stop: CancellationToken,

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
-use super::retries::Retries;
-use crate::broker::Pending;
+use super::{
+    retries::{Retries, Totals},
+    running::RunningCalls,
+};
+use crate::{broker::ConsumerBacklog, problem::Problem, store::RunningMessage};
 
 /// The status of one consumer in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,13 +31,15 @@ pub struct ConsumerStatus {
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
     /// Describes messages that fail again and again, with the latest error. `None` if this process has seen none.
-    pub failures: Option<String>,
+    pub failures: Option<Problem>,
+    /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
+    pub running: Vec<RunningMessage>,
     /// The ids of messages that may have crashed a process. All other handlers of the runtime wait for them.
     pub isolated: Vec<Uuid>,
     /// Why replayed dead letters cannot be read. `None` if there is no problem.
     pub replay_error: Option<String>,
     /// The messages that this consumer has not acknowledged yet, as counted a few seconds ago.
-    pub pending: Option<Pending>,
+    pub backlog: Option<ConsumerBacklog>,
 }
 
 /// What a consumer is doing.
@@ -54,12 +59,14 @@ pub enum ConsumerState {
 pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
+    running: Arc<RunningCalls>,
 }
 
 impl SharedConsumerStatus {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             retries: Arc::default(),
+            running: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
                 concurrency: 0,
@@ -69,19 +76,29 @@ impl SharedConsumerStatus {
                 store_error: None,
                 broker_error: None,
                 replay_error: None,
-                pending: None,
+                backlog: None,
                 failures: None,
+                running: Vec::new(),
                 isolated: Vec::new(),
             })),
         }
     }
 
     pub(crate) fn get(&self) -> ConsumerStatus {
-        let failures = self.retries().problem();
+        let status = self.status.lock().clone();
         ConsumerStatus {
-            failures,
-            ..self.status.lock().clone()
+            failures: self.retries().problem(&status.name),
+            running: self.running.long(&status.name),
+            ..status
         }
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        self.retries().totals
+    }
+
+    pub(super) fn running(&self) -> &RunningCalls {
+        &self.running
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut ConsumerStatus)) {

@@ -20,7 +20,7 @@ use super::{
     transaction::{TransactionSlot, cannot_begin},
 };
 use crate::{
-    broker::Origin,
+    broker::StreamPosition,
     bus::{Bus, Prepare, Provenance, PublishOptions, Publishing},
     envelope::{Envelope, TraceContext},
     error::{PublishError, StoreError, StoreErrorKind},
@@ -52,7 +52,7 @@ pub struct Context {
 struct Inner {
     message: Arc<Envelope<Bytes>>,
     consumer: Arc<str>,
-    origin: Option<Arc<Origin>>,
+    origin: Option<Arc<StreamPosition>>,
     attempt: u32,
     deliveries: u64,
     timer: Option<Timer>,
@@ -316,7 +316,7 @@ impl Context {
 
     /// Where the message is stored. `None` for [`Context::test`], and for all messages of a batch except the first.
     #[must_use]
-    pub fn origin(&self) -> Option<&Origin> {
+    pub fn origin(&self) -> Option<&StreamPosition> {
         self.inner.origin.as_deref()
     }
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{broker::Origin, envelope::Envelope, store::MessageKey};
+use crate::{broker::StreamPosition, envelope::Envelope, store::MessageKey};
 
 /// A message with the facts of its delivery. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     pub(crate) envelope: Arc<Envelope<Bytes>>,
-    pub(crate) origin: Arc<Origin>,
+    pub(crate) origin: Arc<StreamPosition>,
     pub(crate) key: MessageKey,
     pub(crate) attempt: u32,
     pub(crate) deliveries: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Message {
 
 impl Message {
     /// A first delivery.
-    pub(crate) fn new(envelope: Envelope<Bytes>, origin: Origin) -> Self {
+    pub(crate) fn new(envelope: Envelope<Bytes>, origin: StreamPosition) -> Self {
         Self {
             key: MessageKey::of(&envelope),
             envelope: Arc::new(envelope),

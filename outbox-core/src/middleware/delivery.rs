@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{TransactionEnded, progress::Progress};
 use crate::{
-    broker::Origin,
+    broker::StreamPosition,
     bus::{Prepare, Provenance, PublishOptions},
     envelope::Envelope,
     error::PublishError,
@@ -112,7 +112,7 @@ impl Delivery {
 
     /// Where the first message is stored.
     #[must_use]
-    pub fn origin(&self) -> &Origin {
+    pub fn origin(&self) -> &StreamPosition {
         &self.first().origin
     }
 
@@ -165,7 +165,7 @@ fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message
         key: record.key,
         ..Envelope::for_tests(record.payload)
     };
-    let origin = Origin {
+    let origin = StreamPosition {
         stream: "test".to_owned(),
         sequence,
         stored_at: envelope.occurred_at,

@@ -13,11 +13,11 @@ use super::{
     status::RelayState,
 };
 use crate::{
-    admin::Part,
     broker::{BrokerError, BrokerErrorKind, Publisher, PublishingBroker},
     error::StoreError,
     pauses::Pauses,
     policy::Backoff,
+    store::Component,
     store::{Lease, RelayStore},
     telemetry::{self, OutageLog},
 };
@@ -96,11 +96,12 @@ impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
         pauses: &Pauses,
         stop: &CancellationToken,
     ) -> bool {
-        let part = Part::Relay(self.bus.target().to_owned()).to_string();
+        let part = Component::Relay(self.bus.target().to_owned()).to_string();
         loop {
             if let Some(by) = pauses.of(&part) {
                 self.status.update(|status| {
-                    status.problem = Some(format!("paused by {by}"));
+                    status.paused_by = Some(by);
+                    status.problem = None;
                     status.store_error = None;
                     status.unavailable.clear();
                 });
@@ -108,7 +109,7 @@ impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
                     () = pauses.until_resumed(&part) => {}
                     () = stop.cancelled() => return true,
                 }
-                self.status.update(|status| status.problem = None);
+                self.status.update(|status| status.paused_by = None);
             }
             let until_paused = stop.child_token();
             let running = self.run_until(until_paused.clone());
@@ -335,7 +336,7 @@ async fn active<S: RelayStore, B: PublishingBroker>(
         return Next::Standby;
     };
     relay.status.update(|status| {
-        status.state = RelayState::Active;
+        status.state = RelayState::Leader;
         status.broker_connected = publisher.connection().is_some();
         status.problem = None;
     });

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    broker::{Confirmed, FailureKind, PublishFailure, Publisher, Receipt, WireMessage},
+    broker::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
     telemetry::Chain,
 };
 
@@ -70,7 +70,7 @@ impl State {
 
     /// Whether a confirmation can count without another check. A stream can be deleted and created again between two
     /// messages. It then repeats its sequences.
-    fn is_expected(&mut self, receipt: &Receipt) -> bool {
+    fn is_expected(&mut self, receipt: &PublishAck) -> bool {
         let Some(stream) = self.streams.get_mut(&receipt.stream) else {
             return true;
         };
@@ -113,7 +113,7 @@ impl<P: Publisher> LossCheck<P> {
     pub(super) async fn publish(
         self: Arc<Self>,
         message: WireMessage,
-    ) -> Result<Receipt, PublishFailure> {
+    ) -> Result<PublishAck, PublishFailure> {
         let (id, subject) = (message.id.unwrap_or_default(), message.subject.clone());
         let connection = self.publisher.connection();
         let checked = self.check_subject(&subject).await;

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use super::{circuits::Circuits, options::RelayOptions};
 use crate::{
-    broker::{FailureKind, PublishFailure, Receipt},
+    broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
     store::{HeldHead, HeldReason, HoldMove, OutboxRow, SeqRuns, Settled},
 };
@@ -275,7 +275,7 @@ impl Scheduler {
     // ===== answers =====
 
     /// The broker confirmed a row.
-    pub(super) fn confirmed(&mut self, seq: i64, receipt: &Receipt, now: Instant) {
+    pub(super) fn confirmed(&mut self, seq: i64, receipt: &PublishAck, now: Instant) {
         self.stream_answered(seq, now);
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;

@@ -13,6 +13,8 @@ pub struct RelayStatus {
     pub state: RelayState,
     /// Whether the relay is connected to its broker. `false` while it is not active.
     pub broker_connected: bool,
+    /// Why the last publish has lost the broker. `None` after the broker has confirmed an event.
+    pub broker_error: Option<String>,
     /// When the relay last read the outbox.
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
@@ -20,6 +22,8 @@ pub struct RelayStatus {
     /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
     /// the reason.
     pub unavailable: Vec<(String, String)>,
+    /// The operator who has paused the relay, and why.
+    pub paused_by: Option<String>,
     /// Why the relay cannot publish. `None` if there is no problem.
     pub problem: Option<String>,
     /// The current database error. `None` if there is none.
@@ -35,7 +39,7 @@ pub enum RelayState {
     /// Another relay is active, or this one cannot reach its database or broker.
     Standby,
     /// Holds the lease and publishes.
-    Active,
+    Leader,
 }
 
 /// Shared between a relay and those who ask about it.
@@ -47,9 +51,11 @@ impl Default for SharedStatus {
         Self(Arc::new(Mutex::new(RelayStatus {
             state: RelayState::Stopped,
             broker_connected: false,
+            broker_error: None,
             last_read: None,
             last_published: None,
             unavailable: Vec::new(),
+            paused_by: None,
             problem: None,
             store_error: None,
         })))

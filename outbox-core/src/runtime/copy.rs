@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -30,24 +31,28 @@ pub(super) async fn find_foreign_reader(
     broker: &impl Broker,
 ) -> Result<Option<BrokerError>, StoreError> {
     // A broker without addresses is in the database, and is copied with it.
-    if broker.describe().addresses.is_empty() {
+    if broker.describe().addresses.is_empty() || description.consumers.is_empty() {
         return Ok(None);
     }
     let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
     let end = Instant::now() + HEARTBEAT_WITHIN;
-    let mut names: Vec<_> = description.consumers.iter().map(|it| &it.name).collect();
+    let mut unexplained: Vec<_> = description.consumers.iter().collect();
     loop {
         let mut recent = store.processes().await?;
         recent.retain(is_recent);
-        names.retain(|name| recent.iter().all(|other| other.consumer(name).is_none()));
-        if names.is_empty() {
-            return Ok(None);
-        }
-        let Ok(Ok(consumers)) = timeout(BROKER_TIMEOUT, broker.consumers()).await else {
-            return Ok(None);
-        };
-        let mut read = consumers.iter().filter(|it| it.read == Some(true));
-        let Some(read) = read.find(|it| names.contains(&&it.name)) else {
+        unexplained.retain(|it| {
+            recent
+                .iter()
+                .all(|other| other.consumer(&it.name).is_none())
+        });
+        let all = join_all(
+            unexplained
+                .iter()
+                .map(|it| broker.progress(&it.name, &it.subjects)),
+        );
+        let progress = timeout(BROKER_TIMEOUT, all).await.unwrap_or_default();
+        let mut progress = progress.into_iter().filter_map(|it| it.ok().flatten());
+        let Some(read) = progress.find(|it| it.read == Some(true)) else {
             return Ok(None);
         };
         if Instant::now() >= end {

@@ -3,13 +3,16 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
+use super::samples::Samples;
 use crate::{
     consumer::{ConsumerState, ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
+    problem::Problem,
     relay::{RelayState, RelayStatus, SharedStatus},
-    store::Backlog,
+    store::{Backlog, Component, ProcessStatus, RunningMessage},
+    text::rough,
 };
 
 /// An event that has waited longer than this is a problem, and so is a backlog that was last measured longer ago.
@@ -30,6 +33,8 @@ struct State {
     running: bool,
     /// Why it could not start.
     failure: Option<String>,
+    /// The runtime's own target.
+    target: String,
     relay: Option<SharedStatus>,
     /// The relays of the runtime's other targets.
     targets: BTreeMap<String, SharedStatus>,
@@ -40,10 +45,11 @@ struct State {
     others: BTreeMap<String, Measured>,
     dead_letters: Option<u64>,
     /// What the runtime has found about its settings.
-    settings: Vec<String>,
+    settings: Vec<Problem>,
     connection_limit: Option<String>,
-    /// Problems that the table of processes shows.
-    deployment: Vec<String>,
+    /// Problems of the whole service, which the database and the broker show.
+    service: Vec<Problem>,
+    samples: Samples,
 }
 
 /// A backlog, and when it was measured.
@@ -63,8 +69,9 @@ pub struct HealthReport {
     /// Whether the runtime runs and its database can be reached. A broker outage does not change this, because events
     /// wait in the outbox.
     pub ready: bool,
-    /// A sentence for each problem. Empty if there is none.
-    pub problems: Vec<String>,
+    /// The problems that this process sees, the most urgent first. Dead letters are not among them. The
+    /// [overview](crate::admin::Admin::overview) has the problems of all processes.
+    pub problems: Vec<Problem>,
     /// The relay, if this runtime has one.
     pub relay: Option<RelayStatus>,
     /// The relays of [other targets](crate::Runtime::target), by the names of the targets.
@@ -91,68 +98,29 @@ impl Health {
             .iter()
             .map(SharedConsumerStatus::get)
             .collect();
-        let mut problems = Vec::new();
-        let mut database = self.0.database.works();
-        if !database {
-            problems
-                .push("the consumers' database cannot be reached; consumers are paused".to_owned());
-        }
         let targets = state.targets.iter();
         let targets: BTreeMap<_, _> = targets
             .map(|(name, relay)| (name.clone(), relay.get()))
             .collect();
+        let mut problems = state.problems();
+        let mut database = self.0.database.works();
+        if !database {
+            let error = "it cannot be reached; consumers are paused".to_owned();
+            problems.push(Problem::Database { error });
+        }
         if let Some(relay) = &relay {
             database &= relay.store_error.is_none();
-            problems.extend(problems_of(relay));
+            problems.extend(problems_of_relay(&state.target, relay));
         }
-        for (name, relay) in &targets {
-            let of_target = problems_of(relay).into_iter();
-            problems.extend(of_target.map(|problem| format!("target `{name}`: {problem}")));
-        }
-        if let Some(Measured { backlog, at }) = &state.own {
-            let known = at.elapsed();
-            if known > LATE && state.running {
-                problems.push(format!(
-                    "the backlog of the outbox could not be measured for {} s",
-                    known.as_secs()
-                ));
-            }
-            if let Some(age) = backlog.oldest_age.filter(|age| *age > LATE) {
-                let who = if backlog.relay.is_some() {
-                    ""
-                } else {
-                    "; no process runs a relay for its outbox: remove `.without_relay()` in one"
-                };
-                problems.push(format!(
-                    "the oldest event has been waiting for {} s{who}",
-                    age.as_secs()
-                ));
-            }
-        }
-        for (target, Measured { backlog, .. }) in &state.others {
-            if let Some(age) = backlog.oldest_age.filter(|age| *age > LATE)
-                && backlog.relay.is_none()
-            {
-                problems.push(format!(
-                    "the oldest event for target `{target}` has been waiting for {} s; no relay is active for this \
-                     target: start a runtime with `bus.with_target({target:?})`",
-                    age.as_secs()
-                ));
-            }
+        for (target, relay) in &targets {
+            problems.extend(problems_of_relay(target, relay));
         }
         for consumer in &consumers {
             database &= consumer.store_error.is_none();
             problems.extend(problems_of_consumer(consumer));
         }
-        problems.extend(state.connection_limit.clone());
-        problems.extend(state.deployment.iter().cloned());
-        problems.extend(state.settings.iter().cloned());
+        problems.sort();
         let live = state.running;
-        match &state.failure {
-            Some(cause) => problems.push(format!("the runtime could not start: {cause}")),
-            None if !live => problems.push("the runtime is not running".to_owned()),
-            None => {}
-        }
         HealthReport {
             live,
             ready: live && database,
@@ -164,6 +132,37 @@ impl Health {
             backlog_age: state.own.as_ref().map(|own| own.at.elapsed()),
             dead_letters: state.dead_letters,
         }
+    }
+
+    /// Adds the present counts to the samples, and returns the state for a heartbeat.
+    pub(super) fn sample(&self) -> ProcessStatus {
+        let report = self.report();
+        let mut state = self.lock();
+        let totals: Vec<_> = state.consumers.iter().map(|it| it.totals()).collect();
+        for (consumer, totals) in report.consumers.iter().zip(totals) {
+            // A paused consumer does not count its backlog.
+            let backlog = consumer.backlog.filter(|_| !consumer.paused);
+            let pending = backlog.map_or(0, |it| it.pending + it.ack_pending);
+            state.samples.pending(Some(&consumer.name), pending);
+            state.samples.totals(&consumer.name, totals);
+        }
+        let pending = report.backlog.map_or(0, |backlog| backlog.pending);
+        state.samples.pending(None, pending);
+        let running = report.consumers.into_iter().flat_map(|it| it.running);
+        ProcessStatus {
+            problems: report.problems,
+            running: running.collect(),
+            samples: state.samples.last_hour(),
+        }
+    }
+
+    /// The backlog of a consumer that does not count its own.
+    pub(super) fn sample_backlog(&self, consumer: &str, pending: u64) {
+        self.lock().samples.pending(Some(consumer), pending);
+    }
+
+    pub(super) fn set_target(&self, target: &str) {
+        target.clone_into(&mut self.lock().target);
     }
 
     pub(super) fn database(&self) -> &DatabaseWatch {
@@ -200,7 +199,7 @@ impl Health {
     pub(super) fn relays(&self) -> bool {
         let state = self.lock();
         let relay = state.relay.as_ref().map(SharedStatus::get);
-        relay.is_some_and(|relay| relay.state == RelayState::Active)
+        relay.is_some_and(|relay| relay.state == RelayState::Leader)
     }
 
     /// The backlog of the runtime's own target.
@@ -225,18 +224,20 @@ impl Health {
         }
     }
 
-    pub(super) fn deployment_problems(&self, problems: Vec<String>) {
-        let mut state = self.lock();
-        if state.deployment.len() < problems.len() {
-            problems
+    pub(super) fn service_problems(&self, problems: Vec<Problem>) {
+        let before = std::mem::replace(&mut self.lock().service, problems.clone());
+        for problem in problems {
+            if before
                 .iter()
-                .for_each(|problem| tracing::warn!("{problem}"));
+                .all(|old| old.identity() != problem.identity())
+            {
+                tracing::warn!("{problem}");
+            }
         }
-        state.deployment = problems;
     }
 
-    pub(super) fn wrong_setting(&self, problem: String) {
-        self.lock().settings.push(problem);
+    pub(super) fn wrong_setting(&self, error: String) {
+        self.lock().settings.push(Problem::Settings { error });
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -244,66 +245,139 @@ impl Health {
     }
 }
 
-fn problems_of_consumer(consumer: &ConsumerStatus) -> Vec<String> {
-    let (name, pending) = (&consumer.name, consumer.pending.unwrap_or_default());
-    let mut problems = Vec::new();
-    if let ConsumerState::Failing(error) = &consumer.state {
-        problems.push(format!("consumer `{name}`: {error}"));
+impl State {
+    /// The problems of the runtime itself and of the backlogs.
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems = [self.service.as_slice(), &self.settings].concat();
+        let limit = self.connection_limit.clone();
+        problems.extend(limit.map(|error| Problem::Settings { error }));
+        if !self.running {
+            let error = self.failure.clone();
+            problems.push(Problem::NotRunning { error });
+        }
+        if let Some(Measured { backlog, at }) = &self.own {
+            if at.elapsed() > LATE && self.running {
+                problems.push(Problem::Unknown {
+                    what: "the outbox".to_owned(),
+                    error: format!(
+                        "its backlog could not be measured for {}",
+                        rough(at.elapsed())
+                    ),
+                });
+            }
+            problems.extend(lag(&self.target, backlog));
+        }
+        let others = self.others.iter();
+        let without_relay = others.filter(|(_, other)| other.backlog.relay.is_none());
+        problems.extend(without_relay.filter_map(|(target, other)| lag(target, &other.backlog)));
+        problems
     }
-    if let Some(error) = &consumer.broker_error {
-        problems.push(format!(
-            "consumer `{name}` cannot reach its broker: {error}"
-        ));
-    }
-    if let Some(time) = pending.paused_for {
-        problems.push(format!(
-            "consumer `{name}` is paused at the broker for another {} s; `nats consumer resume` resumes it",
-            time.as_secs()
-        ));
-    }
-    if let Some(by) = &consumer.paused_by {
-        problems.push(format!("consumer `{name}` is paused by {by}"));
-    }
-    if let Some(error) = &consumer.store_error {
-        problems.push(format!(
-            "consumer `{name}` cannot write to its database: {error}"
-        ));
-    }
-    if let Some(error) = &consumer.replay_error {
-        problems.push(format!("replays of consumer `{name}`: {error}"));
-    }
-    if let Some(failures) = &consumer.failures {
-        problems.push(format!("consumer `{name}`: {failures}"));
-    }
-    if let Some(id) = consumer.isolated.first() {
-        problems.push(format!(
-            "consumer `{name}`: message {id} may have crashed a process, so all other handlers wait while it runs"
-        ));
-    }
-    if pending.blocked_keys > 0 {
-        problems.push(format!(
-            "consumer `{name}`: dead letters block {} of its ordering keys; replay, discard or release them",
-            pending.blocked_keys
-        ));
-    }
+}
+
+fn lag(target: &str, backlog: &Backlog) -> Option<Problem> {
+    let age = backlog.oldest_age.filter(|age| *age > LATE)?;
+    let (target, since) = (target.to_owned(), SystemTime::now().checked_sub(age));
+    Some(match backlog.relay {
+        Some(_) => Problem::OutboxLag { target, since },
+        None => Problem::NoRelay { target, since },
+    })
+}
+
+fn problems_of_consumer(status: &ConsumerStatus) -> Vec<Problem> {
+    let (name, backlog) = (|| status.name.clone(), status.backlog.unwrap_or_default());
+    let with = |text: &str, error: &Option<String>| Some(format!("{text}: {}", error.as_ref()?));
+    let errors = [
+        match &status.state {
+            ConsumerState::Failing(error) => Some(error.clone()),
+            _ => None,
+        },
+        with("it cannot reach its broker", &status.broker_error),
+        with("it cannot write to its database", &status.store_error),
+        with("it cannot read its replays", &status.replay_error),
+        backlog.paused_for.map(|time| {
+            let time = rough(time);
+            format!(
+                "it is paused at the broker for another {time}; `nats consumer resume` resumes it"
+            )
+        }),
+    ];
+    let errors = errors.into_iter().flatten();
+    let mut problems: Vec<_> = errors
+        .map(|error| Problem::ConsumerError {
+            consumer: name(),
+            error,
+        })
+        .collect();
+    problems.extend(paused(
+        Component::Consumer(name()),
+        status.paused_by.as_ref(),
+    ));
+    problems.extend(status.failures.clone());
+    problems.extend(status.isolated.first().map(|id| Problem::MessageIsolated {
+        consumer: name(),
+        message_id: *id,
+    }));
+    let is_slow = |call: &&RunningMessage| {
+        call.since.elapsed().unwrap_or_default() > LATE.min(call.timeout / 2)
+    };
+    problems.extend(
+        status
+            .running
+            .iter()
+            .find(is_slow)
+            .map(|call| Problem::HandlerSlow {
+                consumer: name(),
+                message_id: call.message_id,
+                since: Some(call.since),
+            }),
+    );
+    problems.extend((backlog.blocked_keys > 0).then(|| Problem::KeysBlocked {
+        consumer: Some(name()),
+        count: backlog.blocked_keys,
+        dead_letter: None,
+    }));
     problems
 }
 
-fn problems_of(relay: &RelayStatus) -> Vec<String> {
-    let mut problems = Vec::new();
-    if let Some(error) = &relay.store_error {
-        problems.push(format!("the relay's database: {error}"));
-    }
-    if let Some(problem) = &relay.problem {
-        problems.push(problem.clone());
-    } else if relay.state == RelayState::Active && !relay.broker_connected {
-        problems.push("the relay's broker cannot be reached; events wait in the outbox".to_owned());
-    }
-    let unavailable = relay.unavailable.iter();
-    problems.extend(unavailable.map(|(subject, reason)| {
-        format!("`{subject}` is unavailable and its events wait: {reason}")
-    }));
-    problems
+fn problems_of_relay(target: &str, relay: &RelayStatus) -> Vec<Problem> {
+    let has_lost_broker = !relay.broker_connected || relay.broker_error.is_some();
+    let is_cut_off = relay.state == RelayState::Leader && has_lost_broker;
+    let cut_off = "the relay's broker cannot be reached; events wait in the outbox";
+    let problem = relay.problem.as_deref().or(is_cut_off.then_some(cut_off));
+    let errors = [
+        (relay.store_error.as_ref()).map(|error| format!("the relay's database: {error}")),
+        problem.map(|problem| match &relay.broker_error {
+            Some(error) => format!("{problem}: {error}"),
+            None => problem.to_owned(),
+        }),
+    ];
+    let errors = errors
+        .into_iter()
+        .flatten()
+        .map(|error| Problem::RelayError {
+            target: target.to_owned(),
+            error,
+        });
+    let unavailable = relay.unavailable.iter().cloned();
+    let unavailable = unavailable.map(|(subject, error)| Problem::SubjectUnavailable {
+        target: target.to_owned(),
+        subject,
+        error,
+    });
+    let paused = paused(
+        Component::Relay(target.to_owned()),
+        relay.paused_by.as_ref(),
+    );
+    errors.chain(unavailable).chain(paused).collect()
+}
+
+fn paused(component: Component, by: Option<&String>) -> Option<Problem> {
+    Some(Problem::Paused {
+        component,
+        by: by?.clone(),
+        error: None,
+        since: None,
+    })
 }
 
 impl Measured {

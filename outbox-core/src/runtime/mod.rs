@@ -2,12 +2,14 @@
 
 mod backlog;
 mod conflict;
+mod consumer_watch;
 mod copy;
 mod health;
 mod operators;
 mod registration;
 mod run;
 mod running;
+mod samples;
 mod upkeep;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -17,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use conflict::BrokerConflict;
 pub use health::{Health, HealthReport};
-pub use run::Stopped;
+pub use run::ShutdownReport;
 pub use running::Running;
 
 use crate::{
@@ -93,7 +95,7 @@ struct OtherTarget<S: Store> {
 pub struct NoBroker;
 
 impl<S: Store> Bus<S> {
-    /// The broker that a runtime uses unless it is given another one. Use it with [`dead_letters`](Self::dead_letters).
+    /// The broker that a runtime uses unless it is given another one.
     #[must_use]
     pub fn broker(&self) -> S::Broker {
         self.store().broker()

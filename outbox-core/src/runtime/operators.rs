@@ -8,18 +8,18 @@ use tokio::{
 };
 
 use crate::{
-    admin::DeadLetters,
+    admin::{Admin, RESTORABLE_FOR},
     broker::Broker,
     error::StoreError,
     pauses::Pauses,
-    store::{AdminStore, JournalEntry, OrderedStore},
+    store::{AdminStore, AuditEntry, OrderedStore},
     telemetry::OutageLog,
 };
 
 const POLL: Duration = Duration::from_secs(5);
 const PRUNE_EVERY: Duration = Duration::from_hours(1);
-/// How long the journal is kept.
-const JOURNAL: Duration = Duration::from_secs(366 * 86_400);
+/// How long the audit log is kept.
+const AUDIT_RETENTION: Duration = Duration::from_secs(366 * 86_400);
 const PRUNE_ROWS: u32 = 1000;
 
 /// What operators have requested, as this process knows it.
@@ -33,13 +33,8 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) async fn read(&self, store: &impl AdminStore) -> Result<(), StoreError> {
         let entries = store.in_effect().await?.into_iter();
-        let (paused, replays): (Vec<_>, Vec<_>) = entries.partition(JournalEntry::is_pause);
-        let by = |entry: JournalEntry| {
-            (
-                entry.subject,
-                format!("{}: {}", entry.operator, entry.reason),
-            )
-        };
+        let (paused, replays): (Vec<_>, Vec<_>) = entries.partition(AuditEntry::is_pause);
+        let by = |entry: AuditEntry| (entry.subject.clone(), entry.operator_and_reason());
         self.pauses.replace(paused.into_iter().map(by).collect());
         if !replays.is_empty() {
             self.replay.notify_one();
@@ -67,12 +62,12 @@ impl Requests {
     /// Continues replays that no other process runs.
     pub(super) async fn run_replays<S: AdminStore + OrderedStore, B: Broker>(
         self,
-        letters: DeadLetters<S, B>,
+        admin: Admin<S, B>,
     ) {
         let mut outage = OutageLog::new("replaying dead letters");
         loop {
             self.replay.notified().await;
-            match letters.run_replays().await {
+            match admin.run_replays().await {
                 Ok(()) => outage.worked("runtime"),
                 Err(error) => outage.failed("runtime", &error),
             }
@@ -80,10 +75,11 @@ impl Requests {
     }
 }
 
-pub(super) async fn prune_journal(store: impl AdminStore) {
+pub(super) async fn prune_audit_log(store: impl AdminStore) {
     loop {
         // If it fails, the next turn is soon enough.
-        let _ = store.prune_journal(JOURNAL, PRUNE_ROWS).await;
+        let _ = store.prune_discarded(RESTORABLE_FOR).await;
+        let _ = store.prune_audit_log(AUDIT_RETENTION, PRUNE_ROWS).await;
         sleep(PRUNE_EVERY).await;
     }
 }

@@ -2,39 +2,43 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::{
     Health, RuntimeError,
     conflict::{self, BrokerConflict},
+    consumer_watch::ConsumerWatch,
     copy::find_foreign_reader,
 };
 use crate::{
     broker::Broker,
     bus::Bus,
     error::StoreError,
-    store::{Process, ProcessDescription, ProcessStore},
+    problem::Problem,
+    store::{AdminStore, Process, ProcessDescription, ProcessStatus},
     telemetry::Chain,
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(20);
-/// A consumer without a heartbeat for so long is reported. With the next heartbeat, this is within a minute.
-const INACTIVE: Duration = Duration::from_secs(35);
-/// How long the entry of an ended runtime stays. Removed handlers are recognised by it.
-const RETENTION: Duration = Duration::from_mins(15);
+/// How often the runtime's state is compared with that of its last heartbeat.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+/// A change of the state causes a heartbeat, unless the last one is younger than this.
+const LEAST_INTERVAL: Duration = Duration::from_secs(3);
+/// How long the entry of an ended runtime stays. Removed handlers are recognised by it, and it has the samples of its last hour.
+const RETENTION: Duration = Duration::from_hours(1);
 /// How long a stop waits for the database. Without the statement, the entry expires.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entry of this runtime.
 #[derive(Clone)]
-pub(super) struct Registration<S: ProcessStore> {
+pub(super) struct Registration<S: AdminStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
 }
 
-impl<S: ProcessStore> Registration<S> {
+impl<S: AdminStore> Registration<S> {
     pub(super) fn new(bus: &Bus<S>, description: ProcessDescription) -> Self {
         Self {
             id: Uuid::now_v7(),
@@ -53,7 +57,9 @@ impl<S: ProcessStore> Registration<S> {
         if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
             return Ok(Some(error.into()));
         }
-        Ok(self.conflict(&self.heartbeat(None).await?).map(Into::into))
+        Ok(self
+            .conflict(&self.heartbeat(&ProcessStatus::default()).await?)
+            .map(Into::into))
     }
 
     /// Deletes the entry after a refused start, so that it does not count as the service's latest one.
@@ -65,23 +71,38 @@ impl<S: ProcessStore> Registration<S> {
         let _ = timeout(STOP_TIMEOUT, self.bus.store().mark_stopped(self.id)).await;
     }
 
-    /// Sends heartbeats, and reports what the other entries show.
+    /// Sends heartbeats, and reports the problems that the other entries and the broker show.
     pub(super) async fn maintain(self, broker: impl Broker, health: Health) {
+        let mut watch = ConsumerWatch::new(broker, self.description.consumers.clone());
+        let mut conflict = None;
+        let (mut sent, mut sent_at) = (ProcessStatus::default(), Instant::now());
         loop {
-            sleep(HEARTBEAT).await;
-            let problem = health.report().problems.into_iter().next();
-            let processes = match self.heartbeat(problem.as_deref()).await {
+            sleep(SAMPLE_EVERY).await;
+            watch.observe(self.bus.store(), &health).await;
+            health.service_problems(watch.problems.iter().chain(&conflict).cloned().collect());
+            let status = health.sample();
+            let interval = if differ(&status, &sent) {
+                LEAST_INTERVAL
+            } else {
+                HEARTBEAT
+            };
+            if sent_at.elapsed() < interval {
+                continue;
+            }
+            sent_at = Instant::now();
+            let processes = match self.heartbeat(&status).await {
                 Ok(processes) => processes,
                 Err(error) => {
                     tracing::debug!(error = %Chain(&error), "the runtime's heartbeat could not be recorded");
                     continue;
                 }
             };
-            let mut problems = Vec::from_iter(self.conflict(&processes).map(|it| it.to_string()));
+            sent = status;
+            let error = self.conflict(&processes).map(|it| it.to_string());
+            conflict = error.map(|error| Problem::BrokerConflict { error });
             let own = |process: &&Process| process.service == self.bus.service();
             let own: Vec<_> = processes.iter().filter(own).collect();
-            problems.extend(inactive_consumers(&broker, &own).await);
-            health.deployment_problems(problems);
+            watch.set_processes(&own);
             for id in outdated(&own) {
                 // The next heartbeat tries again.
                 let _ = self.bus.store().delete_process(id).await;
@@ -89,9 +110,9 @@ impl<S: ProcessStore> Registration<S> {
         }
     }
 
-    async fn heartbeat(&self, error: Option<&str>) -> Result<Vec<Process>, StoreError> {
+    async fn heartbeat(&self, status: &ProcessStatus) -> Result<Vec<Process>, StoreError> {
         let store = self.bus.store();
-        store.heartbeat(self.id, &self.description, error).await?;
+        store.heartbeat(self.id, &self.description, status).await?;
         store.processes().await
     }
 
@@ -100,37 +121,10 @@ impl<S: ProcessStore> Registration<S> {
     }
 }
 
-/// Describes the consumers of a service that have messages and no process.
-async fn inactive_consumers(broker: &impl Broker, processes: &[&Process]) -> Vec<String> {
-    let is_active = |name: &str| {
-        let mut recent = processes.iter().filter(|it| it.heartbeat_age < INACTIVE);
-        recent.any(|process| process.consumer(name).is_some())
-    };
-    let consumers = processes.iter().flat_map(|it| &it.description.consumers);
-    let mut names: Vec<_> = consumers.map(|consumer| consumer.name.as_str()).collect();
-    names.sort_unstable();
-    names.dedup();
-    names.retain(|name| !is_active(name));
-    if names.is_empty() {
-        return Vec::new();
-    }
-    let progress = timeout(HEARTBEAT / 4, broker.consumers()).await;
-    let progress = progress.ok().and_then(Result::ok);
-    let problem = |name: &str| {
-        let count = match &progress {
-            Some(progress) => {
-                let own = progress.iter().filter(|consumer| consumer.name == name);
-                let count: u64 = own.map(|it| it.waiting + it.unsettled).sum();
-                (count > 0).then(|| count.to_string())?
-            }
-            None => "an unknown number of".to_owned(),
-        };
-        Some(format!(
-            "{count} messages wait for consumer `{name}`, and no process runs it: start one, or remove the consumer with \
-             `outbox remove-consumer {name}`"
-        ))
-    };
-    names.into_iter().filter_map(problem).collect()
+/// Whether operators would see other problems or other running messages.
+fn differ(new: &ProcessStatus, old: &ProcessStatus) -> bool {
+    let problems = new.problems.iter().map(Problem::identity);
+    new.running != old.running || problems.ne(old.problems.iter().map(Problem::identity))
 }
 
 /// The entries of a service that have ended long ago, and that say nothing that later entries do not say.

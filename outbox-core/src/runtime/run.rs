@@ -16,10 +16,11 @@ use super::{
     upkeep,
 };
 use crate::{
+    admin::Admin,
     broker::Broker,
     consumer::{ConsumerError, DatabaseWatch, Group},
     error::StoreErrorKind,
-    policy::Backoff,
+    policy::{Backoff, DeadKeyPolicy},
     relay::Relay,
     store::{AdminStore, InboxStore, ProcessDescription, RelayStore, TargetDescription, this_host},
     telemetry::OutageLog,
@@ -34,7 +35,7 @@ const REFUSED_STOP: Duration = Duration::from_secs(5);
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Stopped {
+pub struct ShutdownReport {
     /// The number of handlers that did not finish in time. Their transactions were rolled back, and their messages were
     /// returned to the broker.
     pub abandoned: usize,
@@ -58,7 +59,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         self,
         signals: &Signals,
         started: oneshot::Sender<()>,
-    ) -> Result<Stopped, RuntimeError> {
+    ) -> Result<ShutdownReport, RuntimeError> {
         self.bus.check_service()?;
         if let Some(name) = self.given_twice.first() {
             return Err(RuntimeError::StateTwice(name));
@@ -93,10 +94,13 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         self.health.running(true);
         let shutdown = &signals.stop;
         let store = self.bus.store();
+        self.health.set_target(self.bus.target());
+        let policy = self.relay.as_ref().map(|relay| relay.on_dead_event);
         let target = |name: &str, broker| TargetDescription {
             name: name.to_owned(),
             broker,
             relay: self.relay.is_some(),
+            dead_blocks_key: policy == Some(DeadKeyPolicy::Block),
         };
         let mut targets = vec![target(self.bus.target(), self.broker.describe())];
         targets.extend(
@@ -107,6 +111,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let description = ProcessDescription {
             host: this_host().to_owned(),
             version: self.bus.version().map(str::to_owned),
+            environment: self.bus.environment().map(str::to_owned),
             outbox_version: env!("CARGO_PKG_VERSION").to_owned(),
             targets,
             consumers: built
@@ -120,7 +125,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let database = self.health.database();
         let broker = store.ordered(self.broker.clone());
         if !wait_for_database(store, &broker, &requests, &registration, database, shutdown).await? {
-            return Ok(Stopped {
+            return Ok(ShutdownReport {
                 abandoned: 0,
                 relay_released: true,
             });
@@ -189,9 +194,8 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             self.health.clone(),
         ));
         background.spawn(requests.clone().watch(store.clone()));
-        let letters = self.bus.dead_letters(self.broker.clone());
-        background.spawn(requests.run_replays(letters));
-        background.spawn(operators::prune_journal(store.clone()));
+        background.spawn(requests.run_replays(Admin::new(&self.bus, self.broker.clone())));
+        background.spawn(operators::prune_audit_log(store.clone()));
         background.spawn(upkeep::observe(broker.clone(), self.health.clone()));
         background.spawn(backlog::observe(self.bus.clone(), self.health.clone()));
         background.spawn(upkeep::check_connection_limit(
@@ -264,7 +268,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         if relay_failed {
             return Err(RuntimeError::Ended("the relay panicked".to_owned()));
         }
-        Ok(Stopped {
+        Ok(ShutdownReport {
             abandoned,
             relay_released,
         })

@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Health, Runtime, RuntimeError,
-    run::{Signals, Stopped},
+    run::{ShutdownReport, Signals},
 };
 use crate::{
     broker::Broker,
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub struct Running {
     health: Health,
     signals: Signals,
-    task: AbortOnDropHandle<Result<Stopped, RuntimeError>>,
+    task: AbortOnDropHandle<Result<ShutdownReport, RuntimeError>>,
 }
 
 impl<S: Store, B> Runtime<S, B> {
@@ -128,7 +128,7 @@ impl Running {
     ///
     /// [`RuntimeError`], if the database or the broker could not be reached at the start, and the runtime later finds
     /// that something is missing or not valid.
-    pub async fn until_signal(self) -> Result<Stopped, RuntimeError> {
+    pub async fn until_signal(self) -> Result<ShutdownReport, RuntimeError> {
         let hurry = self.signals.hurry.clone();
         let _listening = AbortOnDropHandle::new(tokio::spawn({
             let stop = self.signals.stop.clone();
@@ -152,7 +152,7 @@ impl Running {
     pub async fn until(
         mut self,
         shutdown: impl Future<Output = ()>,
-    ) -> Result<Stopped, RuntimeError> {
+    ) -> Result<ShutdownReport, RuntimeError> {
         tokio::select! {
             ended = &mut self.task => return flatten(ended),
             () = shutdown => {}
@@ -165,12 +165,12 @@ impl Running {
     /// # Errors
     ///
     /// As [`until_signal`](Self::until_signal).
-    pub async fn stop(self) -> Result<Stopped, RuntimeError> {
+    pub async fn stop(self) -> Result<ShutdownReport, RuntimeError> {
         self.signals.stop.cancel();
         self.ended().await
     }
 
-    async fn ended(mut self) -> Result<Stopped, RuntimeError> {
+    async fn ended(mut self) -> Result<ShutdownReport, RuntimeError> {
         flatten((&mut self.task).await)
     }
 }
@@ -186,8 +186,8 @@ impl Drop for Running {
 }
 
 fn flatten(
-    ended: Result<Result<Stopped, RuntimeError>, tokio::task::JoinError>,
-) -> Result<Stopped, RuntimeError> {
+    ended: Result<Result<ShutdownReport, RuntimeError>, tokio::task::JoinError>,
+) -> Result<ShutdownReport, RuntimeError> {
     ended.unwrap_or_else(|error| Err(RuntimeError::Ended(error.to_string())))
 }
 

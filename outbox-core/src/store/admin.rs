@@ -5,38 +5,48 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use serde::{Serialize, Serializer};
 use uuid::Uuid;
 
 use super::{
-    held::{HeldFilter, HeldReason, HeldRow},
-    journal::JournalEntry,
+    attempts::OperatorRequest,
+    audit::AuditEntry,
+    expiry::ExpiryStore,
+    held::{HeldChange, HeldFilter, HeldReason, HeldRow},
     message_key::MessageKey,
-    processes::ProcessStore,
+    processes::{Process, ProcessDescription, ProcessStore},
     replays::ReplayStore,
 };
-use crate::{broker::ServerInfo, error::StoreError};
+use crate::{
+    broker::{ServerInfo, StreamPosition},
+    error::StoreError,
+    serde_time,
+};
 
 /// The events that wait in an outbox.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct Backlog {
     /// Rows in the outbox, counted up to [`Backlog::COUNT_LIMIT`].
-    pub waiting: u64,
+    pub pending: u64,
     /// The age of the oldest event that should have been published by now, by the database's clock.
+    #[serde(with = "serde_time")]
     pub oldest_age: Option<Duration>,
     /// The number of held events per reason, each counted up to the same limit.
+    #[serde(serialize_with = "as_map")]
     pub held: Vec<(HeldReason, u64)>,
     /// The relay that is active for the outbox, in any process.
-    pub relay: Option<ActiveRelay>,
+    pub relay: Option<Leader>,
 }
 
 /// The relay that publishes the events of an outbox.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
-pub struct ActiveRelay {
+pub struct Leader {
     /// Its host and process, such as `web-1, process 17`.
     pub process: String,
-    /// Since when it is active.
+    /// Since when it is the leader.
+    #[serde(with = "serde_time")]
     pub since: SystemTime,
     /// How many events it published in the last minute, as counted a few seconds ago.
     pub per_minute: u32,
@@ -45,22 +55,83 @@ pub struct ActiveRelay {
 impl Backlog {
     /// Counting stops at this number, so that it stays fast with a large backlog.
     pub const COUNT_LIMIT: u64 = 10_000;
+
+    /// How many events are held for this reason.
+    #[must_use]
+    pub fn held(&self, reason: HeldReason) -> u64 {
+        let held = self.held.iter().find(|(held, _)| *held == reason);
+        held.map_or(0, |(_, count)| *count)
+    }
+}
+
+fn as_map<S: Serializer>(held: &[(HeldReason, u64)], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(held.iter().copied())
+}
+
+/// A message in the attempt log that has failed, and is neither handled nor dead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct RetryingMessage {
+    /// Its consumer.
+    pub consumer: String,
+    /// Its [key](MessageKey::id_in_source) in the attempt log.
+    pub attempt_id: Uuid,
+    /// Its id.
+    pub message_id: Uuid,
+    /// The event's stable name.
+    pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
+    /// Counted failures.
+    pub attempts: u32,
+    /// Failures that do not count, because the handler waits for something.
+    pub waits: u32,
+    /// The last error.
+    pub error: Option<String>,
+    /// How long ago it first failed.
+    pub failing_for: Duration,
+    /// The time until its redelivery. `None` while an attempt runs.
+    pub due_in: Option<Duration>,
+}
+
+/// What keeps a database that answers from doing the service's work.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct DatabaseObstacles {
+    /// The database refuses writes.
+    pub read_only: bool,
+    /// The longest wait for a lock, if it has lasted for some seconds.
+    pub lock: Option<LockWait>,
+}
+
+/// A session of outbox that waits for a lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct LockWait {
+    /// Who has the lock, such as `session 17 (psql, user bob, idle in transaction)`.
+    pub holder: String,
+    /// The table of the lock, if it is known.
+    pub table: Option<String>,
+    /// Whether the lock can delay reads of outbox's tables.
+    pub blocks_reads: bool,
+    /// How long the session has waited.
+    pub waited: Duration,
 }
 
 /// What a store knows of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct MessageTrace {
-    /// Since when it waits in the outbox.
-    pub waiting_since: Option<SystemTime>,
+    /// Its row in an outbox.
+    pub waiting: Option<WaitingMessage>,
     /// Its held rows.
     pub held: Vec<HeldRow>,
     /// The consumers for which it waits in this database, and since when.
     pub queued: Vec<(String, SystemTime)>,
     /// What each consumer did with it.
     pub consumers: Vec<ConsumerTrace>,
-    /// What operators did with its dead letters.
-    pub changes: Vec<JournalEntry>,
+    /// The actions of operators that have changed or read it.
+    pub changes: Vec<AuditEntry>,
 }
 
 /// What a consumer did with a message.
@@ -71,12 +142,6 @@ pub struct ConsumerTrace {
     pub consumer: String,
     /// When it handled the message.
     pub handled_at: Option<SystemTime>,
-    /// Failed attempts since the message was last replayed.
-    pub attempts: u32,
-    /// When the last of them failed.
-    pub failed_at: Option<SystemTime>,
-    /// Its error.
-    pub last_error: Option<String>,
 }
 
 /// A message in the outbox, or a held one.
@@ -87,6 +152,8 @@ pub struct WaitingMessage {
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
     /// When it was written.
     pub since: SystemTime,
     /// Why it is held. `None` if it is in the outbox.
@@ -96,7 +163,7 @@ pub struct WaitingMessage {
 /// How many messages a consumer has handled within one minute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "adapters build it")]
-pub struct Handled {
+pub struct Throughput {
     /// The name of the consumer.
     pub consumer: String,
     /// How many whole minutes ago. 0 stands for the last sixty seconds.
@@ -105,173 +172,131 @@ pub struct Handled {
     pub count: u64,
 }
 
-impl Handled {
+impl Throughput {
     /// Only so many messages are counted, the latest ones.
     pub const LIMIT: u64 = 100_000;
 }
 
-/// Shows the events that wait and those that are held, and replays or discards dead ones.
-pub trait AdminStore: ReplayStore + ProcessStore {
+/// Reads and changes what operators work with. All methods concern the store's service, and all of its targets.
+///
+/// # Errors
+///
+/// Each method returns an error if the database is unavailable or refuses a statement.
+#[allow(clippy::missing_errors_doc, reason = "the trait describes them")]
+pub trait AdminStore: ReplayStore + ProcessStore + ExpiryStore {
+    /// As [`processes`](ProcessStore::processes), with the [status](Process::status) of this service's processes.
+    fn processes_with_status(
+        &self,
+    ) -> impl Future<Output = Result<Vec<Process>, StoreError>> + Send;
+
+    /// Replaces the description of an ended runtime.
+    fn set_description(
+        &self,
+        process: Uuid,
+        description: &ProcessDescription,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
     /// Records in the inbox that an operator has discarded a message, so that a copy of it has no effect.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
     fn record_discarded(
         &self,
         consumer: &str,
         message: MessageKey,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Deletes a consumer's inbox rows, attempt log, tombstones and entity versions. `false` if it has none.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses a statement. Some rows can be deleted already.
+    /// Undoes [`record_discarded`](Self::record_discarded), and gives the message a tombstone again.
+    fn record_restored(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+        origin: &StreamPosition,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Deletes a consumer's inbox rows, attempt log, tombstones and entity versions. `false` if it has none. After an error,
+    /// some rows can be deleted already.
     fn forget_consumer(
         &self,
         consumer: &str,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
-    /// What waits.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
+    /// Counts the events that wait for a target.
     fn backlog(&self, target: &str) -> impl Future<Output = Result<Backlog, StoreError>> + Send;
 
+    /// Looks for read-only mode and for long waits for locks. No lock delays this.
+    fn obstacles(&self) -> impl Future<Output = Result<DatabaseObstacles, StoreError>> + Send;
+
+    /// Says why a runtime cannot send its heartbeat, if this connection shows a reason: a connection limit is reached, or a
+    /// write to the runtime's entry fails. Changes no value.
+    fn explain_silence(
+        &self,
+        process: Uuid,
+    ) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
+
     /// Describes the database server: its version, and what to correct.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
     fn server(&self) -> impl Future<Output = Result<ServerInfo, StoreError>> + Send;
 
-    /// Rights on the tables that the user lacks. Each is a sentence.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn missing_rights(&self) -> impl Future<Output = Result<Vec<String>, StoreError>> + Send;
+    /// The permissions on the tables that the user lacks. Each is a sentence.
+    fn check_permissions(&self) -> impl Future<Output = Result<Vec<String>, StoreError>> + Send;
 
-    /// Held rows that match, in the order of their numbers (scheduled ones by due time).
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
+    /// Held rows that match: first those that block their keys, in the order of their numbers. Scheduled ones by due time.
     fn held(
         &self,
-        target: &str,
         filter: &HeldFilter,
     ) -> impl Future<Output = Result<Vec<HeldRow>, StoreError>> + Send;
 
     /// One held row with its payload.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn held_row(
-        &self,
-        target: &str,
-        id: i64,
-    ) -> impl Future<Output = Result<Option<HeldRow>, StoreError>> + Send;
+    fn held_row(&self, id: i64)
+    -> impl Future<Output = Result<Option<HeldRow>, StoreError>> + Send;
 
-    /// What is known of a message. Of a very large outbox, only a part is searched. `attempt_ids` are the possible keys of the
-    /// message in the attempt log.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn trace(
+    /// The id and reason of the first held row that blocks this key, of any service.
+    fn first_held(
         &self,
         target: &str,
-        id: Uuid,
-        attempt_ids: &[Uuid],
-    ) -> impl Future<Output = Result<MessageTrace, StoreError>> + Send;
+        key: &str,
+    ) -> impl Future<Output = Result<Option<(i64, HeldReason)>, StoreError>> + Send;
+
+    /// Changes a held row. `false` if it is gone, or has another reason.
+    fn change_held(
+        &self,
+        id: i64,
+        change: &HeldChange,
+    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
+    /// Inserts an event as a dead row that does not block its key. The row gets a new id.
+    fn insert_dead(&self, row: &HeldRow) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// The messages that wait for a retry, of one consumer or of all. Those that have changed last come first.
+    fn retrying(
+        &self,
+        consumer: Option<&str>,
+        limit: u32,
+    ) -> impl Future<Output = Result<Vec<RetryingMessage>, StoreError>> + Send;
+
+    /// Records a request for the next delivery of a message. `None` if the message is not in the attempt log. Otherwise
+    /// returns the receipt of its last delivery, which it does not have while an attempt runs.
+    fn request_delivery(
+        &self,
+        consumer: &str,
+        attempt_id: Uuid,
+        request: OperatorRequest,
+    ) -> impl Future<Output = Result<Option<Option<String>>, StoreError>> + Send;
+
+    /// What is known of a message. Of a very large outbox, only a part is searched.
+    fn trace(&self, id: Uuid) -> impl Future<Output = Result<MessageTrace, StoreError>> + Send;
 
     /// How long ago a consumer has handled its last message. `None` if none of the latest 100,000 messages in the inbox is
     /// the consumer's.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
     fn last_handled(
         &self,
         consumer: &str,
     ) -> impl Future<Output = Result<Option<Duration>, StoreError>> + Send;
 
     /// How many messages each consumer has handled in each minute of the last hour. Minutes without any are left out.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn handled_by_minute(&self) -> impl Future<Output = Result<Vec<Handled>, StoreError>> + Send;
+    fn handled_by_minute(&self)
+    -> impl Future<Output = Result<Vec<Throughput>, StoreError>> + Send;
 
-    /// Messages with this ordering key that wait in the outbox or are held. Of a very large outbox, only a part is searched.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
+    /// Messages with this ordering key that wait in an outbox or are held. Of a very large outbox, only a part is searched.
     fn waiting_with_key(
         &self,
-        target: &str,
         key: &str,
     ) -> impl Future<Output = Result<Vec<WaitingMessage>, StoreError>> + Send;
-
-    /// Makes a dead row due again with no attempts spent; `false` if it is not dead (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn replay_dead(
-        &self,
-        target: &str,
-        id: i64,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
-
-    /// Replaces the payload of a dead row; `false` if it is not dead (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn edit_dead(
-        &self,
-        target: &str,
-        id: i64,
-        payload: &[u8],
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
-
-    /// Makes a scheduled row due after `delay`, or deletes it without one; `false` if it is not scheduled (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn reschedule(
-        &self,
-        target: &str,
-        id: i64,
-        delay: Option<Duration>,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
-
-    /// Lets later rows of its key pass a dead row, which stays; `false` if none wait for it.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn release_dead(
-        &self,
-        target: &str,
-        id: i64,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
-
-    /// Deletes a dead row; `false` if it is not dead (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn discard_dead(
-        &self,
-        target: &str,
-        id: i64,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }

@@ -38,6 +38,33 @@ pub struct AttemptLog {
     pub first_failed_at: Option<SystemTime>,
     /// When the latest failure was recorded.
     pub last_failed_at: Option<SystemTime>,
+    /// What an operator wants for the next delivery.
+    pub request: Option<OperatorRequest>,
+}
+
+/// What an operator wants for the next delivery of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OperatorRequest {
+    /// Run the handler without further delay. The next start ends this request.
+    Retry,
+    /// Make the message a dead letter.
+    DeadLetter,
+}
+
+/// Describes a message that waits for a retry, for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
+pub struct RetryNote {
+    /// The message's id.
+    pub message_id: Uuid,
+    /// The event's stable name.
+    pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
+    /// The time until the redelivery.
+    pub delay: Duration,
+    /// The [receipt](crate::broker::DeliveryHandle::receipt) of the last delivery.
+    pub receipt: Option<String>,
 }
 
 /// A start that is recorded before the handler runs.
@@ -137,6 +164,18 @@ pub trait AttemptStore: Store {
         id: Uuid,
         end: &AttemptEnd,
     ) -> impl Future<Output = Result<AttemptLog, StoreError>> + Send;
+
+    /// Records when a message is retried. Changes nothing if the log does not have the message.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    fn note_retry(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        note: &RetryNote,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Forgets the attempts: a success, a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
     /// another start than `own` is exclusive.

@@ -6,12 +6,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
+use serde::Serialize;
 use uuid::Uuid;
 
 use super::row::OutboxRow;
 
 /// Why an event is held.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum HeldReason {
     /// The broker refused the event, or the connection ended when it was sent. It is tried again later.
@@ -68,6 +71,8 @@ pub struct UnknownHeldReason(String);
 pub struct HeldRow {
     /// The held table's own id.
     pub id: i64,
+    /// The target whose outbox it belongs to.
+    pub target: String,
     /// The event. Its number is valid only if it [blocks its key](Self::blocks_key).
     pub row: OutboxRow,
     /// Whether later events of its key wait for it. Never for a scheduled event.
@@ -136,6 +141,27 @@ pub enum HeldFrom {
     Number(i64),
     /// Rows with a key, from this key on.
     Key(String),
+}
+
+/// An operator's change of a held row. Each applies only to a row with the right reason.
+#[derive(Clone, PartialEq, Eq)]
+#[allow(missing_debug_implementations, reason = "an edit has a payload")]
+pub enum HeldChange {
+    /// Makes a dead row due, with no attempts spent.
+    Replay,
+    /// Replaces the payload of a dead row.
+    Edit(Bytes),
+    /// Lets later rows of its key pass a dead row that blocks them.
+    ReleaseKey,
+    /// Deletes a row with this reason.
+    Delete(HeldReason),
+    /// Makes a row with this reason due after this time.
+    Reschedule(HeldReason, Duration),
+    /// Makes a retrying row dead.
+    DeadLetter {
+        /// Whether later rows of its key wait for it.
+        blocks_key: bool,
+    },
 }
 
 /// Which held rows.

@@ -1,12 +1,14 @@
 //! What core asks of a database: traits that a store adapter implements, each for one job.
 //!
+//! These traits have one implementation, in `outbox-seaorm`. They are outside semantic versioning: any release can change them.
+//!
 //! | to | implement |
 //! |---|---|
 //! | publish events | [`Store`] |
 //! | start a runtime | [`ProcessStore`] |
 //! | run a relay | [`LeaseStore`], [`RelayStore`] |
 //! | run consumers | [`InboxStore`], [`AttemptStore`], [`SharedTransactionStore`], [`TombstoneStore`] |
-//! | show what waits, replay dead events, and remember what operators do | [`AdminStore`], [`JournalStore`], [`ReplayStore`] |
+//! | show what waits, replay dead events, and remember what operators do | [`AdminStore`], [`AuditStore`], [`ReplayStore`], [`ExpiryStore`] |
 //! | resend events that a stream has lost | [`ConfirmedStore`], optional |
 //! | handle the messages of a key in their order | [`OrderedStore`] |
 //! | apply the versions of an entity in their order | [`VersionStore`], if handlers need it |
@@ -17,16 +19,18 @@
 
 mod admin;
 mod attempts;
+mod audit;
 mod budget;
+pub(crate) mod component;
 mod confirmed;
+mod expiry;
 mod held;
 mod inbox;
 mod inbox_writer;
-mod journal;
 mod lease;
 mod message_key;
 mod ordering;
-pub(crate) mod part;
+mod process_status;
 mod processes;
 mod publishing;
 mod relay;
@@ -41,24 +45,33 @@ pub(crate) use message_key::in_source;
 pub(crate) use publishing::{AnyTxGuard, TxGuard};
 pub use {
     admin::{
-        ActiveRelay, AdminStore, Backlog, ConsumerTrace, Handled, MessageTrace, WaitingMessage,
+        AdminStore, Backlog, ConsumerTrace, DatabaseObstacles, Leader, LockWait, MessageTrace,
+        RetryingMessage, Throughput, WaitingMessage,
     },
-    attempts::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge},
+    attempts::{
+        AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, OperatorRequest, RetryNote,
+    },
+    audit::{
+        AuditEntry, AuditKey, AuditState, AuditStore, AuditedMessage, Backup, BackupKind,
+        ChangeState, DiscardedBackup,
+    },
+    component::Component,
     confirmed::ConfirmedStore,
-    held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
+    expiry::{Expiry, ExpiryStore},
+    held::{HeldChange, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
     inbox::{CallFailure, InboxStore, Pruned},
     inbox_writer::InboxWriter,
-    journal::{ChangedLetter, JournalEntry, JournalStore},
     lease::{Lease, LeaseStore},
     message_key::{Identity, MessageKey, Recorded},
     ordering::OrderedStore,
+    process_status::{ProcessStatus, RunningMessage, Sample},
     processes::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, ProcessStore,
         TargetDescription, this_host,
     },
     publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
-    replays::{Replay, ReplayState, ReplayStore, ReplayedLetter},
+    replays::{Replay, ReplayProgress, ReplayState, ReplayStore},
     row::{OutboxRecord, OutboxRow, Settled},
     shared_transaction::SharedTransactionStore,
     tombstones::TombstoneStore,

@@ -8,14 +8,14 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Store;
-use crate::{broker::BrokerInfo, error::StoreError};
+use super::{Store, process_status::ProcessStatus};
+use crate::{broker::BrokerInfo, error::StoreError, serde_time};
 
 /// A runtime that runs, or that ran.
 ///
-/// The entry of an ended runtime is deleted after 15 minutes, unless it is the latest one of its service or of one of its
+/// The entry of an ended runtime is deleted after an hour, unless it is the latest one of its service or of one of its
 /// consumers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct Process {
     /// Random for each start.
@@ -25,13 +25,17 @@ pub struct Process {
     /// Its host, version, brokers and consumers.
     pub description: ProcessDescription,
     /// When it started, by the database's clock.
+    #[serde(with = "serde_time")]
     pub started_at: SystemTime,
     /// The age of its last heartbeat. A runtime sends one every 20 seconds, and one when it stops.
+    #[serde(with = "serde_time")]
     pub heartbeat_age: Duration,
     /// Whether it has stopped gracefully.
     pub stopped: bool,
     /// The latest problem that its health report had at a heartbeat. The problem can be over.
     pub last_error: Option<String>,
+    /// Its state at the last heartbeat. Empty for the processes of other services.
+    pub status: ProcessStatus,
 }
 
 impl Process {
@@ -58,6 +62,8 @@ pub struct ProcessDescription {
     pub host: String,
     /// The service's [version](crate::BusBuilder::version).
     pub version: Option<String>,
+    /// The service's [environment](crate::BusBuilder::environment).
+    pub environment: Option<String>,
     /// The version of outbox.
     pub outbox_version: String,
     /// Its targets. The first one is that of its bus, and its consumers read from that target's broker.
@@ -76,6 +82,8 @@ pub struct TargetDescription {
     pub broker: BrokerInfo,
     /// Whether the runtime has a relay for it, as leader or standby.
     pub relay: bool,
+    /// Whether the later events of a key wait for a dead one.
+    pub dead_blocks_key: bool,
 }
 
 /// A consumer of a runtime.
@@ -94,6 +102,7 @@ pub struct ConsumerDescription {
     /// How many messages or batches the runtime handles at the same time.
     pub concurrency: usize,
     /// How long the broker waits for an acknowledgement or a heartbeat.
+    #[serde(with = "serde_time")]
     pub ack_wait: Duration,
 }
 
@@ -102,17 +111,21 @@ pub struct ConsumerDescription {
 #[serde(default)]
 #[non_exhaustive]
 pub struct HandlerDescription {
+    /// The name of its function.
+    pub name: String,
     /// The type of its events.
     pub event_type: String,
     /// After how many failed attempts a message becomes a dead letter.
     pub max_attempts: u32,
     /// The time-out of one attempt.
+    #[serde(with = "serde_time")]
     pub timeout: Duration,
 }
 
 /// Keeps the descriptions of runtimes.
 pub trait ProcessStore: Store {
-    /// Records that a runtime of this service runs. Adds its entry if that is missing. An `error` replaces the last one.
+    /// Records that a runtime of this service runs. Adds its entry if that is missing. The first problem of `status`
+    /// replaces the last error.
     ///
     /// # Errors
     ///
@@ -121,7 +134,7 @@ pub trait ProcessStore: Store {
         &self,
         id: Uuid,
         description: &ProcessDescription,
-        error: Option<&str>,
+        status: &ProcessStatus,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Records that a runtime has stopped.
@@ -131,7 +144,7 @@ pub trait ProcessStore: Store {
     /// The database is unavailable or refuses the statement.
     fn mark_stopped(&self, id: Uuid) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// The runtimes of all services, in the order of their starts.
+    /// The runtimes of all services, in the order of their starts, without their status.
     ///
     /// # Errors
     ///

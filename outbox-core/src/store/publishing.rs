@@ -26,7 +26,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The broker that a runtime uses unless it is given another one. [`NoBroker`](crate::NoBroker) if there is none.
     type Broker: Clone + Send + Sync + 'static;
 
-    /// Returns a store that sees only the consumers, dead letters and journal of this service. A bus calls it when it is
+    /// Returns a store that sees only the consumers, dead letters and audit log of this service. A bus calls it when it is
     /// built. The result shares the connections, and the outboxes with their relays.
     #[must_use]
     fn for_service(&self, service: &str) -> Self;

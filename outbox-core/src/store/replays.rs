@@ -5,69 +5,76 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use serde::Serialize;
 use uuid::Uuid;
 
-use super::journal::JournalStore;
-use crate::{admin::DeadLetterId, error::StoreError};
+use super::audit::{AuditKey, AuditStore, AuditedMessage};
+use crate::{error::StoreError, serde_time};
 
-/// A replay of many dead letters.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A replay that runs in the background. Its dead letters are the messages of its entry in the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct Replay {
-    /// Its number: that of its entry in the journal.
+    /// Its number: that of its entry in the audit log.
     pub id: i64,
-    /// Who started it.
+    /// The operator who started it.
     pub operator: String,
-    /// Why.
+    /// The operator's reason.
     pub reason: String,
+    /// Its dead letters, such as `dead letters of shipping`.
+    pub subject: String,
     /// When it was started.
+    #[serde(with = "serde_time")]
     pub started_at: SystemTime,
-    /// Only dead letters of this consumer, and no events of the outbox.
-    pub consumer: Option<String>,
-    /// Only dead letters with this cause.
-    pub cause: Option<String>,
-    /// Only those that were dead letters at this time.
-    pub until: Option<SystemTime>,
-    /// How many are replayed first. Zero after the trial.
-    pub trial: u32,
-    /// How many are replayed per second.
+    /// The [kind](crate::broker::BrokerInfo::kind) of the broker that has numbered its dead letters.
+    #[serde(skip)]
+    pub broker: String,
+    /// How many dead letters are replayed first, as a test. Zero after they have succeeded.
+    pub canary: u32,
+    /// The canary's dead letters come after this position.
+    #[serde(skip)]
+    pub canary_after: u64,
+    /// The most dead letters that are replayed per second.
     pub per_second: u32,
-    /// How many dead letters match. Zero until they are counted.
-    pub found: u64,
+    /// The number of dead letters in its plan.
+    pub planned: u64,
     /// How many were replayed.
     pub replayed: u64,
+    /// How many were gone when their turn came.
+    pub skipped: u64,
     /// Whether it runs.
     pub state: ReplayState,
     /// How long ago it last replayed a dead letter, or changed its state.
+    #[serde(with = "serde_time")]
     pub idle: Duration,
-    /// It continues after this event of the outbox.
-    pub after_outbox: i64,
-    /// It continues after this message of a consumer.
-    pub after_consumer: u64,
+}
+
+impl Replay {
+    /// How many dead letters have had their turn.
+    #[must_use]
+    pub const fn position(&self) -> u64 {
+        self.replayed + self.skipped
+    }
 }
 
 /// Whether a replay runs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum ReplayState {
     /// It runs, or waits for a process that continues it.
     Running,
-    /// All dead letters were replayed.
+    /// All dead letters have had their turn.
     Done,
-    /// It ended early, for this reason. The other dead letters are unchanged.
+    /// It has stopped for this reason, and can be resumed. The other dead letters are unchanged.
     Stopped(String),
 }
 
-/// What a store knows of a replayed dead letter.
+/// A replayed dead letter, with its rows in the inbox and the attempt log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
-pub struct ReplayedLetter {
-    /// The dead letter that it was.
-    pub id: DeadLetterId,
-    /// The message's id, if it could be read.
-    pub message_id: Option<Uuid>,
-    /// The consumer that could not handle it. `None` for an event of the outbox.
-    pub consumer: Option<String>,
+pub struct ReplayProgress {
+    /// The dead letter.
+    pub message: AuditedMessage,
     /// Whether the consumer has handled it.
     pub handled: bool,
     /// How often it has failed since.
@@ -76,32 +83,20 @@ pub struct ReplayedLetter {
     pub last_error: Option<String>,
 }
 
-/// Keeps replays of many dead letters.
-pub trait ReplayStore: JournalStore {
-    /// Adds a replay. Returns `false` if one with the same consumer and cause runs already.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn start_replay(
-        &self,
-        target: &str,
-        replay: &Replay,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+/// Keeps replays. All methods concern the store's service.
+///
+/// # Errors
+///
+/// Each method returns an error if the database is unavailable or refuses a statement.
+#[allow(clippy::missing_errors_doc, reason = "the trait describes them")]
+pub trait ReplayStore: AuditStore {
+    /// Adds a running replay.
+    fn start_replay(&self, replay: &Replay) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// The replays of a target, the latest first: for each consumer and cause the last one.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn replays(&self, target: &str)
-    -> impl Future<Output = Result<Vec<Replay>, StoreError>> + Send;
+    /// The running replays and some of the latest other ones, the latest first.
+    fn replays(&self) -> impl Future<Output = Result<Vec<Replay>, StoreError>> + Send;
 
     /// Reserves a running replay for one process, for as long as `length`. Returns `false` if another process has it.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
     fn claim_replay(
         &self,
         id: i64,
@@ -109,37 +104,28 @@ pub trait ReplayStore: JournalStore {
         length: Duration,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
-    /// Stores how far a replay is, unless another process has it now. If somebody has stopped it meanwhile, it stays stopped.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
+    /// Stores the progress of a replay, unless another process has it now. A stopped replay stays stopped.
     fn save_replay(
         &self,
         replay: &Replay,
         process: Uuid,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Stops a running replay, for this reason. Returns `false` if it does not run.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
+    /// Stops a running replay for this reason. Returns `false` if it does not run.
     fn stop_replay(
         &self,
         id: i64,
         reason: &str,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 
-    /// What became of the dead letters of a replay, in the order of their ids as texts, from the one after `after` on.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`].
-    fn replayed_letters(
+    /// Continues a stopped replay. If its canary has not succeeded, the next dead letters are a new canary. Returns `false`
+    /// if it is not stopped.
+    fn resume_replay(&self, id: i64) -> impl Future<Output = Result<bool, StoreError>> + Send;
+
+    /// The replayed dead letters after a position, in the order of their positions.
+    fn replay_progress(
         &self,
-        id: i64,
-        after: Option<DeadLetterId>,
+        after: AuditKey,
         limit: u32,
-    ) -> impl Future<Output = Result<Vec<ReplayedLetter>, StoreError>> + Send;
+    ) -> impl Future<Output = Result<Vec<ReplayProgress>, StoreError>> + Send;
 }

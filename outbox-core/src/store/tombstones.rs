@@ -3,7 +3,7 @@
 use std::{future::Future, time::Duration};
 
 use super::{Store, message_key::MessageKey};
-use crate::{broker::Origin, error::StoreError};
+use crate::{broker::StreamPosition, error::StoreError};
 
 /// Keeps a tombstone per dead message and consumer.
 ///
@@ -20,8 +20,8 @@ pub trait TombstoneStore: Store {
         &self,
         consumer: &str,
         message: MessageKey,
-        origin: &Origin,
-    ) -> impl Future<Output = Result<Origin, StoreError>> + Send;
+        origin: &StreamPosition,
+    ) -> impl Future<Output = Result<StreamPosition, StoreError>> + Send;
 
     /// The consumers that have tombstones older than `age`.
     ///

@@ -47,7 +47,7 @@ pub(crate) fn backlog(target: &str, backlog: &crate::store::Backlog) {
     {
         #[allow(clippy::cast_precision_loss, reason = "a gauge")]
         metrics::gauge!("outbox_pending_events", "target" => target.to_owned())
-            .set(backlog.waiting as f64);
+            .set(backlog.pending as f64);
         metrics::gauge!("outbox_oldest_pending_age_seconds", "target" => target.to_owned())
             .set(backlog.oldest_age.unwrap_or_default().as_secs_f64());
         for reason in crate::store::HeldReason::ALL {
@@ -96,15 +96,15 @@ pub(crate) fn dead_lettered(consumer: &str, reason: &'static str) {
 }
 
 /// What lies between the stream and its consumer.
-pub(crate) fn consumer_pending(consumer: &str, pending: crate::broker::Pending) {
+pub(crate) fn consumer_pending(consumer: &str, pending: crate::broker::ConsumerBacklog) {
     #[cfg(feature = "metrics")]
     {
         #[allow(clippy::cast_precision_loss, reason = "a gauge")]
         metrics::gauge!("outbox_consumer_pending", "consumer" => consumer.to_owned())
-            .set(pending.waiting as f64);
+            .set(pending.pending as f64);
         #[allow(clippy::cast_precision_loss, reason = "a gauge")]
         metrics::gauge!("outbox_consumer_ack_pending", "consumer" => consumer.to_owned())
-            .set(pending.unsettled as f64);
+            .set(pending.ack_pending as f64);
     }
 }
 

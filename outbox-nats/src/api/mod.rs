@@ -53,9 +53,11 @@ pub(crate) struct StreamInfo {
     pub(crate) ts: String,
 }
 
-/// The last sequence that a stream has given.
+/// The first sequence that a stream has, and the last one that it has given.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 pub(crate) struct StreamState {
+    #[serde(default)]
+    pub(crate) first_seq: u64,
     #[serde(default)]
     pub(crate) last_seq: u64,
 }

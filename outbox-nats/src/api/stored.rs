@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use outbox_core::{Headers, broker::Origin};
+use outbox_core::{Headers, broker::StreamPosition};
 use serde::Deserialize;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -63,9 +63,9 @@ impl Stored {
 }
 
 /// The origin of a message. Its time is truncated to microseconds, so that it is the same after the database has stored it.
-pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -> Origin {
+pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -> StreamPosition {
     let truncated = stored_at.replace_microsecond(stored_at.microsecond());
-    Origin {
+    StreamPosition {
         stream,
         sequence,
         stored_at: truncated.unwrap_or(stored_at).into(),

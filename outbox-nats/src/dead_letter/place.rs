@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use outbox_core::broker::Origin;
+use outbox_core::broker::StreamPosition;
 use time::OffsetDateTime;
 
 use crate::api::origin;
@@ -18,7 +18,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub(super) fn new(consumer: &str, origin: &Origin) -> Self {
+    pub(super) fn new(consumer: &str, origin: &StreamPosition) -> Self {
         Self {
             consumer: consumer.to_owned(),
             stream: origin.stream.clone(),
@@ -27,7 +27,7 @@ impl Place {
         }
     }
 
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> StreamPosition {
         origin(self.stream.clone(), self.sequence, self.stored_at)
     }
 

@@ -1,6 +1,6 @@
 //! Stores letters.
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind, DeadLetter, Origin};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, DeadLetter, StreamPosition};
 
 use super::{DeadLetters, letter, place::Place};
 use crate::{
@@ -24,7 +24,7 @@ impl DeadLetters {
             other => other,
         }
         .map_err(|error| {
-            let Origin { stream, sequence, .. } = &letter.origin;
+            let StreamPosition { stream, sequence, .. } = &letter.origin;
             let refused = is_too_large(&error) || matches!(&error, ApiError::Refused(refusal) if refusal.code < 500);
             let kind = if refused { BrokerErrorKind::Refused } else { error.kind() };
             BrokerError::new(

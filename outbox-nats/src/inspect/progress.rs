@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::{BrokerError, ConsumerProgress};
+use outbox_core::broker::{BrokerError, ConsumerProgress, StreamWindow};
+use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
@@ -42,32 +43,66 @@ pub(crate) async fn progress(
             let Some(consumer) = scope.consumer(&name, &info.config) else {
                 continue;
             };
-            let oldest = match info.num_pending + info.num_ack_pending {
-                0 => None,
-                _ => oldest_unsettled(api, positions, &stream, &name).await?,
-            };
+            let mut progress = of_durable(api, scope, positions, &stream, consumer, &info).await?;
             let replay = letters.replays(consumer, Duration::ZERO);
             let replay = replays.iter().find(|(name, info)| {
                 *name == replay.name && replay.check_owner(info, true).is_ok()
             });
-            let subjects = filters(&info.config).into_iter();
-            all.push(ConsumerProgress {
-                read: is_read(&info),
-                subjects: subjects
-                    .map(|filter| scope.namespace.plain(&filter))
-                    .collect(),
-                name: consumer.to_owned(),
-                stream: stream.clone(),
-                waiting: info.num_pending + replay.map_or(0, |(_, info)| info.num_pending),
-                unsettled: info.num_ack_pending
-                    + replay.map_or(0, |(_, info)| info.num_ack_pending),
-                redelivered: info.num_redelivered,
-                oldest,
-            });
+            progress.pending += replay.map_or(0, |(_, info)| info.num_pending);
+            progress.ack_pending += replay.map_or(0, |(_, info)| info.num_ack_pending);
+            all.push(progress);
         }
     }
     all.sort_by(|a, b| (&a.stream, &a.name).cmp(&(&b.stream, &b.name)));
     Ok(all)
+}
+
+/// The progress of one durable. This needs only the permissions of its consumer.
+pub(crate) async fn of_durable(
+    api: &Api,
+    scope: &Scope,
+    positions: &Positions,
+    stream: &str,
+    consumer: &str,
+    info: &ConsumerInfo,
+) -> Result<ConsumerProgress, BrokerError> {
+    let oldest = match info.num_pending + info.num_ack_pending {
+        0 => None,
+        _ => oldest_unsettled(api, positions, stream, &scope.durable(consumer)).await?,
+    };
+    let filters = filters(&info.config);
+    let window = match api.stream(stream).await {
+        Ok(stream) => {
+            let max_age = stream.config.get("max_age").and_then(Value::as_u64);
+            Some(StreamWindow {
+                generation: format!("{} {} {}", stream.created, info.created, filters.join(" ")),
+                max_age: max_age.filter(|age| *age > 0).map(Duration::from_nanos),
+                oldest,
+                first_sequence: stream.state.first_seq,
+                last_sequence: stream.state.last_seq,
+                deliveries: info.delivered.consumer_seq,
+                pending: info.num_pending,
+                ack_pending: info.num_ack_pending,
+            })
+        }
+        Err(error) if error.is_denied() || error.is_missing() => None,
+        Err(error) => return Err(error.while_doing(format_args!("look up stream `{stream}`"))),
+    };
+    Ok(ConsumerProgress {
+        read: is_read(info),
+        subjects: filters
+            .iter()
+            .map(|filter| scope.namespace.plain(filter))
+            .collect(),
+        name: consumer.to_owned(),
+        stream: stream.to_owned(),
+        pending: info.num_pending,
+        ack_pending: info.num_ack_pending,
+        redelivered: info.num_redelivered,
+        blocked_keys: 0,
+        oldest,
+        window,
+    })
 }
 
 /// Whether a process reads a durable; `None` if that is unknown.

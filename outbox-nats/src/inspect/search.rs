@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use outbox_core::{
-    broker::{BrokerError, FoundMessage, Wanted, WireMessage},
+    broker::{BrokerError, FoundMessage, MessageQuery, WireMessage},
     subject, wire,
 };
 use time::OffsetDateTime;
@@ -35,7 +35,7 @@ pub(crate) async fn find(
     api: &Api,
     scope: &Scope,
     letters: &str,
-    wanted: &Wanted,
+    wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, BrokerError> {
     let mut found = Vec::new();
     for (stream, info) in event_streams(api, scope, letters).await? {
@@ -52,11 +52,11 @@ async fn search(
     scope: &Scope,
     stream: &str,
     last: u64,
-    wanted: &Wanted,
+    wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, ApiError> {
     let created = match wanted {
-        Wanted::Id(id) => created(*id),
-        Wanted::Key(_) => None,
+        MessageQuery::Id(id) => created(*id),
+        MessageQuery::Key(_) => None,
     };
     let (first, end) = match created {
         Some(created) => {
@@ -76,7 +76,7 @@ async fn search(
             stored?.and_then(|stored| matching(&scope.namespace, stream, stored, wanted))
         {
             found.push(message);
-            if matches!(wanted, Wanted::Id(_)) {
+            if matches!(wanted, MessageQuery::Id(_)) {
                 break;
             }
         }
@@ -127,7 +127,7 @@ fn matching(
     namespace: &Namespace,
     stream: &str,
     stored: Stored,
-    wanted: &Wanted,
+    wanted: &MessageQuery,
 ) -> Option<(String, FoundMessage)> {
     let message = WireMessage {
         id: None,
@@ -146,14 +146,15 @@ fn matching(
     let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
     let envelope = wire::incoming(&message, origin.stored_at).ok()?;
     let matches = match wanted {
-        Wanted::Id(id) => envelope.id == *id,
-        Wanted::Key(key) => envelope.key.as_deref() == Some(key),
+        MessageQuery::Id(id) => envelope.id == *id,
+        MessageQuery::Key(key) => envelope.key.as_deref() == Some(key),
     };
     matches.then(|| {
         let found = FoundMessage {
             id: envelope.id,
             source: envelope.source.clone(),
             event_type: envelope.event_type.clone(),
+            key: envelope.key.clone(),
             origin,
             waits_for: Vec::new(),
         };

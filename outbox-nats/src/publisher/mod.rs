@@ -16,7 +16,7 @@ use async_nats::{HeaderMap, Subject};
 use bytes::Bytes;
 use outbox_core::{
     broker::{
-        BrokerError, Confirmed, FailureKind, PublishFailure, Publisher, Receipt, WireMessage,
+        BrokerError, Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, WireMessage,
     },
     failpoint::Failpoint,
     subject,
@@ -84,7 +84,7 @@ impl Publisher for JetStreamPublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static {
+    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
         // Weak: neither this future nor its wait keeps the connection open.
         let connection = self.api.client.current().as_ref().map(Arc::downgrade);
         let names = self.names.clone();
@@ -176,13 +176,13 @@ fn prepare(
     })
 }
 
-fn confirmed(subject: &str, reply: &Reply, names: &Names) -> Result<Receipt, PublishFailure> {
+fn confirmed(subject: &str, reply: &Reply, names: &Names) -> Result<PublishAck, PublishFailure> {
     match serde_json::from_slice::<PubAck<'_>>(&reply.payload) {
         Ok(PubAck {
             error: Some(refusal),
             ..
         }) => Err(refused(subject, &refusal)),
-        Ok(ack) if ack.seq > 0 && !ack.stream.is_empty() => Ok(Receipt {
+        Ok(ack) if ack.seq > 0 && !ack.stream.is_empty() => Ok(PublishAck {
             stream: names.intern(&ack.stream),
             sequence: ack.seq,
             duplicate: ack.duplicate,
@@ -228,7 +228,7 @@ impl fmt::Debug for JetStreamPublisher {
 mod tests {
     use super::*;
 
-    fn answer(text: &'static str) -> Result<Receipt, PublishFailure> {
+    fn answer(text: &'static str) -> Result<PublishAck, PublishFailure> {
         confirmed(
             "a.b",
             &Reply {

@@ -1,6 +1,6 @@
 //! Reads the messages that a durable passed before it had their filter.
 
-use outbox_core::broker::{BrokerError, Origin, WireMessage};
+use outbox_core::broker::{BrokerError, StreamPosition, WireMessage};
 use uuid::Uuid;
 
 use super::{backfill_state::BackfillState, position::floor};
@@ -29,7 +29,7 @@ impl Backfill {
         durable: &Durable,
         max: usize,
         in_order: bool,
-    ) -> Result<Vec<(WireMessage, Origin)>, BrokerError> {
+    ) -> Result<Vec<(WireMessage, StreamPosition)>, BrokerError> {
         loop {
             let mut info = durable.info(api).await?;
             let recorded = BackfillState::read(&info.config);
@@ -126,7 +126,7 @@ impl Durable {
         state: &BackfillState,
         max: usize,
         in_order: bool,
-    ) -> Result<(Vec<(WireMessage, Origin)>, u64), BrokerError> {
+    ) -> Result<(Vec<(WireMessage, StreamPosition)>, u64), BrokerError> {
         let until = state.until.unwrap_or_default();
         let mut cursors: Vec<_> = state
             .filters

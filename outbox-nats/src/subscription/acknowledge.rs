@@ -52,6 +52,11 @@ impl JetStreamDelivery {
 }
 
 impl DeliveryHandle for JetStreamDelivery {
+    /// The subject for acknowledgements, which any connection can use.
+    fn receipt(&self) -> Option<String> {
+        Some(self.reply.to_string())
+    }
+
     async fn ack(&self) -> Result<(), BrokerError> {
         self.settle("acknowledge", Bytes::from_static(b"+ACK"))
             .await?;

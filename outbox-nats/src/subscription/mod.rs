@@ -34,7 +34,8 @@ use std::{
 
 use async_nats::{Message, Subject};
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, Delivered, Origin, Pending, Subscription, WireMessage,
+    BrokerError, BrokerErrorKind, ConsumerBacklog, Delivered, StreamPosition, Subscription,
+    WireMessage,
 };
 use serde_json::Value;
 
@@ -269,13 +270,15 @@ impl Subscription for JetStreamSubscription {
         &mut self,
         max: usize,
         in_order: bool,
-    ) -> Result<Vec<(WireMessage, Origin)>, BrokerError> {
+    ) -> Result<Vec<(WireMessage, StreamPosition)>, BrokerError> {
         self.backfill
             .next_page(&self.api, &self.durable, max, in_order)
             .await
     }
 
-    fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
+    fn pending(
+        &self,
+    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
         let (api, durable) = (self.api.clone(), self.durable.clone());
         let (position, changed) = (self.position.clone(), self.changed.clone());
         async move {
@@ -291,9 +294,9 @@ impl Subscription for JetStreamSubscription {
                         changed.get_or_init(|| (BrokerErrorKind::Other, message));
                     }
                     position.update(&info);
-                    Ok(Pending {
-                        waiting: info.num_pending,
-                        unsettled: info.num_ack_pending,
+                    Ok(ConsumerBacklog {
+                        pending: info.num_pending,
+                        ack_pending: info.num_ack_pending,
                         blocked_keys: 0,
                         needs_backfill: BackfillState::read(&info.config).is_pending(),
                         paused_for: info

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{ActiveRelay, Backlog, HeldReason},
+    store::{Backlog, HeldReason, Leader},
 };
 
 use crate::{
@@ -42,8 +42,11 @@ pub(super) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
         // Only dead events concern one service. The others wait for the relay that all services share.
         let selections = match (reason, store.service.name()) {
             (HeldReason::Dead, Some(_)) => vec![
-                format!("AND {} ORDER BY service, id", store.service.owns("service")),
-                "AND service IS NULL ORDER BY service, id".to_owned(),
+                format!(
+                    "AND {} ORDER BY service, reason, id",
+                    store.service.owns("service")
+                ),
+                "AND service IS NULL ORDER BY service, reason, id".to_owned(),
             ],
             _ => vec!["ORDER BY due_at".to_owned()],
         };
@@ -76,9 +79,9 @@ pub(super) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
     let mut oldest = None;
     for (name, number, mut age, holder) in found.await? {
         match (name.as_str(), name.parse::<HeldReason>()) {
-            ("outbox", _) => backlog.waiting = number,
+            ("outbox", _) => backlog.pending = number,
             ("relay", _) => {
-                backlog.relay = Some(ActiveRelay {
+                backlog.relay = Some(Leader {
                     process: holder,
                     since: moment(age.unwrap_or_default()),
                     per_minute: number.try_into().unwrap_or(u32::MAX),

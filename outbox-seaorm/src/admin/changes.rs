@@ -1,110 +1,94 @@
-//! Changes of dead and scheduled events.
+//! Operators' changes of held events.
 
-use std::time::Duration;
+use outbox_core::{
+    error::StoreError,
+    store::{HeldChange, HeldReason, HeldRow},
+};
 
-use outbox_core::error::StoreError;
+use crate::{
+    SeaOrm,
+    db::{
+        clock::{duration_micros, time_micros},
+        dialect::MESSAGE,
+    },
+};
 
-use crate::{SeaOrm, db::clock::duration_micros};
+const CHANGE: &str = "change a held event";
+const RESTORE: &str = "restore a discarded event";
 
-const EDIT: &str = "change a dead row";
-const RESCHEDULE: &str = "change a delayed event";
-const REPLAY: &str = "replay a dead row";
-const DISCARD: &str = "discard a dead row";
-const RELEASE: &str = "let later rows pass a dead row";
-
-/// The condition for a held row of this service, by id and target.
-fn own_row(store: &SeaOrm) -> String {
-    format!(
-        "id = ? AND target = ? AND {}",
-        store.service.sees("service")
-    )
-}
-
-pub(super) async fn replay_dead(store: &SeaOrm, target: &str, id: i64) -> Result<bool, StoreError> {
-    let now = store.now();
-    let own = own_row(store);
-    let sql = format!(
-        "UPDATE {} SET reason = 'retrying', due_at = {now}, attempts = 0, changed_at = {now} \
-         WHERE {own} AND reason = 'dead'",
-        store.tables().held
-    );
-    let done = store
-        .execute(REPLAY, store.sql(&sql, vec![id.into(), target.into()]))
-        .await?;
-    Ok(done.rows_affected() == 1)
-}
-
-pub(super) async fn release_dead(
+pub(super) async fn change(
     store: &SeaOrm,
-    target: &str,
     id: i64,
+    change: &HeldChange,
 ) -> Result<bool, StoreError> {
-    let own = own_row(store);
-    let sql = format!(
-        "UPDATE {} SET blocks_key = 0, changed_at = {} WHERE {own} AND reason = 'dead' AND blocks_key = 1",
-        store.tables().held,
-        store.now()
-    );
-    let done = store
-        .execute(RELEASE, store.sql(&sql, vec![id.into(), target.into()]))
-        .await?;
-    Ok(done.rows_affected() == 1)
-}
-
-pub(super) async fn discard_dead(
-    store: &SeaOrm,
-    target: &str,
-    id: i64,
-) -> Result<bool, StoreError> {
-    let own = own_row(store);
-    let sql = format!(
-        "DELETE FROM {} WHERE {own} AND reason = 'dead'",
-        store.tables().held
-    );
-    let done = store
-        .execute(DISCARD, store.sql(&sql, vec![id.into(), target.into()]))
-        .await?;
-    Ok(done.rows_affected() == 1)
-}
-
-pub(super) async fn edit_dead(
-    store: &SeaOrm,
-    target: &str,
-    id: i64,
-    payload: &[u8],
-) -> Result<bool, StoreError> {
-    let own = own_row(store);
-    let sql = format!(
-        "UPDATE {} SET payload = ?, changed_at = {} WHERE {own} AND reason = 'dead'",
-        store.tables().held,
-        store.now()
-    );
-    let values = vec![payload.to_vec().into(), id.into(), target.into()];
-    let done = store.execute(EDIT, store.sql(&sql, values)).await?;
-    Ok(done.rows_affected() == 1)
-}
-
-pub(super) async fn reschedule(
-    store: &SeaOrm,
-    target: &str,
-    id: i64,
-    delay: Option<Duration>,
-) -> Result<bool, StoreError> {
-    let (table, these) = (
-        &store.tables().held,
-        format!("{} AND reason = 'scheduled'", own_row(store)),
-    );
-    let (sql, mut values) = match delay {
-        Some(delay) => (
-            format!(
-                "UPDATE {table} SET due_at = {} WHERE {these}",
-                store.later()
-            ),
-            vec![duration_micros(delay).into()],
+    let (table, now) = (&store.tables().held, store.now());
+    let set = |changes: &str| format!("UPDATE {table} SET {changes}, changed_at = {now} WHERE");
+    let (start, reason, mut values) = match change {
+        HeldChange::Replay => {
+            let changes = format!("reason = 'retrying', due_at = {now}, attempts = 0");
+            (set(&changes), HeldReason::Dead, vec![])
+        }
+        HeldChange::Edit(payload) => (
+            set("payload = ?"),
+            HeldReason::Dead,
+            vec![payload.to_vec().into()],
         ),
-        None => (format!("DELETE FROM {table} WHERE {these}"), vec![]),
+        HeldChange::ReleaseKey => (
+            set("blocks_key = 0") + " blocks_key = 1 AND",
+            HeldReason::Dead,
+            vec![],
+        ),
+        HeldChange::Delete(reason) => (format!("DELETE FROM {table} WHERE"), *reason, vec![]),
+        HeldChange::Reschedule(reason, delay) => {
+            let changes = format!("due_at = {}", store.later());
+            (set(&changes), *reason, vec![duration_micros(*delay).into()])
+        }
+        HeldChange::DeadLetter { blocks_key } => {
+            // A row that later events have passed must not get its place back.
+            let changes = format!(
+                "reason = 'dead', blocks_key = blocks_key * {}",
+                u8::from(*blocks_key)
+            );
+            (set(&changes), HeldReason::Retrying, vec![])
+        }
     };
-    values.extend([id.into(), target.into()]);
-    let done = store.execute(RESCHEDULE, store.sql(&sql, values)).await?;
+    let sql = format!(
+        "{start} id = ? AND reason = '{reason}' AND {}",
+        store.service.sees("service")
+    );
+    values.push(id.into());
+    let done = store.execute(CHANGE, store.sql(&sql, values)).await?;
     Ok(done.rows_affected() == 1)
+}
+
+pub(super) async fn insert_dead(store: &SeaOrm, held: &HeldRow) -> Result<(), StoreError> {
+    let (time, row) = (store.time_parameter(), &held.row);
+    let sql = format!(
+        "INSERT INTO {} ({MESSAGE}, occurred_at, held_at, changed_at, target, attempts, first_error, last_error, reason, \
+         blocks_key, due_at, service) VALUES (?, ?, ?, ?, {}, ?, ?, {time}, {time}, {time}, ?, ?, ?, ?, 'dead', 0, {}, {})",
+        store.tables().held,
+        store.dialect().key("?"),
+        store.now(),
+        store.service.literal()
+    );
+    let values = vec![
+        row.id.into(),
+        row.event_type.as_str().into(),
+        row.version.into(),
+        row.subject.as_str().into(),
+        row.key.clone().into(),
+        row.headers.as_str().into(),
+        row.payload.to_vec().into(),
+        time_micros(row.occurred_at).into(),
+        time_micros(held.held_at).into(),
+        time_micros(held.changed_at).into(),
+        held.target.as_str().into(),
+        i64::from(held.attempts).into(),
+        held.first_error.clone().into(),
+        held.last_error.clone().into(),
+    ];
+    store
+        .execute(RESTORE, store.sql(&sql, values))
+        .await
+        .map(drop)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox_core::{error::StoreError, store::Handled};
+use outbox_core::{error::StoreError, store::Throughput};
 
 use crate::SeaOrm;
 
@@ -22,7 +22,7 @@ pub(super) async fn last(store: &SeaOrm, consumer: &str) -> Result<Option<Durati
         .await
 }
 
-pub(super) async fn by_minute(store: &SeaOrm) -> Result<Vec<Handled>, StoreError> {
+pub(super) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
     const MINUTE: i64 = 60_000_000;
     let (dialect, now) = (store.dialect(), store.statement_time());
     // MySQL's division gives a decimal number, so whole minutes are found by the remainder.
@@ -34,16 +34,19 @@ pub(super) async fn by_minute(store: &SeaOrm) -> Result<Vec<Handled>, StoreError
         dialect.micros("processed_at"),
         store.tables().inbox,
         dialect.later(&now, &(-60 * MINUTE).to_string()),
-        Handled::LIMIT,
+        Throughput::LIMIT,
     );
     let found = store.fetch(HANDLED, store.sql(&sql, vec![]), |row| {
         let consumer: String = row.get("consumer")?;
         let (ago, count) = (row.get::<Duration>("ago")?, row.get("count")?);
-        Ok(store.service.unqualify(&consumer).map(|consumer| Handled {
-            consumer: consumer.to_owned(),
-            minutes_ago: u32::try_from(ago.as_secs() / 60).unwrap_or(u32::MAX),
-            count,
-        }))
+        Ok(store
+            .service
+            .unqualify(&consumer)
+            .map(|consumer| Throughput {
+                consumer: consumer.to_owned(),
+                minutes_ago: u32::try_from(ago.as_secs() / 60).unwrap_or(u32::MAX),
+                count,
+            }))
     });
     Ok(found.await?.into_iter().flatten().collect())
 }

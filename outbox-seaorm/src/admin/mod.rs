@@ -1,21 +1,26 @@
 //! The statements for operators.
 
+mod audit;
 mod backlog;
 mod changes;
+mod expiry;
 mod handled;
-mod journal;
+mod obstacles;
 mod processes;
 mod replays;
+mod retrying;
 mod server;
 mod trace;
 
 use std::time::Duration;
 
 use outbox_core::{
-    broker::ServerInfo,
+    broker::{ServerInfo, StreamPosition},
     error::StoreError,
     store::{
-        AdminStore, Backlog, Handled, HeldFilter, HeldRow, MessageKey, MessageTrace, WaitingMessage,
+        AdminStore, Backlog, DatabaseObstacles, HeldChange, HeldFilter, HeldReason, HeldRow,
+        MessageKey, MessageTrace, OperatorRequest, Process, ProcessDescription, RetryingMessage,
+        Throughput, TombstoneStore, WaitingMessage,
     },
 };
 use uuid::Uuid;
@@ -27,6 +32,31 @@ use crate::{
 };
 
 impl AdminStore for SeaOrm {
+    async fn processes_with_status(&self) -> Result<Vec<Process>, StoreError> {
+        processes::list(self, true).await
+    }
+
+    async fn set_description(
+        &self,
+        process: Uuid,
+        description: &ProcessDescription,
+    ) -> Result<(), StoreError> {
+        processes::set_description(self, process, description).await
+    }
+
+    async fn record_restored(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+        origin: &StreamPosition,
+    ) -> Result<(), StoreError> {
+        self.add_tombstone(consumer, message, origin).await?;
+        for statement in discard::undo(self, consumer, message) {
+            self.execute("record a restored message", statement).await?;
+        }
+        Ok(())
+    }
+
     async fn record_discarded(
         &self,
         consumer: &str,
@@ -47,24 +77,27 @@ impl AdminStore for SeaOrm {
         backlog::backlog(self, target).await
     }
 
-    async fn held(&self, target: &str, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
-        held::held(self, target, filter).await
+    async fn held(&self, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
+        held::held(self, filter).await
     }
 
-    async fn held_row(&self, target: &str, id: i64) -> Result<Option<HeldRow>, StoreError> {
-        held::row(self, target, id).await
+    async fn held_row(&self, id: i64) -> Result<Option<HeldRow>, StoreError> {
+        held::row(self, id).await
     }
 
-    async fn trace(
+    async fn first_held(
         &self,
         target: &str,
-        id: Uuid,
-        attempt_ids: &[Uuid],
-    ) -> Result<MessageTrace, StoreError> {
-        trace::trace(self, target, id, attempt_ids).await
+        key: &str,
+    ) -> Result<Option<(i64, HeldReason)>, StoreError> {
+        held::first(self, target, key).await
     }
 
-    async fn handled_by_minute(&self) -> Result<Vec<Handled>, StoreError> {
+    async fn trace(&self, id: Uuid) -> Result<MessageTrace, StoreError> {
+        trace::trace(self, id).await
+    }
+
+    async fn handled_by_minute(&self) -> Result<Vec<Throughput>, StoreError> {
         handled::by_minute(self).await
     }
 
@@ -72,44 +105,48 @@ impl AdminStore for SeaOrm {
         handled::last(self, consumer).await
     }
 
-    async fn waiting_with_key(
-        &self,
-        target: &str,
-        key: &str,
-    ) -> Result<Vec<WaitingMessage>, StoreError> {
-        trace::with_key(self, target, key).await
+    async fn waiting_with_key(&self, key: &str) -> Result<Vec<WaitingMessage>, StoreError> {
+        trace::with_key(self, key).await
+    }
+
+    async fn obstacles(&self) -> Result<DatabaseObstacles, StoreError> {
+        obstacles::find(self).await
+    }
+
+    async fn explain_silence(&self, process: Uuid) -> Result<Option<String>, StoreError> {
+        obstacles::explain_silence(self, process).await
     }
 
     async fn server(&self) -> Result<ServerInfo, StoreError> {
         server::server(self).await
     }
 
-    async fn missing_rights(&self) -> Result<Vec<String>, StoreError> {
+    async fn check_permissions(&self) -> Result<Vec<String>, StoreError> {
         server::missing_permissions(self).await
     }
 
-    async fn replay_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        changes::replay_dead(self, target, id).await
+    async fn change_held(&self, id: i64, change: &HeldChange) -> Result<bool, StoreError> {
+        changes::change(self, id, change).await
     }
 
-    async fn edit_dead(&self, target: &str, id: i64, payload: &[u8]) -> Result<bool, StoreError> {
-        changes::edit_dead(self, target, id, payload).await
+    async fn insert_dead(&self, row: &HeldRow) -> Result<(), StoreError> {
+        changes::insert_dead(self, row).await
     }
 
-    async fn reschedule(
+    async fn retrying(
         &self,
-        target: &str,
-        id: i64,
-        delay: Option<Duration>,
-    ) -> Result<bool, StoreError> {
-        changes::reschedule(self, target, id, delay).await
+        consumer: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<RetryingMessage>, StoreError> {
+        retrying::list(self, consumer, limit).await
     }
 
-    async fn release_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        changes::release_dead(self, target, id).await
-    }
-
-    async fn discard_dead(&self, target: &str, id: i64) -> Result<bool, StoreError> {
-        changes::discard_dead(self, target, id).await
+    async fn request_delivery(
+        &self,
+        consumer: &str,
+        attempt_id: Uuid,
+        request: OperatorRequest,
+    ) -> Result<Option<Option<String>>, StoreError> {
+        retrying::request(self, consumer, attempt_id, request).await
     }
 }

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{Process, ProcessDescription, ProcessStore},
+    store::{Process, ProcessDescription, ProcessStatus, ProcessStore},
 };
 use sea_orm::{DbErr, Value};
 use uuid::Uuid;
@@ -17,21 +17,20 @@ impl ProcessStore for SeaOrm {
         &self,
         id: Uuid,
         description: &ProcessDescription,
-        error: Option<&str>,
+        status: &ProcessStatus,
     ) -> Result<(), StoreError> {
         let (table, now) = (&self.tables().process, self.dialect().now(&Clock::Database));
-        let description = serde_json::to_string(description)
-            .map_err(|error| StoreError::new(StoreErrorKind::Other, WRITE, error))?;
+        let error = status.problems.first().map(ToString::to_string);
         let update = format!(
-            "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error) WHERE id = ?"
+            "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
         );
         let insert = format!(
-            "INSERT INTO {table} (last_error, id, service, description, started_at, heartbeat_at) \
-             VALUES (?, ?, ?, ?, {now}, {now})"
+            "INSERT INTO {table} (last_error, status, id, service, description, started_at, heartbeat_at) \
+             VALUES (?, ?, ?, ?, ?, {now}, {now})"
         );
-        let mut values: Vec<Value> = vec![clip(error).into(), id.into()];
+        let mut values: Vec<Value> = vec![clip(error.as_deref()).into(), json(status)?, id.into()];
         let update = self.sql(&update, values.clone());
-        values.extend([self.service.name().into(), description.into()]);
+        values.extend([self.service.name().into(), json(description)?]);
         let insert = self.sql(&insert, values);
         self.upsert(WRITE, &Upsert { update, insert })
             .await
@@ -48,27 +47,7 @@ impl ProcessStore for SeaOrm {
     }
 
     async fn processes(&self) -> Result<Vec<Process>, StoreError> {
-        let sql = format!(
-            "SELECT id, service, description, last_error, {} AS started, {} - {} AS heartbeat_age, \
-             CASE WHEN stopped_at IS NULL THEN 0 ELSE 1 END AS stopped FROM {} ORDER BY started_at, id",
-            self.micros("started_at"),
-            self.dialect().micros(&self.dialect().now(&Clock::Database)),
-            self.micros("heartbeat_at"),
-            self.tables().process
-        );
-        let processes = self.fetch(READ, self.sql(&sql, vec![]), |row| {
-            let description = serde_json::from_str(&row.get::<String>("description")?);
-            Ok(Process {
-                id: row.get("id")?,
-                service: row.get("service")?,
-                description: description.map_err(|error| DbErr::Type(error.to_string()))?,
-                started_at: row.get("started")?,
-                heartbeat_age: row.get("heartbeat_age")?,
-                stopped: row.get("stopped")?,
-                last_error: row.get("last_error")?,
-            })
-        });
-        processes.await
+        list(self, false).await
     }
 
     async fn delete_process(&self, id: Uuid) -> Result<(), StoreError> {
@@ -78,4 +57,59 @@ impl ProcessStore for SeaOrm {
             .await
             .map(drop)
     }
+}
+
+pub(super) async fn list(store: &SeaOrm, with_status: bool) -> Result<Vec<Process>, StoreError> {
+    let status = match with_status {
+        true => format!(
+            "CASE WHEN {} THEN status END",
+            store.service.owns("service")
+        ),
+        false => "NULLIF('', '')".to_owned(),
+    };
+    let sql = format!(
+        "SELECT id, service, description, {status} AS status, last_error, {} AS started, {} - {} AS heartbeat_age, \
+             CASE WHEN stopped_at IS NULL THEN 0 ELSE 1 END AS stopped FROM {} ORDER BY started_at, id",
+        store.micros("started_at"),
+        store
+            .dialect()
+            .micros(&store.dialect().now(&Clock::Database)),
+        store.micros("heartbeat_at"),
+        store.tables().process
+    );
+    let processes = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+        let description = serde_json::from_str(&row.get::<String>("description")?);
+        Ok(Process {
+            id: row.get("id")?,
+            service: row.get("service")?,
+            description: description.map_err(|error| DbErr::Type(error.to_string()))?,
+            started_at: row.get("started")?,
+            heartbeat_age: row.get("heartbeat_age")?,
+            stopped: row.get("stopped")?,
+            last_error: row.get("last_error")?,
+            status: row
+                .get::<Option<String>>("status")?
+                .and_then(|json| serde_json::from_str(&json).ok())
+                .unwrap_or_default(),
+        })
+    });
+    processes.await
+}
+
+pub(super) async fn set_description(
+    store: &SeaOrm,
+    id: Uuid,
+    description: &ProcessDescription,
+) -> Result<(), StoreError> {
+    let sql = format!(
+        "UPDATE {} SET description = ? WHERE id = ?",
+        store.tables().process
+    );
+    let statement = store.sql(&sql, vec![json(description)?, id.into()]);
+    store.execute(WRITE, statement).await.map(drop)
+}
+
+fn json(value: &impl serde::Serialize) -> Result<Value, StoreError> {
+    let json = serde_json::to_string(value).map(Value::from);
+    json.map_err(|error| StoreError::new(StoreErrorKind::Other, WRITE, error))
 }

@@ -3,83 +3,85 @@
 use std::time::Duration;
 
 use outbox_core::{
-    DeadLetterId,
     error::StoreError,
-    store::{Replay, ReplayState, ReplayStore, ReplayedLetter},
+    store::{AuditKey, Replay, ReplayProgress, ReplayState, ReplayStore},
 };
 use sea_orm::{DbErr, Value};
 use uuid::Uuid;
 
+use super::audit::{MESSAGE_COLUMNS, message};
 use crate::{
     SeaOrm,
-    db::{
-        clock::{duration_micros, time_micros},
-        rows::Row,
-    },
-    store::Upsert,
+    db::{clock::duration_micros, rows::Row},
 };
 
 const START: &str = "start a replay";
 const READ: &str = "read the replays";
 const CLAIM: &str = "claim a replay";
 const SAVE: &str = "save a replay";
+/// How many of the latest replays are listed, beside the running ones.
+const LISTED: usize = 20;
 
-impl ReplayStore for SeaOrm {
-    async fn start_replay(&self, target: &str, replay: &Replay) -> Result<bool, StoreError> {
-        let (table, now, until) = (&self.tables().replay, self.now(), self.time_parameter());
-        let selection = [
-            self.service.name(),
-            Some(target),
-            replay.consumer.as_deref(),
-            replay.cause.as_deref(),
-        ];
-        let selection = selection.map(Option::unwrap_or_default).join("\0");
-        let values: Vec<Value> = vec![
-            replay.id.into(),
-            target.into(),
-            replay.consumer.clone().into(),
-            replay.cause.clone().into(),
-            replay.until.map(time_micros).into(),
-            i64::from(replay.trial).into(),
-            i64::from(replay.per_second).into(),
-            replay.after_outbox.into(),
-            signed(replay.after_consumer),
-            Uuid::new_v5(&Uuid::NAMESPACE_OID, selection.as_bytes()).into(),
-        ];
-        let update = format!(
-            "UPDATE {table} SET entry = ?, target = ?, consumer = ?, cause = ?, dead_until = {until}, trial = ?, per_second = ?, \
-             after_outbox = ?, after_consumer = ?, found = 0, replayed = 0, state = 'running', stop_reason = NULL, process = NULL, \
-             claimed_until = {now}, changed_at = {now} WHERE selection = ? AND state <> 'running'"
-        );
-        let insert = format!(
-            "INSERT INTO {table} (entry, target, consumer, cause, dead_until, trial, per_second, after_outbox, after_consumer, \
-             selection, found, replayed, state, claimed_until, changed_at) \
-             VALUES (?, ?, ?, ?, {until}, ?, ?, ?, ?, ?, 0, 0, 'running', {now}, {now})"
-        );
-        let upsert = Upsert {
-            update: self.sql(&update, values.clone()),
-            insert: self.sql(&insert, values),
-        };
-        self.upsert(START, &upsert).await
-    }
-
-    async fn replays(&self, target: &str) -> Result<Vec<Replay>, StoreError> {
+impl SeaOrm {
+    /// Changes a replay of this service that has the state `from`.
+    async fn change_replay(
+        &self,
+        id: i64,
+        from: &str,
+        changes: &str,
+        mut values: Vec<Value>,
+    ) -> Result<bool, StoreError> {
         let tables = self.tables();
         let sql = format!(
-            "SELECT r.entry, j.operator, j.reason, {} AS started_at, r.consumer, r.cause, {} AS dead_until, r.trial, r.per_second, \
-             r.found, r.state, r.stop_reason, {} AS idle, r.after_outbox, r.after_consumer, \
-             CASE WHEN r.state = 'running' THEN (SELECT COUNT(*) FROM {} AS l WHERE l.entry = r.entry) ELSE r.replayed END AS replayed \
-             FROM {} AS r JOIN {} AS j ON j.id = r.entry WHERE r.target = ? AND {} ORDER BY r.entry DESC",
-            self.micros("j.at"),
-            self.micros("r.dead_until"),
-            self.age("r.changed_at"),
-            tables.journal_letter,
+            "UPDATE {} SET {changes}, changed_at = {} WHERE entry = (SELECT id FROM {} WHERE id = ? AND {}) AND state = '{from}'",
             tables.replay,
-            tables.journal,
+            self.now(),
+            tables.audit_log,
+            self.service.owns("service")
+        );
+        values.push(id.into());
+        Ok(self
+            .execute(SAVE, self.sql(&sql, values))
+            .await?
+            .rows_affected()
+            > 0)
+    }
+}
+
+impl ReplayStore for SeaOrm {
+    async fn start_replay(&self, replay: &Replay) -> Result<(), StoreError> {
+        let (table, now) = (&self.tables().replay, self.now());
+        let sql = format!(
+            "INSERT INTO {table} (entry, broker, canary, per_second, planned, canary_after, replayed, skipped, state, \
+             claimed_until, changed_at) VALUES (?, ?, ?, ?, ?, 0, 0, 0, 'running', {now}, {now})"
+        );
+        let values = vec![
+            replay.id.into(),
+            replay.broker.as_str().into(),
+            i64::from(replay.canary).into(),
+            i64::from(replay.per_second).into(),
+            signed(replay.planned),
+        ];
+        self.insert_new(START, self.sql(&sql, values))
+            .await
+            .map(drop)
+    }
+
+    async fn replays(&self) -> Result<Vec<Replay>, StoreError> {
+        let tables = self.tables();
+        let sql = format!(
+            "SELECT * FROM (\
+               SELECT r.entry, j.operator, j.reason, j.subject, {} AS started_at, r.broker, r.canary, r.canary_after, r.per_second, \
+               r.planned, r.replayed, r.skipped, r.state, r.stop_reason, {} AS idle, ROW_NUMBER() OVER (ORDER BY r.entry DESC) AS place \
+               FROM {} AS r JOIN {} AS j ON j.id = r.entry WHERE {}\
+             ) AS r WHERE place <= {LISTED} OR state = 'running' ORDER BY entry DESC",
+            self.micros("j.at"),
+            self.age("r.changed_at"),
+            tables.replay,
+            tables.audit_log,
             self.service.owns("j.service")
         );
-        self.fetch(READ, self.sql(&sql, vec![target.into()]), read)
-            .await
+        self.fetch(READ, self.sql(&sql, vec![]), read).await
     }
 
     async fn claim_replay(
@@ -111,27 +113,21 @@ impl ReplayStore for SeaOrm {
         let (state, stop_reason) = match &replay.state {
             ReplayState::Running => ("running", None),
             ReplayState::Done => ("done", None),
-            ReplayState::Stopped(why) => ("stopped", Some(why.as_str())),
+            ReplayState::Stopped(reason) => ("stopped", Some(reason.as_str())),
         };
         // While nothing is replayed, the time of the last change stays. MySQL assigns from left to right.
         let sql = format!(
-            "UPDATE {} SET changed_at = CASE WHEN after_outbox = ? AND after_consumer = ? AND state = '{state}' THEN changed_at ELSE {} END, \
-             after_outbox = ?, after_consumer = ?, dead_until = {}, trial = ?, found = ?, replayed = ?, \
-             stop_reason = CASE WHEN state = 'running' THEN ? ELSE stop_reason END, \
+            "UPDATE {} SET changed_at = CASE WHEN replayed + skipped = ? AND state = '{state}' THEN changed_at ELSE {} END, \
+             canary = ?, replayed = ?, skipped = ?, stop_reason = CASE WHEN state = 'running' THEN ? ELSE stop_reason END, \
              state = CASE WHEN state = 'running' THEN '{state}' ELSE state END WHERE entry = ? AND process = ?",
             self.tables().replay,
-            self.now(),
-            self.time_parameter()
+            self.now()
         );
         let values = vec![
-            replay.after_outbox.into(),
-            signed(replay.after_consumer),
-            replay.after_outbox.into(),
-            signed(replay.after_consumer),
-            replay.until.map(time_micros).into(),
-            i64::from(replay.trial).into(),
-            signed(replay.found),
+            signed(replay.position()),
+            i64::from(replay.canary).into(),
             signed(replay.replayed),
+            signed(replay.skipped),
             stop_reason.into(),
             replay.id.into(),
             process.into(),
@@ -140,59 +136,53 @@ impl ReplayStore for SeaOrm {
     }
 
     async fn stop_replay(&self, id: i64, reason: &str) -> Result<bool, StoreError> {
-        let tables = self.tables();
-        let sql = format!(
-            "UPDATE {} SET state = 'stopped', stop_reason = ?, changed_at = {}, replayed = (SELECT COUNT(*) FROM {} WHERE entry = ?) \
-             WHERE entry = (SELECT id FROM {} WHERE id = ? AND {}) AND state = 'running'",
-            tables.replay,
-            self.now(),
-            tables.journal_letter,
-            tables.journal,
-            self.service.owns("service")
-        );
-        let values = vec![reason.into(), id.into(), id.into()];
-        let done = self.execute(SAVE, self.sql(&sql, values)).await?;
-        Ok(done.rows_affected() > 0)
+        self.change_replay(
+            id,
+            "running",
+            "state = 'stopped', stop_reason = ?",
+            vec![reason.into()],
+        )
+        .await
     }
 
-    async fn replayed_letters(
+    async fn resume_replay(&self, id: i64) -> Result<bool, StoreError> {
+        let changes = "state = 'running', stop_reason = NULL, process = NULL, canary_after = replayed + skipped";
+        self.change_replay(id, "stopped", changes, vec![]).await
+    }
+
+    async fn replay_progress(
         &self,
-        id: i64,
-        after: Option<DeadLetterId>,
+        after: AuditKey,
         limit: u32,
-    ) -> Result<Vec<ReplayedLetter>, StoreError> {
-        let tables = self.tables();
+    ) -> Result<Vec<ReplayProgress>, StoreError> {
         let sql = format!(
-            "SELECT l.letter, l.message_id, l.consumer, CASE WHEN i.discarded = 0 THEN 1 ELSE 0 END AS handled, \
-             COALESCE(a.attempts, 0) AS attempts, a.last_error FROM {} AS l JOIN {} AS j ON j.id = l.entry \
-             LEFT JOIN {} AS i ON i.message_id = l.message_id AND i.consumer = l.consumer \
-             LEFT JOIN {} AS a ON a.message_id = l.attempt_id AND a.consumer = l.consumer \
-             WHERE l.entry = ? AND l.letter > ? AND {} ORDER BY l.letter LIMIT ?",
-            tables.journal_letter,
-            tables.journal,
-            tables.inbox,
-            tables.attempt,
-            self.service.owns("j.service")
+            "SELECT {MESSAGE_COLUMNS}, CASE WHEN i.discarded = 0 THEN 1 ELSE 0 END AS handled, \
+             COALESCE(a.attempts, 0) AS attempts, a.last_error FROM {} \
+             LEFT JOIN {} AS i ON i.message_id = m.message_id AND i.consumer = m.consumer \
+             LEFT JOIN {} AS a ON a.message_id = m.attempt_id AND a.consumer = m.consumer \
+             WHERE m.entry = ? AND m.ordinal > ? AND m.state = 'changed' ORDER BY m.ordinal LIMIT ?",
+            self.own_audited_messages(),
+            self.tables().inbox,
+            self.tables().attempt,
         );
-        let after = after.map(|id| id.to_string()).unwrap_or_default();
-        let values = vec![id.into(), after.into(), i64::from(limit).into()];
-        let letters = self.fetch(READ, self.sql(&sql, values), |row| {
-            let id = row.get::<String>("letter")?.parse();
-            let consumer: Option<String> = row.get("consumer")?;
-            Ok(ReplayedLetter {
-                id: id.map_err(|_| DbErr::Type("`letter` is no id".to_owned()))?,
-                message_id: row.get("message_id")?,
-                consumer: consumer.and_then(|name| Some(self.service.unqualify(&name)?.to_owned())),
+        let values = vec![
+            after.entry.into(),
+            after.position.into(),
+            i64::from(limit).into(),
+        ];
+        self.fetch(READ, self.sql(&sql, values), |row| {
+            Ok(ReplayProgress {
+                message: message(self, row)?,
                 handled: row.get("handled")?,
                 attempts: row.get("attempts")?,
                 last_error: row.get("last_error")?,
             })
-        });
-        letters.await
+        })
+        .await
     }
 }
 
-fn signed(count: u64) -> Value {
+pub(super) fn signed(count: u64) -> Value {
     i64::try_from(count).unwrap_or(i64::MAX).into()
 }
 
@@ -201,21 +191,20 @@ fn read(row: Row<'_>) -> Result<Replay, DbErr> {
         id: row.get("entry")?,
         operator: row.get("operator")?,
         reason: row.get("reason")?,
+        subject: row.get("subject")?,
         started_at: row.get("started_at")?,
-        consumer: row.get("consumer")?,
-        cause: row.get("cause")?,
-        until: row.get("dead_until")?,
-        trial: row.get("trial")?,
+        broker: row.get("broker")?,
+        canary: row.get("canary")?,
+        canary_after: row.get("canary_after")?,
         per_second: row.get("per_second")?,
-        found: row.get("found")?,
+        planned: row.get("planned")?,
         replayed: row.get("replayed")?,
+        skipped: row.get("skipped")?,
         state: match row.get::<String>("state")?.as_str() {
             "running" => ReplayState::Running,
             "done" => ReplayState::Done,
             _ => ReplayState::Stopped(row.get("stop_reason")?),
         },
         idle: row.get("idle")?,
-        after_outbox: row.get("after_outbox")?,
-        after_consumer: row.get("after_consumer")?,
     })
 }

@@ -30,7 +30,7 @@ pub(super) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
     warnings.extend(clock(store).await?);
     Ok(ServerInfo {
         version: version.unwrap_or_default(),
-        hazards: warnings,
+        warnings,
     })
 }
 

@@ -5,7 +5,9 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge},
+    store::{
+        AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, OperatorRequest, RetryNote,
+    },
 };
 use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
@@ -20,6 +22,7 @@ use crate::{
 const LOG: &str = "read the attempts at a message";
 const OPEN: &str = "record an attempt's start";
 const END: &str = "record an attempt's end";
+const NOTE: &str = "record when a message is retried";
 const CLEAR: &str = "forget the attempts at a message";
 
 impl AttemptStore for SeaOrm {
@@ -38,6 +41,11 @@ impl AttemptStore for SeaOrm {
                 last_error: row.get("last_error")?,
                 first_failed_at: row.get("first_failed_at")?,
                 last_failed_at: row.get("last_failed_at")?,
+                request: match row.get::<Option<String>>("request")?.as_deref() {
+                    Some("retry") => Some(OperatorRequest::Retry),
+                    Some("dead-letter") => Some(OperatorRequest::DeadLetter),
+                    _ => None,
+                },
             })
         });
         Ok(log.await?.unwrap_or_default())
@@ -82,6 +90,30 @@ impl AttemptStore for SeaOrm {
         self.attempt_log(consumer, id).await
     }
 
+    async fn note_retry(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        note: &RetryNote,
+    ) -> Result<(), StoreError> {
+        let sql = format!(
+            "UPDATE {} SET event_id = ?, event_type = ?, ordering_key = ?, receipt = ?, next_attempt_at = {} \
+             WHERE message_id = ? AND consumer = ?",
+            self.tables().attempt,
+            self.later()
+        );
+        let values = vec![
+            note.message_id.into(),
+            note.event_type.as_str().into(),
+            note.key.clone().into(),
+            note.receipt.clone().into(),
+            duration_micros(note.delay).into(),
+            id.into(),
+            self.service.qualify(consumer).into(),
+        ];
+        self.execute(NOTE, self.sql(&sql, values)).await.map(drop)
+    }
+
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError> {
         if let Some(own) = own
             && self
@@ -105,7 +137,7 @@ impl AttemptStore for SeaOrm {
 
 fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     let sql = format!(
-        "SELECT attempts, open_starts, isolated_starts, uncounted, first_error, last_error, waits, transaction_ended, \
+        "SELECT attempts, open_starts, isolated_starts, uncounted, first_error, last_error, waits, transaction_ended, request, \
          {} AS first_failed_at, {} AS last_failed_at, {} AS waiting_since, \
          CASE WHEN exclusive_until > {} THEN 1 ELSE 0 END AS running FROM {} WHERE message_id = ? AND consumer = ?",
         store.micros("first_failed_at"),
@@ -130,7 +162,8 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
     let update = format!(
         "open_starts = CASE WHEN last_start = ? THEN open_starts ELSE open_starts + 1 END, \
          isolated_starts = CASE WHEN last_start = ? THEN isolated_starts ELSE isolated_starts + ? END, \
-         last_start = ?, exclusive_until = {later}, changed_at = {now}"
+         last_start = ?, exclusive_until = {later}, changed_at = {now}, next_attempt_at = NULL, receipt = NULL, \
+         request = NULLIF(request, 'retry')"
     );
     let changed = vec![
         own.clone(),

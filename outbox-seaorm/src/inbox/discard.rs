@@ -6,7 +6,7 @@ use sea_orm::Statement;
 use crate::SeaOrm;
 
 /// Inserts the row under the message's id. If another source has used that id, inserts it under the id in its source.
-/// A row that a handler has left unfinished is finished instead.
+/// A row that a handler has left unfinished is marked as discarded instead.
 pub(crate) fn statements(store: &SeaOrm, consumer: &str, message: MessageKey) -> [Statement; 3] {
     let (inbox, now, dual) = (
         &store.tables().inbox,
@@ -20,7 +20,7 @@ pub(crate) fn statements(store: &SeaOrm, consumer: &str, message: MessageKey) ->
     let (consumer, fingerprint) = (store.service.qualify(consumer), message.fingerprint());
     let finish = store.sql(
         &format!(
-            "UPDATE {inbox} SET unfinished = 0, discarded = 1 WHERE message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND unfinished = 1"
+            "UPDATE {inbox} SET discarded = 1 WHERE message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND unfinished = 1"
         ),
         vec![
             message.id().into(),
@@ -36,4 +36,23 @@ pub(crate) fn statements(store: &SeaOrm, consumer: &str, message: MessageKey) ->
         store.sql(&sql, row.into_iter().chain(ids).chain(known).collect())
     });
     [finish, by_id, by_source]
+}
+
+/// Undoes [`statements`]. A row that a handler has left unfinished stays, because a part of the handler's work is saved.
+pub(crate) fn undo(store: &SeaOrm, consumer: &str, message: MessageKey) -> [Statement; 2] {
+    let inbox = &store.tables().inbox;
+    let own = "message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND discarded = 1";
+    [
+        format!("UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"),
+        format!("DELETE FROM {inbox} WHERE {own}"),
+    ]
+    .map(|sql| {
+        let values = vec![
+            message.id().into(),
+            message.id_in_source().into(),
+            store.service.qualify(consumer).into(),
+            message.fingerprint().into(),
+        ];
+        store.sql(&sql, values)
+    })
 }

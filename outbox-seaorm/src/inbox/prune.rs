@@ -141,7 +141,10 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
                 .rows_affected();
         }
     }
-    let sql = format!("DELETE FROM {} WHERE consumer = ?", tables.version);
-    let versions = store.execute(FORGET, store.sql(&sql, vec![consumer.into()]));
-    Ok(deleted + versions.await?.rows_affected() > 0)
+    for table in [&tables.version, &tables.expiry] {
+        let sql = format!("DELETE FROM {table} WHERE consumer = ?");
+        let done = store.execute(FORGET, store.sql(&sql, vec![consumer.as_str().into()]));
+        deleted += done.await?.rows_affected();
+    }
+    Ok(deleted > 0)
 }

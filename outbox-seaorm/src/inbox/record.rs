@@ -192,7 +192,8 @@ impl SeaOrm {
             return None;
         }
         let sql = format!(
-            "SELECT message_id, fingerprint, unfinished FROM {} WHERE consumer = ? AND message_id IN ({})",
+            "SELECT message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished FROM {} \
+             WHERE consumer = ? AND message_id IN ({})",
             self.tables().inbox,
             binds(ids.len())
         );

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::Origin,
+    broker::StreamPosition,
     error::{StoreError, StoreErrorKind},
     store::{MessageKey, TombstoneStore},
 };
@@ -26,8 +26,8 @@ impl TombstoneStore for SeaOrm {
         &self,
         consumer: &str,
         message: MessageKey,
-        origin: &Origin,
-    ) -> Result<Origin, StoreError> {
+        origin: &StreamPosition,
+    ) -> Result<StreamPosition, StoreError> {
         let (table, now) = (&self.tables().tombstone, self.now());
         let key: Vec<Value> = vec![
             message.fingerprint().into(),
@@ -59,7 +59,7 @@ impl TombstoneStore for SeaOrm {
             self.micros("stored_at")
         );
         let first = self.fetch_one(ADD, self.sql(&sql, key), |row| {
-            Ok(Origin {
+            Ok(StreamPosition {
                 stream: row.get("origin_stream")?,
                 sequence: row.get::<i64>("origin_seq")?.cast_unsigned(),
                 stored_at: row.get("stored_at")?,

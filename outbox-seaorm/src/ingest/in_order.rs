@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use outbox_core::broker::{
-    BrokerError, ConsumerSpec, Delivered, DeliveryHandle, Pending, Subscription,
+    BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, Subscription,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -33,7 +33,7 @@ pub(super) struct InOrder<S: Subscription> {
     /// How many of them the last `receive` has returned.
     returned: usize,
     /// The broker's last answer, and its time. `None` until the transfer begins.
-    answer: Option<(Pending, Instant)>,
+    answer: Option<(ConsumerBacklog, Instant)>,
     /// When `held` was last empty.
     empty_at: Instant,
 }
@@ -66,7 +66,7 @@ impl<S: Subscription> InOrder<S> {
         if self
             .ask_broker()
             .await
-            .is_some_and(|pending| pending.unsettled <= self.held.len() as u64)
+            .is_some_and(|pending| pending.ack_pending <= self.held.len() as u64)
         {
             self.held.sort_by_key(|delivered| delivered.origin.sequence);
             self.is_complete = true;
@@ -103,7 +103,7 @@ impl<S: Subscription> InOrder<S> {
         }
     }
 
-    async fn ask_broker(&mut self) -> Option<Pending> {
+    async fn ask_broker(&mut self) -> Option<ConsumerBacklog> {
         let pending = timeout(ASK_EVERY, self.subscription.pending())
             .await
             .ok()?
@@ -115,7 +115,7 @@ impl<S: Subscription> InOrder<S> {
     fn next_page(&mut self, max: usize) -> Received {
         self.returned = self.held.len().min(max);
         let page = self.held.iter().take(max);
-        let has_no_more = self.answer.is_some_and(|(pending, _)| pending.waiting == 0);
+        let has_no_more = self.answer.is_some_and(|(pending, _)| pending.pending == 0);
         Received::Messages {
             messages: page
                 .map(|held| (held.message.clone(), held.origin.clone()))
@@ -149,7 +149,7 @@ impl<S: Subscription> InOrder<S> {
         Received::Messages {
             messages: Vec::new(),
             caught_up: pending
-                .is_some_and(|it| it.waiting + it.unsettled == 0 && !it.needs_backfill),
+                .is_some_and(|it| it.pending + it.ack_pending == 0 && !it.needs_backfill),
         }
     }
 }
@@ -158,7 +158,7 @@ impl<S: Subscription> InOrder<S> {
 impl<S: Subscription> Source for InOrder<S> {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if self.answer.is_none() {
-            self.answer = Some((Pending::default(), Instant::now()));
+            self.answer = Some((ConsumerBacklog::default(), Instant::now()));
             self.ask_broker().await;
         }
         let began = Instant::now();

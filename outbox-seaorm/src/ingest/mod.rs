@@ -15,9 +15,9 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use outbox_core::{
     Broker, DeadKeyPolicy,
     broker::{
-        BrokerError, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter, DeadLetterBroker,
-        FIRST_OF_ORDERED, FoundMessage, Owner, PublishingBroker, ServerInfo, SubscribingBroker,
-        Subscription, Wanted,
+        BlockedMessage, BrokerError, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
+        DeadLetterBroker, FIRST_OF_ORDERED, FoundMessage, MessageQuery, Owner, PublishingBroker,
+        ServerInfo, SubscribingBroker, Subscription,
     },
     store::{OrderedStore, Store},
 };
@@ -184,8 +184,9 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
                     .find(|consumer| consumer.name == queue.name)
                 {
                     Some(consumer) => {
-                        consumer.waiting += queue.waiting;
-                        consumer.unsettled += queue.unsettled;
+                        consumer.pending += queue.pending;
+                        consumer.ack_pending += queue.ack_pending;
+                        consumer.blocked_keys += queue.blocked_keys;
                         consumer.redelivered += queue.redelivered;
                         consumer.oldest = consumer.oldest.max(queue.oldest);
                     }
@@ -196,7 +197,34 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         Ok(consumers)
     }
 
-    async fn find(&self, wanted: &Wanted) -> Result<Vec<FoundMessage>, BrokerError> {
+    async fn progress(
+        &self,
+        consumer: &str,
+        subjects: &[String],
+    ) -> Result<Option<ConsumerProgress>, BrokerError> {
+        self.owned().await?.progress(consumer, subjects).await
+    }
+
+    async fn blocked(
+        &self,
+        consumer: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<BlockedMessage>, BrokerError> {
+        if self.broker.keeps_order() {
+            return self.owned().await?.blocked(consumer, limit).await;
+        }
+        let mut blocked = self.queues.blocked(consumer, limit).await?;
+        for message in &mut blocked {
+            message.dead_letter = message.dead_letter.map(|number| FIRST_OF_ORDERED + number);
+        }
+        Ok(blocked)
+    }
+
+    async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
+        Ok(self.queues.redeliver(receipt).await? || self.owned().await?.redeliver(receipt).await?)
+    }
+
+    async fn find(&self, wanted: &MessageQuery) -> Result<Vec<FoundMessage>, BrokerError> {
         let mut found = self.owned().await?.find(wanted).await?;
         if !self.broker.keeps_order() {
             found.extend(self.queues.find(wanted).await?);
@@ -208,12 +236,15 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         self.broker.server().await
     }
 
-    async fn missing_rights(
+    async fn check_permissions(
         &self,
         publishes: &[String],
         reads: &[(String, String)],
     ) -> Result<Vec<String>, BrokerError> {
-        self.owned().await?.missing_rights(publishes, reads).await
+        self.owned()
+            .await?
+            .check_permissions(publishes, reads)
+            .await
     }
 }
 
@@ -294,7 +325,7 @@ impl<B: Broker> DeadLetterBroker for OrderedBroker<B> {
 
     async fn dead_letters_with(
         &self,
-        wanted: &Wanted,
+        wanted: &MessageQuery,
     ) -> Result<Vec<(u64, DeadLetter)>, BrokerError> {
         let mut letters = self.owned().await?.dead_letters_with(wanted).await?;
         if !self.broker.keeps_order() {

@@ -1,7 +1,7 @@
 //! Where a transfer gets its messages from.
 
 use async_trait::async_trait;
-use outbox_core::broker::{BrokerError, Origin, Subscription, WireMessage};
+use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage};
 
 /// The messages of one consumer in another broker. They are committed to the consumer's queue before they are acknowledged.
 #[async_trait]
@@ -18,7 +18,7 @@ pub(super) trait Source: Send + 'static {
 
 pub(super) enum Received {
     Messages {
-        messages: Vec<(WireMessage, Origin)>,
+        messages: Vec<(WireMessage, StreamPosition)>,
         /// The broker had no other messages at some time since the previous result with this flag.
         caught_up: bool,
     },

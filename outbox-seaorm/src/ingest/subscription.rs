@@ -3,7 +3,7 @@
 use std::{future::Future, time::Duration};
 
 use futures_util::FutureExt;
-use outbox_core::broker::{BrokerError, Delivered, DeliveryHandle, Pending, Subscription};
+use outbox_core::broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryHandle, Subscription};
 
 use super::transfer::Transfer;
 use crate::{DatabaseDelivery, DatabaseSubscription};
@@ -138,18 +138,20 @@ impl<S: Subscription> Subscription for OrderedSubscription<S> {
         rest
     }
 
-    fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
+    fn pending(
+        &self,
+    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
         let broker = self.broker.pending();
         let queue = self.queue.as_ref().map(Subscription::pending);
         async move {
             let broker = broker.await?;
             let queue = match queue {
                 Some(pending) => pending.await?,
-                None => Pending::default(),
+                None => ConsumerBacklog::default(),
             };
-            Ok(Pending {
-                waiting: broker.waiting + queue.waiting,
-                unsettled: broker.unsettled + queue.unsettled,
+            Ok(ConsumerBacklog {
+                pending: broker.pending + queue.pending,
+                ack_pending: broker.ack_pending + queue.ack_pending,
                 blocked_keys: broker.blocked_keys + queue.blocked_keys,
                 paused_for: broker.paused_for,
                 needs_backfill: broker.needs_backfill || queue.needs_backfill,
@@ -159,6 +161,13 @@ impl<S: Subscription> Subscription for OrderedSubscription<S> {
 }
 
 impl<H: DeliveryHandle> DeliveryHandle for OrderedDelivery<H> {
+    fn receipt(&self) -> Option<String> {
+        match &self.0 {
+            Handle::Direct(handle) => handle.receipt(),
+            Handle::Queue(handle) => handle.receipt(),
+        }
+    }
+
     async fn ack(&self) -> Result<(), BrokerError> {
         match &self.0 {
             Handle::Direct(handle) => handle.ack().await,

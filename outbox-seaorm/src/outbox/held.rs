@@ -21,7 +21,7 @@ const NEXT_DUE: &str = "read when the next held row is due";
 fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
-        "h.seq, h.{}, {} AS occurred_micros, h.id, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
+        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
          h.last_error, {} AS held_micros, {} AS changed_micros",
         MESSAGE.replace(", ", ", h."),
         dialect.micros("h.occurred_at"),
@@ -33,11 +33,7 @@ fn columns(store: &SeaOrm) -> String {
 }
 
 /// As with the outbox, the running sum goes over sizes only.
-pub(crate) async fn held(
-    store: &SeaOrm,
-    target: &str,
-    filter: &HeldFilter,
-) -> Result<Vec<HeldRow>, StoreError> {
+pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
     if filter.limit == 0 {
         return Ok(Vec::new());
     }
@@ -49,8 +45,10 @@ pub(crate) async fn held(
     } else {
         "blocks_key DESC, seq, due_at, id"
     };
-    let mut condition = format!("target = ? AND {}", store.service.sees("service"));
-    let mut values: Vec<Value> = vec![target.into()];
+    let targets = store.tables().outboxes();
+    let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
+    let (targets, own) = (binds(values.len()), store.service.sees("service"));
+    let mut condition = format!("target IN ({targets}) AND {own}");
     if !filter.reasons.is_empty() {
         condition.push_str(&format!(" AND reason IN ({})", binds(filter.reasons.len())));
         values.extend(filter.reasons.iter().map(|reason| reason.as_str().into()));
@@ -75,19 +73,33 @@ pub(crate) async fn held(
     store.fetch(LIST, store.sql(&sql, values), rows::held).await
 }
 
-pub(crate) async fn row(
-    store: &SeaOrm,
-    target: &str,
-    id: i64,
-) -> Result<Option<HeldRow>, StoreError> {
+pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, StoreError> {
     let sql = format!(
-        "SELECT {} FROM {} AS h WHERE h.id = ? AND h.target = ? AND {}",
+        "SELECT {} FROM {} AS h WHERE h.id = ? AND {}",
         columns(store),
         store.tables().held,
         store.service.sees("h.service")
     );
-    let statement = store.sql(&sql, vec![id.into(), target.into()]);
+    let statement = store.sql(&sql, vec![id.into()]);
     store.fetch_one(LIST, statement, rows::held).await
+}
+
+pub(crate) async fn first(
+    store: &SeaOrm,
+    target: &str,
+    key: &str,
+) -> Result<Option<(i64, HeldReason)>, StoreError> {
+    let sql = format!(
+        "SELECT id, reason FROM {} WHERE target = ? AND blocks_key = 1 AND ordering_key = {} ORDER BY seq LIMIT 1",
+        store.tables().held,
+        store.dialect().key("?")
+    );
+    let statement = store.sql(&sql, vec![target.into(), key.into()]);
+    store
+        .fetch_one(LIST, statement, |row| {
+            Ok((row.get("id")?, rows::reason(row)?))
+        })
+        .await
 }
 
 pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Duration>, StoreError> {

@@ -40,6 +40,7 @@ pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
         },
         blocks_key: row.get("blocks_key")?,
         id: row.get("id")?,
+        target: row.get("target")?,
         reason: reason(row)?,
         due_in: row.get("due_in")?,
         first_error: row.get("first_error")?,

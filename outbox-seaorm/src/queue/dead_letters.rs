@@ -1,7 +1,7 @@
 //! Stores and lists the dead letters of a service.
 
 use outbox_core::{
-    broker::{DeadLetter, DeadReason, Wanted},
+    broker::{DeadLetter, DeadReason, MessageQuery},
     error::{StoreError, StoreErrorKind},
     store::Backlog,
 };
@@ -133,10 +133,10 @@ pub(super) async fn list(
 /// Letters with this message or key.
 pub(super) async fn with(
     store: &SeaOrm,
-    wanted: &Wanted,
+    wanted: &MessageQuery,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
     let (condition, value): (_, Value) = match (wanted, wanted.header()) {
-        (Wanted::Id(id), _) => ("message_id = ?", (*id).into()),
+        (MessageQuery::Id(id), _) => ("message_id = ?", (*id).into()),
         (_, header) => {
             let (name, value) = header.unwrap_or_default();
             // What LIKE reads as a wildcard finds too much at most.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use outbox_core::{
-    broker::{FailureKind, Origin, PublishFailure, Publisher, Receipt, WireMessage},
+    broker::{FailureKind, PublishAck, PublishFailure, Publisher, StreamPosition, WireMessage},
     error::{StoreError, StoreErrorKind},
     store::Lease,
     subject,
@@ -43,7 +43,7 @@ const MESSAGES: usize = 500;
 /// The publishing side of a [`DatabaseBroker`](super::DatabaseBroker).
 #[derive(Debug)]
 pub struct DatabasePublisher {
-    messages: Batches<WireMessage, Result<Receipt, PublishFailure>>,
+    messages: Batches<WireMessage, Result<PublishAck, PublishFailure>>,
     #[cfg(feature = "testing")]
     store: SeaOrm,
 }
@@ -77,7 +77,7 @@ impl Publisher for DatabasePublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static {
+    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
         let messages = self.messages.clone();
         #[cfg(feature = "testing")]
         let disconnected = self.is_disconnected();
@@ -118,8 +118,8 @@ impl DatabasePublisher {
     }
 }
 
-fn receipt(sequence: i64) -> Receipt {
-    Receipt {
+fn receipt(sequence: i64) -> PublishAck {
+    PublishAck {
         stream: STREAM.into(),
         sequence: sequence.try_into().unwrap_or_default(),
         duplicate: false,
@@ -142,7 +142,7 @@ async fn publish(
     store: &SeaOrm,
     gate: &mut SourceGate,
     messages: Vec<WireMessage>,
-) -> Result<Vec<Result<Receipt, PublishFailure>>, StoreError> {
+) -> Result<Vec<Result<PublishAck, PublishFailure>>, StoreError> {
     gate.refresh(store).await?;
     let passing: Vec<_> = messages
         .iter()
@@ -249,7 +249,7 @@ async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, Store
 pub(crate) async fn add(
     store: &SeaOrm,
     queue: &str,
-    messages: &[(WireMessage, Origin)],
+    messages: &[(WireMessage, StreamPosition)],
     lease: &Lease,
     caught_up: bool,
 ) -> Result<(), StoreError> {
@@ -300,7 +300,7 @@ impl Copy<'_> {
     fn taken(&self, store: &SeaOrm) -> Taken {
         let stored = Stored {
             message: self.message.clone(),
-            origin: Origin {
+            origin: StreamPosition {
                 stream: self.stream.to_owned(),
                 sequence: self.number.try_into().unwrap_or_default(),
                 stored_at: self.stored_at,

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use outbox_core::{
     Headers,
-    broker::{Origin, WireMessage},
+    broker::{StreamPosition, WireMessage},
 };
 use sea_orm::DbErr;
 use uuid::Uuid;
@@ -93,7 +93,7 @@ pub(super) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
             headers: headers(&row.get::<String>("headers")?),
             payload: row.get("payload")?,
         },
-        origin: Origin {
+        origin: StreamPosition {
             stream: row.get("origin_stream")?,
             sequence: row.get("origin_seq")?,
             stored_at: row.get("stored_micros")?,

@@ -16,6 +16,7 @@
 //! All transactions lock in this order: lease, stream, queues by name, dead letter, messages, claims.
 
 mod backfill;
+mod blocked;
 mod claims;
 mod consumer_queue;
 mod consumers;
@@ -44,8 +45,9 @@ use std::time::Duration;
 
 use outbox_core::{
     broker::{
-        BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
-        DeadLetterBroker, FoundMessage, Owner, PublishingBroker, SubscribingBroker, Wanted,
+        BlockedMessage, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec,
+        DeadLetter, DeadLetterBroker, FoundMessage, MessageQuery, Owner, PublishingBroker,
+        SubscribingBroker,
     },
     error::StoreError,
     store::Store,
@@ -153,7 +155,23 @@ impl SubscribingBroker for DatabaseBroker {
         progress.map_err(broker_error)
     }
 
-    async fn find(&self, wanted: &Wanted) -> Result<Vec<FoundMessage>, BrokerError> {
+    async fn blocked(
+        &self,
+        consumer: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<BlockedMessage>, BrokerError> {
+        blocked::list(&self.store, consumer, limit)
+            .await
+            .map_err(broker_error)
+    }
+
+    async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
+        settle::redeliver(&self.store, receipt)
+            .await
+            .map_err(broker_error)
+    }
+
+    async fn find(&self, wanted: &MessageQuery) -> Result<Vec<FoundMessage>, BrokerError> {
         let found = search::find(&self.store, wanted).await;
         found.map_err(broker_error)
     }
@@ -222,7 +240,7 @@ impl DeadLetterBroker for DatabaseBroker {
 
     async fn dead_letters_with(
         &self,
-        wanted: &Wanted,
+        wanted: &MessageQuery,
     ) -> Result<Vec<(u64, DeadLetter)>, BrokerError> {
         let letters = dead_letters::with(&self.store, wanted).await;
         letters.map_err(broker_error)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{ConsumerProgress, Pending},
+    broker::{ConsumerBacklog, ConsumerProgress},
     error::StoreError,
     store::Backlog,
 };
@@ -20,7 +20,7 @@ const COUNT: &str = "count the messages of a queue";
 /// What a queue has. Claims are counted up to [`Backlog::COUNT_LIMIT`].
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    pub(super) pending: Pending,
+    pub(super) pending: ConsumerBacklog,
     redelivered: u64,
     /// Messages that wait for an earlier one of their key.
     pub(super) blocked: u64,
@@ -37,6 +37,7 @@ pub(super) struct Progress {
 pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
     let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
     let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
+    let by_key = store.dialect().by_primary_key();
     let own = format!("queue = ? AND seq >= {}", low_seq(store));
     let sql = format!(
         "SELECT {}, c.*, low_seq, {} AS low_due, {} AS read_at, \
@@ -52,7 +53,7 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
            COUNT(CASE WHEN deliveries = 0 THEN 1 END) AS undelivered, \
            COUNT(CASE WHEN state = 'active' AND deliveries > 0 THEN 1 END) AS unsettled, \
            COUNT(CASE WHEN state = 'active' AND deliveries > 1 THEN 1 END) AS redelivered \
-           FROM (SELECT seq, state, deliveries, due_at FROM {claims} WHERE {own} ORDER BY seq LIMIT {limit}) AS w\
+           FROM (SELECT seq, state, deliveries, due_at FROM {claims}{by_key} WHERE {own} ORDER BY seq LIMIT {limit}) AS w\
          ) AS c CROSS JOIN {} AS q WHERE q.name = ?",
         head::COLUMNS,
         store.micros("low_due_at"),
@@ -85,11 +86,11 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
         );
         let unread = (head.last_seq - head.delivered_seq).max(0).cast_unsigned();
         let progress = Progress {
-            pending: Pending {
-                waiting: unread + row.get::<u64>("undelivered")?,
-                unsettled: row.get("unsettled")?,
+            pending: ConsumerBacklog {
+                pending: unread + row.get::<u64>("undelivered")?,
+                ack_pending: row.get("unsettled")?,
                 blocked_keys: row.get("dead")?,
-                ..Pending::default()
+                ..ConsumerBacklog::default()
             },
             redelivered: row.get("redelivered")?,
             blocked: row.get("blocked")?,
@@ -133,7 +134,7 @@ async fn with_backfill(queue: &Queue, mut progress: Progress) -> Result<Progress
         |row| Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?)),
     );
     let (uncopied, age) = rest.await?.unwrap_or_default();
-    progress.pending.waiting += uncopied.unwrap_or(0);
+    progress.pending.pending += uncopied.unwrap_or(0);
     progress.pending.needs_backfill = true;
     progress.oldest = progress.oldest.max(age);
     progress.oldest_not_dead = progress.oldest_not_dead.max(age);
@@ -161,11 +162,13 @@ pub(super) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
             name: consumer,
             stream: "the database".to_owned(),
             subjects: head.subjects,
-            waiting: own.pending.waiting + replays.waiting,
-            unsettled: own.pending.unsettled + replays.unsettled,
+            pending: own.pending.pending + replays.pending,
+            ack_pending: own.pending.ack_pending + replays.ack_pending,
             redelivered: own.redelivered,
             oldest: own.oldest_not_dead,
+            blocked_keys: own.pending.blocked_keys,
             read: None,
+            window: None,
         });
     }
     Ok(consumers)

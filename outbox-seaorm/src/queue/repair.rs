@@ -31,7 +31,7 @@ async fn check(queue: &Queue, thorough: &mut Option<Instant>) -> Result<(), Stor
     }
     // A process without `.ordered()` settles messages and does not release the next ones.
     let has_no_cause =
-        queue.order.is_none() || progress.pending.unsettled + progress.pending.blocked_keys == 0;
+        queue.order.is_none() || progress.pending.ack_pending + progress.pending.blocked_keys == 0;
     if progress.blocked > 0 && (has_no_cause || thorough.is_none_or(|at| at.elapsed() > THOROUGHLY))
     {
         ordering::release_forgotten(queue).await?;

@@ -1,7 +1,7 @@
 //! Looking for messages by their ordering key.
 
 use outbox_core::{
-    broker::{FoundMessage, Wanted},
+    broker::{FoundMessage, MessageQuery},
     error::StoreError,
     wire,
 };
@@ -14,8 +14,11 @@ const FIND: &str = "look for messages with a key";
 const LATEST: usize = 10_000;
 
 /// A message by its id is found with the rest of its [trace](crate::admin).
-pub(super) async fn find(store: &SeaOrm, wanted: &Wanted) -> Result<Vec<FoundMessage>, StoreError> {
-    let Wanted::Key(key) = wanted else {
+pub(super) async fn find(
+    store: &SeaOrm,
+    wanted: &MessageQuery,
+) -> Result<Vec<FoundMessage>, StoreError> {
+    let MessageQuery::Key(key) = wanted else {
         return Ok(Vec::new());
     };
     let tables = store.tables();
@@ -61,6 +64,7 @@ pub(super) async fn find(store: &SeaOrm, wanted: &Wanted) -> Result<Vec<FoundMes
                 id: envelope.id,
                 source: envelope.source.clone(),
                 event_type: envelope.event_type.clone(),
+                key: envelope.key.clone(),
                 origin: stored.origin,
                 waits_for: consumer.into_iter().collect(),
             }),

@@ -13,11 +13,16 @@ use tokio::time::Instant;
 use super::{
     consumer_queue::Queue, error::broker_error, fetch::read, head, in_flight::InFlight, ordering,
 };
-use crate::db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction};
+use crate::{
+    SeaOrm,
+    db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
+};
 
 const SETTLE: &str = "delete settled messages";
 const BLOCK: &str = "let a dead message block its key";
 const POSTPONE: &str = "change when a message is delivered again";
+/// The beginning of a receipt. The queue's name and the message's number follow.
+const RECEIPT: &str = "queue ";
 /// Messages that are deleted with one commit, and the pause before the next commit. Handlers do not wait for the deletion.
 const MESSAGES: usize = 500;
 const PAUSE: Duration = Duration::from_millis(20);
@@ -255,7 +260,26 @@ impl DatabaseDelivery {
     }
 }
 
+/// Makes the message of a [receipt](DeliveryHandle::receipt) due. `false` if it is no receipt of this service's queues.
+pub(super) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, StoreError> {
+    let parts = receipt
+        .strip_prefix(RECEIPT)
+        .and_then(|rest| rest.rsplit_once(' '));
+    let own = parts.filter(|(name, _)| store.service.unqualify(name).is_some());
+    let Some((name, Ok(seq))) = own.map(|(name, seq)| (name, seq.parse())) else {
+        return Ok(false);
+    };
+    Queue::named(store, name)
+        .give_back(&[seq], Duration::ZERO)
+        .await?;
+    Ok(true)
+}
+
 impl DeliveryHandle for DatabaseDelivery {
+    fn receipt(&self) -> Option<String> {
+        Some(format!("{RECEIPT}{} {}", self.queue.name, self.seq))
+    }
+
     async fn ack(&self) -> Result<(), BrokerError> {
         #[cfg(feature = "testing")]
         if self

@@ -1,6 +1,6 @@
 //! A message that was read from the database.
 
-use outbox_core::broker::{Origin, WireMessage};
+use outbox_core::broker::{StreamPosition, WireMessage};
 
 use super::in_flight::InFlight;
 
@@ -8,7 +8,7 @@ use super::in_flight::InFlight;
 #[derive(Debug, Clone)]
 pub(super) struct Stored {
     pub(super) message: WireMessage,
-    pub(super) origin: Origin,
+    pub(super) origin: StreamPosition,
     /// Zero if it is no replay.
     pub(super) replays: u32,
 }

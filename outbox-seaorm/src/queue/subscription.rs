@@ -7,7 +7,7 @@ use std::{
 };
 
 use outbox_core::{
-    broker::{BrokerError, Delivered, Pending, Subscription, WireMessage},
+    broker::{BrokerError, ConsumerBacklog, Delivered, Subscription, WireMessage},
     error::StoreError,
 };
 use tokio::{
@@ -278,7 +278,9 @@ impl Subscription for DatabaseSubscription {
         self.deliver(self.ready.close())
     }
 
-    fn pending(&self) -> impl Future<Output = Result<Pending, BrokerError>> + Send + 'static {
+    fn pending(
+        &self,
+    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
         let queue = self.queue.clone();
         async move { Ok(progress::track(&queue).await.map_err(broker_error)?.pending) }
     }

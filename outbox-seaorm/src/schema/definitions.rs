@@ -101,7 +101,8 @@ fn installation<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         Definition::new(&tables.process, types.keyed_table, format!(
    "id {id} NOT NULL PRIMARY KEY,
     service {name} NOT NULL,
-    description {} NOT NULL,
+    description {0} NOT NULL,
+    status {0} NOT NULL,
     started_at {time} NOT NULL,
     heartbeat_at {time} NOT NULL,
     stopped_at {time},
@@ -153,7 +154,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         ))
         .index("due", "target, reason, due_at")
         .index("key", "target, blocks_key, ordering_key, seq")
-        .partial_index("dead", "target, reason, service, id", "reason = 'dead'"),
+        .partial_index("dead", "target, service, reason, id", "reason = 'dead'"),
         // The lowest sequences of a stream are its oldest.
         Definition::new(&tables.confirmed, types.table, format!(
    "id {serial},
@@ -182,7 +183,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 
 #[rustfmt::skip]
 fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
-    let Types { number, count, id, time, long_name, key, .. } = types;
+    let Types { number, count, id, time, long_name, state, key, .. } = types;
     vec![
         // The inbox is pruned through a B-tree of 22 bytes per row, which costs an INSERT about 5 µs (PostgreSQL 15).
         // BRIN would be smaller, but its ranges do not narrow when rows are deleted.
@@ -196,6 +197,7 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         ))
         .constraint("PRIMARY KEY (message_id, consumer)")
         .index("processed", "processed_at"),
+        // `message_id` is a hash of the message's source and id. The columns from `event_id` on are for operators.
         Definition::new(&tables.attempt, types.keyed_table, format!(
    "message_id {id} NOT NULL,
     consumer {long_name} NOT NULL,
@@ -213,7 +215,13 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     waiting_since {time},
     first_failed_at {time},
     last_failed_at {time},
-    changed_at {time} NOT NULL"
+    changed_at {time} NOT NULL,
+    event_id {id},
+    event_type TEXT,
+    ordering_key TEXT,
+    next_attempt_at {time},
+    receipt TEXT,
+    request {state}"
         ))
         .constraint("PRIMARY KEY (message_id, consumer)")
         .index("changed", "changed_at"),
@@ -333,55 +341,67 @@ fn queues<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 
 #[rustfmt::skip]
 fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
-    let Types { serial, number, count, id, time, name, long_name, state, payload, .. } = types;
+    let Types { serial, number, id, time, name, long_name, state, headers, payload, .. } = types;
     vec![
-        Definition::new(&tables.journal, types.table, format!(
+        // `request` finds the number of a new entry.
+        Definition::new(&tables.audit_log, types.table, format!(
    "id {serial},
+    request {id} NOT NULL UNIQUE,
     service {name},
     at {time} NOT NULL,
     operator {long_name} NOT NULL,
     action {name} NOT NULL,
     subject {long_name} NOT NULL,
-    reason TEXT NOT NULL"
+    reason TEXT NOT NULL,
+    state {state} NOT NULL,
+    result TEXT NOT NULL"
         ))
-        .index("subject", "action, subject, id")
         .index("at", "at"),
-        Definition::new(&tables.journal_letter, types.keyed_table, format!(
+        // With a `backup_kind`, `content` and `payload` are the copy of a discarded or edited message.
+        Definition::new(&tables.audit_message, types.table, format!(
    "entry {number} NOT NULL,
-    letter {name} NOT NULL,
+    ordinal {number} NOT NULL,
+    reference {long_name} NOT NULL,
     at {time} NOT NULL,
     message_id {id},
     attempt_id {id},
     consumer {long_name},
+    state {state} NOT NULL,
+    backup_kind {state},
+    content {headers},
     payload {payload}"
         ))
-        .constraint("PRIMARY KEY (entry, letter)")
-        .index("message", "message_id"),
+        .constraint("PRIMARY KEY (entry, ordinal)")
+        .index("message", "message_id")
+        .index("reference", "reference")
+        .partial_index("backup", "backup_kind, entry, ordinal", "backup_kind IS NOT NULL"),
         // All services share the pause of a relay, which has no `service`.
         Definition::new(&tables.pause, types.table, format!(
-   "part {long_name} NOT NULL PRIMARY KEY,
+   "component {long_name} NOT NULL PRIMARY KEY,
     service {name},
     entry {number} NOT NULL"
         )),
-        // `selection` is a hash of service, target, consumer and cause.
-        Definition::new(&tables.replay, types.keyed_table, format!(
-   "selection {id} NOT NULL PRIMARY KEY,
-    entry {number} NOT NULL,
-    target {name} NOT NULL,
-    consumer {long_name},
-    cause {long_name},
-    dead_until {time},
-    trial {count} NOT NULL,
-    per_second {count} NOT NULL,
-    found {number} NOT NULL,
+        Definition::new(&tables.replay, types.table, format!(
+   "entry {number} NOT NULL PRIMARY KEY,
+    broker {name} NOT NULL,
+    canary {number} NOT NULL,
+    canary_after {number} NOT NULL,
+    per_second {number} NOT NULL,
+    planned {number} NOT NULL,
     replayed {number} NOT NULL,
-    after_outbox {number} NOT NULL,
-    after_consumer {number} NOT NULL,
+    skipped {number} NOT NULL,
     state {state} NOT NULL,
     stop_reason TEXT,
     process {id},
     claimed_until {time} NOT NULL,
     changed_at {time} NOT NULL"
+        ))
+        .index("state", "state"),
+        Definition::new(&tables.expiry, types.table, format!(
+   "consumer {long_name} NOT NULL PRIMARY KEY,
+    checkpoint TEXT NOT NULL,
+    lost {number} NOT NULL,
+    lost_at {time}"
         )),
     ]
 }

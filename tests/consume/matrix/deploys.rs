@@ -1,6 +1,6 @@
 //! Releases add and remove handlers and consumers.
 
-use outbox::{AdminError, handlers};
+use outbox::{admin::AdminError, handlers};
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
@@ -64,7 +64,7 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     world.remove_consumer("mailer").await.unwrap();
     assert!(matches!(
         world.remove_consumer("mailer").await,
-        Err(AdminError::Refused(_))
+        Err(AdminError::UnknownName { .. })
     ));
     world.finish(new, [1, 5], &[]).await;
     let consumers = world.consumers().await;

@@ -6,4 +6,5 @@ mod crashes;
 mod deploys;
 mod effects;
 mod failures;
+mod operators;
 mod options;

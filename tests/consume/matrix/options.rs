@@ -7,9 +7,9 @@ use std::{
 };
 
 use outbox::{
-    Backoff, BoxError, Delivery, DeliveryError, HandledDelivery, InboxLayer, Rejection,
-    TransactionalDelivery,
-    middleware::{self, Next},
+    Backoff, BoxError, InboxLayer,
+    extract::Rejection,
+    middleware::{self, Delivery, DeliveryError, HandledDelivery, Next, TransactionalDelivery},
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use tower::{ServiceBuilder, util::MapErrLayer};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use async_nats::HeaderMap;
-use outbox::Part;
+use outbox::admin::Component;
 use sea_orm::{ConnectionTrait, DbBackend, TransactionTrait};
 use tokio::time::{Instant, sleep};
 
@@ -140,7 +140,7 @@ pub struct Storm<'a> {
     random: fastrand::Rng,
     nodes: Vec<Node>,
     /// What is paused, and when it is resumed.
-    paused: Vec<(Service, Part, Instant)>,
+    paused: Vec<(Service, Component, Instant)>,
     /// When the random faults end.
     calm: Instant,
     /// Kills the database's server and starts it again; the world's own server only.
@@ -266,12 +266,12 @@ impl<'a> Storm<'a> {
                 }
             }
             Fault::PauseConsumer => {
-                self.pause(service, Part::Consumer(consumer.to_owned()))
+                self.pause(service, Component::Consumer(consumer.to_owned()))
                     .await
             }
             Fault::PauseRelay => {
                 let target = world.bus_of(service).target().to_owned();
-                self.pause(service, Part::Relay(target)).await;
+                self.pause(service, Component::Relay(target)).await;
             }
             Fault::Replay => drop(operate(world, service, Action::Replay).await),
             Fault::DiscardAll => self.discard_all(service).await,
@@ -330,9 +330,17 @@ impl<'a> Storm<'a> {
         }
     }
 
-    async fn pause(&mut self, service: Service, part: Part) {
+    async fn pause(&mut self, service: Service, part: Component) {
         let bus = self.world.bus_of(service);
-        let pause = async || bus.pause(&part, "storm", "maintenance").await;
+        let pause = async || {
+            bus.admin()
+                .run(
+                    outbox::admin::Action::Pause(part.clone()),
+                    "storm",
+                    "maintenance",
+                )
+                .await
+        };
         eventually("the pause", PATIENCE, pause).await;
         // Processes notice a pause within five seconds.
         let time = Duration::from_secs(self.random.u64(4..15));
@@ -345,7 +353,11 @@ impl<'a> Storm<'a> {
         let due = self.paused.extract_if(.., |(.., due)| all || *due <= now);
         for (service, part, _) in due.collect::<Vec<_>>() {
             let bus = self.world.bus_of(service);
-            let resume = async || bus.resume(&part, "storm", "done").await;
+            let resume = async || {
+                bus.admin()
+                    .run(outbox::admin::Action::Resume(part.clone()), "storm", "done")
+                    .await
+            };
             eventually("the end of the pause", PATIENCE, resume).await;
         }
     }

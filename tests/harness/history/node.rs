@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
+use crate::sentences;
 use async_nats::jetstream::stream::Config;
 use outbox::{
-    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, Health, JetStream, RelayOptions, SeaOrm,
-    StreamSpec, handlers,
+    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, JetStream, RelayOptions, SeaOrm, StreamSpec,
+    handlers, health::Health,
 };
 use outbox_core::{
     failpoint,
@@ -190,7 +191,7 @@ async fn run<B: Broker>(
 async fn print_health(health: Health) {
     let mut last = None;
     loop {
-        let problems = health.report().problems.join("; ").replace('\n', " ");
+        let problems = sentences(&health.report()).join("; ").replace('\n', " ");
         if last.as_ref() != Some(&problems) {
             println!("{HEALTH} {problems}");
         }
@@ -368,7 +369,7 @@ async fn operate(
             max_bytes: usize::MAX,
             ..HeldFilter::default()
         };
-        let waits = bus.store().held(bus.target(), &failing).await;
+        let waits = bus.store().held(&failing).await;
         let is_report = |row: &HeldRow| row.row.key.as_deref() == Some(shop::SHELF);
         if let Some(nats) = nats
             && waits.is_ok_and(|rows| rows.iter().any(is_report))

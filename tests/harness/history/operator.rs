@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use outbox::{Broker, Bus, DeadLetterFilter, DeadLetterSummary};
+use crate::Operate;
+use outbox::{
+    Broker, Bus,
+    admin::{DeadLetterSummary, MessageFilter, Selection},
+};
 use outbox_core::BoxError;
-use sea_orm::{ConnectionTrait, DatabaseConnection, Statement};
+use sea_orm::DatabaseConnection;
 use uuid::Uuid;
 
 use super::{
@@ -57,11 +61,12 @@ impl<B: Broker> Operator<'_, B> {
     /// Lists the dead letters, acts, and returns the planned ones. Each other dead letter is recorded as a violation
     /// first, so that no replay hides it.
     pub(super) async fn act(&self, action: Action) -> Result<BTreeSet<Rejected>, BoxError> {
-        let letters = self.bus.dead_letters(self.broker.clone());
-        let (all, mut dead) = (DeadLetterFilter::default(), Vec::new());
-        letters
-            .each(&all, |letter| dead.push(letter.clone()))
-            .await?;
+        let admin = self.bus.admin().broker(self.broker.clone());
+        let all = MessageFilter {
+            limit: u32::MAX,
+            ..MessageFilter::default()
+        };
+        let dead = admin.dead_letters(&all).await?;
         let mut planned = BTreeSet::new();
         for letter in &dead {
             match Rejected::of(letter) {
@@ -76,13 +81,13 @@ impl<B: Broker> Operator<'_, B> {
                     self.mend(rejected).await?;
                 }
                 for letter in dead {
-                    letters.replay(letter.id).await?;
+                    admin.replay(letter.id).await?;
                 }
             }
             Action::DiscardAll => {
-                letters.discard_all(&all, "storm", "obsolete").await?;
-                // The journal also has the letters that were stored after the listing.
-                planned.extend(self.journaled().await?);
+                // Dead letters that were stored after the listing stay.
+                let listed = Selection::Ids(dead.iter().map(|letter| letter.id.into()).collect());
+                admin.discard(listed).await?;
                 for rejected in &planned {
                     self.discarded(rejected).await?;
                 }
@@ -99,26 +104,6 @@ impl<B: Broker> Operator<'_, B> {
     /// The handlers of this service accept the order from now on.
     async fn mend(&self, rejected: &Rejected) -> Result<(), BoxError> {
         Ok(insert_for(self.db, "mended", self.service.name(), rejected.number).await?)
-    }
-
-    /// The letters of the latest entry in the journal.
-    async fn journaled(&self) -> Result<Vec<Rejected>, BoxError> {
-        let entry = self.bus.journal(None, 1).await?;
-        let entry = entry.first().ok_or("the journal is empty")?.id;
-        let sql =
-            format!("SELECT consumer, message_id FROM outbox_journal_letter WHERE entry = {entry}");
-        let statement = Statement::from_string(self.db.get_database_backend(), sql);
-        let mut planned = Vec::new();
-        for row in self.db.query_all_raw(statement).await? {
-            let consumer: Option<String> = row.try_get("", "consumer")?;
-            let consumer = consumer.unwrap_or_default();
-            let id: Uuid = row.try_get("", "message_id")?;
-            match Rejected::new(consumer.rsplit('.').next().unwrap_or_default(), id) {
-                Some(rejected) => planned.push(rejected),
-                None => self.healthy(&format!("{id} of `{consumer}`")).await?,
-            }
-        }
-        Ok(planned)
     }
 
     /// Records that the message must never have an effect, unless a copy has had one before the discard.

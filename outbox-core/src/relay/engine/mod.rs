@@ -42,7 +42,7 @@ use super::{
     status::SharedStatus,
 };
 use crate::{
-    broker::{FailureKind, PublishFailure, Publisher, Receipt, WireMessage},
+    broker::{FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
     bus::Signal,
     store::{Lease, RelayStore},
     telemetry::{self, OutageLog},
@@ -90,7 +90,7 @@ pub(super) enum Mode {
     Once,
 }
 
-type Answer = (i64, Result<Receipt, PublishFailure>);
+type Answer = (i64, Result<PublishAck, PublishFailure>);
 
 /// Which statements are under way.
 #[derive(Debug, Default)]
@@ -329,9 +329,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
     fn broker_down(&mut self, now: Instant, failure: Option<&PublishFailure>) {
         if self.broker_down_since.is_none() {
             self.broker_down_since = Some(now);
-            self.parts
-                .status
-                .update(|status| status.broker_connected = false);
+            self.parts.status.update(|status| {
+                status.broker_connected = false;
+                status.broker_error = failure.map(|it| crate::telemetry::Chain(it).to_string());
+            });
             let unknown =
                 PublishFailure::new(FailureKind::Disconnected, "the broker is not connected");
             self.broker_outage
@@ -371,7 +372,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
     }
 
-    fn answered(&mut self, seq: i64, answer: Result<Receipt, PublishFailure>, now: Instant) {
+    fn answered(&mut self, seq: i64, answer: Result<PublishAck, PublishFailure>, now: Instant) {
         match answer {
             Ok(receipt) => {
                 self.allowed = self.allowed.saturating_add(1);
@@ -404,9 +405,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         let published = tally.published - self.reported.published;
         if published > 0 {
             telemetry::published(&self.lease.target, published);
-            self.parts
-                .status
-                .update(|status| status.last_published = Some(std::time::Instant::now()));
+            self.parts.status.update(|status| {
+                status.last_published = Some(std::time::Instant::now());
+                status.broker_error = None;
+            });
         }
         if tally.failed > self.reported.failed {
             telemetry::publish_failed(&self.lease.target, tally.failed - self.reported.failed);

@@ -17,7 +17,8 @@ use super::super::{
 use crate::{
     Bus, Relay,
     broker::{
-        BrokerError, FailureKind, PublishFailure, Publisher, PublishingBroker, Receipt, WireMessage,
+        BrokerError, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker,
+        WireMessage,
     },
     bus::Signal,
     error::{StoreError, StoreErrorKind},
@@ -51,6 +52,7 @@ fn held(id: i64, r: OutboxRow, reason: HeldReason) -> HeldRow {
     HeldRow {
         id,
         row: r,
+        target: String::new(),
         blocks_key: true,
         reason,
         attempts: 0,
@@ -64,8 +66,8 @@ fn held(id: i64, r: OutboxRow, reason: HeldReason) -> HeldRow {
 fn unavailable() -> PublishFailure {
     PublishFailure::new(FailureKind::Unavailable, "full")
 }
-fn receipt(s: &str) -> Receipt {
-    Receipt {
+fn receipt(s: &str) -> PublishAck {
+    PublishAck {
         stream: Arc::from(s),
         sequence: 1,
         duplicate: false,
@@ -392,7 +394,7 @@ impl Publisher for Pub {
     fn publish(
         &self,
         m: WireMessage,
-    ) -> impl Future<Output = Result<Receipt, PublishFailure>> + Send + 'static {
+    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
         let (open, delay) = (self.open.clone(), self.delay);
         let confirmed = Arc::clone(&self.confirmed);
         self.sent.lock().unwrap().extend(m.id);

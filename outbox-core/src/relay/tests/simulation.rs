@@ -22,7 +22,7 @@ use super::super::{
     skip::{Began, Past},
 };
 use crate::{
-    broker::{FailureKind, PublishFailure, Receipt},
+    broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
     store::{HeldFrom, HeldHead, HeldReason, OutboxRow, SeqRuns, Settled, WatermarkProbe},
 };
@@ -302,7 +302,7 @@ impl World {
             }
         } else {
             self.publish(&row);
-            let receipt = Receipt {
+            let receipt = PublishAck {
                 stream: Arc::from("S"),
                 sequence: 1,
                 duplicate: false,

@@ -90,6 +90,11 @@ pub(crate) trait Dialect: Sync {
     /// rows, since drivers keep a prepared statement for each text.
     fn rows(&self, columns: &[Items]) -> (String, Vec<Value>);
 
+    /// What follows a table that is to be read by a range of its primary key.
+    fn by_primary_key(&self) -> &'static str {
+        ""
+    }
+
     /// Joins such rows with a table: first the rows, then the table by its primary key.
     fn join(&self) -> &'static str;
 

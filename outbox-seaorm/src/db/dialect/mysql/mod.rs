@@ -96,6 +96,11 @@ impl Dialect for MySql {
         schema.map_or_else(|| "DATABASE()".to_owned(), |schema| format!("'{schema}'"))
     }
 
+    /// MySQL scans a table whose statistics say that it is empty, with all of its deleted rows.
+    fn by_primary_key(&self) -> &'static str {
+        " FORCE INDEX (PRIMARY)"
+    }
+
     fn integer(&self) -> &'static str {
         "SIGNED"
     }

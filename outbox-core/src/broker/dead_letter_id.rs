@@ -1,0 +1,78 @@
+//! The id of a dead letter.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use super::dead_letters::FIRST_OF_ORDERED;
+
+/// The id of a dead letter. As text it is `outbox:17`, `consumer:42` or `ordered:3`.
+///
+/// ```
+/// use outbox_core::broker::DeadLetterId;
+///
+/// let id: DeadLetterId = "consumer:42".parse().unwrap();
+/// assert_eq!(id, DeadLetterId::Consumer(42));
+/// assert_eq!(id.to_string(), "consumer:42");
+/// let id: DeadLetterId = "ordered:3".parse().unwrap();
+/// assert_eq!(id.to_string(), "ordered:3");
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+#[non_exhaustive]
+pub enum DeadLetterId {
+    /// An event that could not be published, or another held event: its id in the held table.
+    Outbox(i64),
+    /// A message that a consumer could not handle: its number among the dead letters.
+    Consumer(u64),
+}
+
+impl fmt::Display for DeadLetterId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Outbox(id) => write!(f, "outbox:{id}"),
+            Self::Consumer(number @ FIRST_OF_ORDERED..) => {
+                write!(f, "ordered:{}", number - FIRST_OF_ORDERED)
+            }
+            Self::Consumer(number) => write!(f, "consumer:{number}"),
+        }
+    }
+}
+
+/// The text is not the id of a dead letter.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not the id of a dead letter; ids look like `outbox:17` or `consumer:42`")]
+pub struct InvalidDeadLetterId(String);
+
+impl FromStr for DeadLetterId {
+    type Err = InvalidDeadLetterId;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = match text.split_once(':') {
+            Some(("outbox", id)) => id.parse().ok().map(Self::Outbox),
+            Some(("consumer", number)) => number.parse().ok().map(Self::Consumer),
+            Some(("ordered", number)) => {
+                let number: Option<u64> = number.parse().ok();
+                number
+                    .and_then(|number| number.checked_add(FIRST_OF_ORDERED))
+                    .map(Self::Consumer)
+            }
+            _ => None,
+        };
+        parsed.ok_or_else(|| InvalidDeadLetterId(text.chars().take(60).collect()))
+    }
+}
+
+impl From<DeadLetterId> for String {
+    fn from(id: DeadLetterId) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for DeadLetterId {
+    type Error = InvalidDeadLetterId;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}

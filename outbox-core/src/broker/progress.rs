@@ -1,0 +1,76 @@
+//! The progress of a consumer, as the broker knows it.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+use super::message::WireMessage;
+use crate::serde_time;
+
+/// How far a consumer is, in all of its processes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct ConsumerProgress {
+    /// The consumer's name.
+    pub name: String,
+    /// The stream that it reads.
+    pub stream: String,
+    /// The subjects of the events that it handles.
+    pub subjects: Vec<String>,
+    /// Messages that are not delivered yet.
+    pub pending: u64,
+    /// Messages that are delivered and not acknowledged: they run, or wait for a retry.
+    pub ack_pending: u64,
+    /// Of these, the messages that were delivered more than once.
+    pub redelivered: u64,
+    /// Ordering keys that a dead letter blocks.
+    pub blocked_keys: u64,
+    /// The age of the oldest message that is not acknowledged. `None` if there is none.
+    #[serde(with = "serde_time")]
+    pub oldest: Option<Duration>,
+    /// Whether a process asks for messages. `None` if that is not known.
+    pub read: Option<bool>,
+    /// `None` if the broker keeps each message until the consumer has acknowledged it.
+    #[serde(skip)]
+    pub window: Option<StreamWindow>,
+}
+
+/// A consumer's backlog in a stream that deletes old messages. Replayed dead letters do not count.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct StreamWindow {
+    /// Changes when the counts of two windows cannot be compared: the consumer was created again, or has other subjects.
+    pub generation: String,
+    /// After this time the stream deletes a message. `None` if it has no age limit.
+    #[serde(skip)]
+    pub max_age: Option<Duration>,
+    /// The age of the oldest message that is not acknowledged.
+    #[serde(skip)]
+    pub oldest: Option<Duration>,
+    /// The sequence of the stream's first message.
+    pub first_sequence: u64,
+    /// The last sequence that the stream has given.
+    pub last_sequence: u64,
+    /// All deliveries to the consumer, including redeliveries.
+    pub deliveries: u64,
+    /// Messages that are not delivered yet.
+    pub pending: u64,
+    /// Messages that are delivered and not acknowledged.
+    pub ack_pending: u64,
+}
+
+/// A message of an ordered consumer that waits for an earlier message of its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct BlockedMessage {
+    /// Its consumer.
+    pub consumer: String,
+    /// The message, without its payload.
+    pub message: WireMessage,
+    /// When the stream stored it.
+    pub stored_at: SystemTime,
+    /// The first message of its key, without its payload.
+    pub first: WireMessage,
+    /// The number of that message's dead letter, if it is dead.
+    pub dead_letter: Option<u64>,
+}

@@ -1,0 +1,68 @@
+//! The handler calls of a consumer that run in this process. They are kept in memory, so a quick call costs no write.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
+
+use parking_lot::Mutex;
+
+use crate::{handler::Message, store::RunningMessage, telemetry::one_line};
+
+/// Operators see a call after this time.
+const LONG: Duration = Duration::from_secs(5);
+const MOST_LISTED: usize = 50;
+
+#[derive(Debug, Default)]
+pub(super) struct RunningCalls(Mutex<Calls>);
+
+#[derive(Debug, Default)]
+struct Calls {
+    next: u64,
+    /// In the order of their starts.
+    calls: BTreeMap<u64, (Message, SystemTime, Duration)>,
+}
+
+impl RunningCalls {
+    /// Records a call until the result is dropped.
+    pub(super) fn enter(&self, message: &Message, timeout: Duration) -> RunningCall<'_> {
+        let call = (message.clone(), SystemTime::now(), timeout);
+        let mut running = self.0.lock();
+        running.next += 1;
+        let number = running.next;
+        running.calls.insert(number, call);
+        RunningCall { all: self, number }
+    }
+
+    /// The calls that have been running for long, the oldest first.
+    pub(super) fn long(&self, consumer: &str) -> Vec<RunningMessage> {
+        let running = self.0.lock();
+        let calls = running.calls.values().take(MOST_LISTED);
+        let long = calls.take_while(|(_, since, _)| since.elapsed().is_ok_and(|time| time > LONG));
+        long.map(|(message, since, timeout)| RunningMessage {
+            consumer: consumer.to_owned(),
+            message_id: message.envelope.id,
+            event_type: one_line(&message.envelope.event_type, 200),
+            key: message
+                .envelope
+                .key
+                .as_deref()
+                .map(|key| one_line(key, 200)),
+            attempt: message.attempt,
+            since: *since,
+            timeout: *timeout,
+        })
+        .collect()
+    }
+}
+
+pub(super) struct RunningCall<'a> {
+    all: &'a RunningCalls,
+    number: u64,
+}
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        self.all.0.lock().calls.remove(&self.number);
+    }
+}

@@ -1,0 +1,83 @@
+//! The state that a runtime reports with each heartbeat.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Deserializer, Serialize};
+use uuid::Uuid;
+
+use crate::{problem::Problem, serde_time};
+
+/// The state of a runtime at its last heartbeat. A change of its problems or running messages causes a heartbeat within
+/// five seconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ProcessStatus {
+    /// The problems of its health report.
+    #[serde(deserialize_with = "known_problems")]
+    pub problems: Vec<Problem>,
+    /// The messages whose handlers have been running for more than five seconds: the oldest 50 per consumer.
+    pub running: Vec<RunningMessage>,
+    /// The minutes of the last hour that had a backlog or a failure.
+    pub samples: Vec<Sample>,
+}
+
+/// A message whose handler runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunningMessage {
+    /// Its consumer.
+    pub consumer: String,
+    /// Its id. Of a batch, that of the first message.
+    pub message_id: Uuid,
+    /// The event's stable name.
+    pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// When the attempt began, by the process's clock.
+    #[serde(with = "serde_time")]
+    pub since: SystemTime,
+    /// The time-out of the attempt.
+    #[serde(with = "serde_time")]
+    pub timeout: Duration,
+}
+
+/// One minute of a consumer or of the outbox, as one process has seen it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Sample {
+    /// The consumer. `None` for the outbox.
+    pub consumer: Option<String>,
+    /// Minutes since 1970, by the process's clock.
+    pub minute: u64,
+    /// The largest backlog.
+    pub pending: u64,
+    /// Failed attempts.
+    pub failed: u64,
+    /// Messages that became dead letters.
+    pub dead: u64,
+}
+
+impl Sample {
+    pub(crate) fn current_minute() -> u64 {
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_secs()
+            / 60
+    }
+}
+
+/// A newer build can report a problem that this one does not know. That must not hide it, or the others.
+fn known_problems<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Problem>, D::Error> {
+    let read = |json: serde_json::Value| {
+        Problem::deserialize(&json).unwrap_or_else(|_| Problem::Unknown {
+            what: "a problem that a newer version of outbox reports".to_owned(),
+            error: json.to_string(),
+        })
+    };
+    Ok(Vec::deserialize(from)?.into_iter().map(read).collect())
+}

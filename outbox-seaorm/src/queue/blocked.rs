@@ -1,0 +1,58 @@
+//! Lists the messages that wait for an earlier message of their key.
+
+use outbox_core::{
+    broker::{BlockedMessage, WireMessage},
+    error::StoreError,
+};
+use sea_orm::Value;
+
+use super::message::headers;
+use crate::SeaOrm;
+
+const LIST: &str = "list blocked messages";
+
+pub(super) async fn list(
+    store: &SeaOrm,
+    consumer: Option<&str>,
+    limit: u32,
+) -> Result<Vec<BlockedMessage>, StoreError> {
+    let tables = store.tables();
+    let (claims, messages) = (&tables.queue_claim, &tables.queue_message);
+    let mut values: Vec<Value> = consumer.map(Value::from).into_iter().collect();
+    values.push(i64::from(limit).into());
+    let sql = format!(
+        "SELECT b.consumer, m.subject, m.headers, {} AS stored_micros, f.subject AS first_subject, f.headers AS first_headers, \
+         d.number FROM (\
+           SELECT q.consumer, c.queue, c.seq, \
+             (SELECT MIN(o.seq) FROM {claims} AS o WHERE o.chain = c.chain AND o.queue = c.queue) AS first_seq \
+           FROM {} AS q JOIN {claims} AS c ON c.queue = q.name AND c.seq >= q.low_seq \
+           WHERE {}{} AND c.state = 'blocked' ORDER BY c.queue, c.seq LIMIT ?\
+         ) AS b JOIN {messages} AS m ON m.queue = b.queue AND m.seq = b.seq \
+         JOIN {messages} AS f ON f.queue = b.queue AND f.seq = b.first_seq \
+         LEFT JOIN {} AS d ON d.consumer = b.queue AND d.origin_seq = f.origin_seq AND d.blocking_seq = b.first_seq \
+         ORDER BY b.queue, b.seq",
+        store.micros("m.stored_at"),
+        tables.queue,
+        store.service.owns("q.service"),
+        consumer.map_or("", |_| " AND q.consumer = ?"),
+        tables.dead_letter,
+    );
+    store
+        .fetch(LIST, store.sql(&sql, values), |row| {
+            let message = |subject, lines| {
+                Ok::<_, sea_orm::DbErr>(WireMessage {
+                    subject: row.get(subject)?,
+                    headers: headers(&row.get::<String>(lines)?),
+                    ..WireMessage::default()
+                })
+            };
+            Ok(BlockedMessage {
+                consumer: row.get("consumer")?,
+                message: message("subject", "headers")?,
+                stored_at: row.get("stored_micros")?,
+                first: message("first_subject", "first_headers")?,
+                dead_letter: row.get("number")?,
+            })
+        })
+        .await
+}

@@ -1,0 +1,41 @@
+//! Administration: what waits, what fails and why, and the actions that operators can take. The command and the dashboard
+//! use this API.
+//!
+//! Each change takes one path. [`Admin::plan`] finds exactly the messages that an [`Action`] concerns, and changes nothing.
+//! [`Admin::apply`] changes these messages and no others, and records the result in the audit log.
+//!
+//! ```
+//! use outbox::{Bus, admin::{Action, AdminError, MessageFilter}};
+//!
+//! async fn discard_test_orders(bus: &Bus) -> Result<(), AdminError> {
+//!     let admin = bus.admin(); // with NATS: bus.admin().broker(jetstream.clone())
+//!     let filter = MessageFilter { text: Some("test order".to_owned()), ..Default::default() };
+//!     let plan = admin.plan(Action::Discard(filter.into())).await?;
+//!     println!("{}?", plan.question()); // Discard 2 dead letters?
+//!     let outcome = admin.apply(&plan, "ann", "left over from a load test").await?;
+//!     println!("{}", outcome.summary); // 2 dead letters discarded
+//!     Ok(())
+//! }
+//! ```
+
+pub use outbox_core::{
+    admin::{
+        Action, Activity, AdminError, Advice, Blocker, ConsumerOverview, DeadLetterCause,
+        DeadLetterSummary, DiscardedMessage, EntryKind, HistoryEntry, InvalidMessageRef,
+        KeyedMessage, MessageContent, MessageFilter, MessageHistory, MessageRef, MessageState,
+        Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, ReplayOptions,
+        ReplayOutcome, ReplayedMessage, Selection, Step, TargetOverview, View,
+    },
+    broker::{ConsumerProgress, DeadLetterId, InvalidDeadLetterId, ServerInfo},
+    store::{
+        AuditEntry, AuditState, Backlog, Component, ConsumerDescription, HandlerDescription,
+        HeldReason, Leader, Process, ProcessDescription, ProcessStatus, Replay, ReplayState,
+        Sample, TargetDescription,
+    },
+};
+
+use crate::{SeaOrm, broker::DatabaseBroker};
+
+/// Shows and changes the messages of one service. Created with [`Bus::admin`](outbox_core::Bus::admin).
+/// [`outbox_core::admin::Admin`] lists the methods.
+pub type Admin<B = DatabaseBroker> = outbox_core::admin::Admin<SeaOrm, B>;

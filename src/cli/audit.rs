@@ -1,0 +1,56 @@
+//! `outbox audit`.
+
+use outbox_core::{Broker, store::AuditState};
+use serde_json::json;
+
+use super::{
+    error::Error,
+    output::{
+        format,
+        text::{bad, plain, warning},
+    },
+    selection::Limit,
+    session::{Session, operator},
+};
+
+pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> Result<(), Error> {
+    let entries = session.admin.audit_log(None, limit.to_read()).await?;
+    limit.show(&entries, "entries in the audit log", |entries| {
+        let header = [
+            "ENTRY", "TIME", "OPERATOR", "ACTION", "SUBJECT", "REASON", "RESULT",
+        ];
+        session.out.list(entries, header, |entry| {
+            [
+                plain(entry.id),
+                plain(format::time(entry.at)),
+                plain(&entry.operator),
+                plain(&entry.action),
+                plain(&entry.subject),
+                plain(&entry.reason),
+                match entry.state {
+                    AuditState::Started => warning("running, or interrupted"),
+                    AuditState::Done => plain(&entry.result),
+                    AuditState::Failed => bad("failed") + plain(format!(": {}", entry.result)),
+                },
+            ]
+        });
+    });
+    Ok(())
+}
+
+pub(crate) async fn original(session: &Session<'_, impl Broker>, entry: i64) -> Result<(), Error> {
+    let payload = session
+        .admin
+        .original(entry, &operator())
+        .await?
+        .ok_or_else(|| {
+            Error::not_found(format!(
+                "entry {entry} of the audit log is no edit, or its message was erased"
+            ))
+        })?;
+    session
+        .out
+        .json(&json!({ "entry": entry, "payload": String::from_utf8_lossy(&payload) }));
+    session.out.raw(&payload);
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! The one path of every change: plan, show the plan, ask, apply, report.
+
+use clap::Args;
+use outbox_core::{
+    Broker,
+    admin::{Action, Outcome, Plan},
+};
+use serde::Serialize;
+
+use super::{
+    dead,
+    error::Error,
+    output::{
+        Output, confirm, format,
+        progress::Progress,
+        text::{bold, dim, optional, plain, warning},
+    },
+    session::{Session, operator},
+};
+
+/// How many messages are listed before a question. A dry run lists all.
+const LISTED: usize = 20;
+
+#[derive(Debug, Args)]
+pub(crate) struct ChangeOptions {
+    /// The reason, for the audit log
+    #[arg(long, default_value = "", hide_default_value = true)]
+    reason: String,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct DryRun<'a> {
+    question: String,
+    #[serde(flatten)]
+    plan: &'a Plan,
+}
+
+/// Returns `None` for a dry run.
+pub(crate) async fn run(
+    session: &Session<'_, impl Broker>,
+    action: Action,
+    options: &ChangeOptions,
+) -> Result<Option<Outcome>, Error> {
+    let Session { admin, out, .. } = session;
+    let plan = admin.plan(action).await?;
+    let question = plan.question();
+    if options.dry_run {
+        show(&plan, usize::MAX, out);
+        out.line(bold(&question) + plain(": a dry run, nothing was changed"));
+        out.json(&DryRun {
+            question,
+            plan: &plan,
+        });
+        return check_found(session, &plan).map(|()| None);
+    }
+    show(&plan, LISTED, &Output::stderr());
+    if plan.needs_confirmation() && !options.yes && !confirm(&format!("{question}?"))? {
+        let message = format!("nothing was changed. {question}? Confirm with `--yes`");
+        return Err(Error::new("not-confirmed", message));
+    }
+    let mut progress = Progress::new(0, plan.messages().len() as u64);
+    let report = |done| progress.update(done as u64);
+    let outcome = admin
+        .apply_with_progress(&plan, &operator(), &options.reason, report)
+        .await?;
+    out.json(&outcome);
+    out.line(outcome.summary.as_str());
+    check_found(session, &plan)?;
+    if outcome.changed.is_empty() && !outcome.skipped.is_empty() {
+        return Err(Error::not_found(
+            "nothing was changed: the messages have changed their state meanwhile",
+        ));
+    }
+    Ok(Some(outcome))
+}
+
+fn show(plan: &Plan, most: usize, out: &Output) {
+    let messages = plan.messages();
+    let rows = messages.iter().take(most).map(|message| {
+        [
+            plain(&message.id),
+            optional(message.consumer.as_ref()),
+            optional(message.event_type.as_ref()),
+            optional(message.key.as_ref()),
+        ]
+    });
+    out.table(["ID", "CONSUMER", "TYPE", "KEY"], rows);
+    if messages.len() > most {
+        let more = format::count((messages.len() - most) as u64, "more message");
+        out.line(dim(format!("and {more}: `--dry-run` lists all")));
+    }
+    dead::show_causes(plan.causes(), out);
+    for text in plan.warnings() {
+        out.line(warning("warning") + plain(format!(": {text}")));
+    }
+}
+
+fn check_found(session: &Session<'_, impl Broker>, plan: &Plan) -> Result<(), Error> {
+    let Some(first) = plan.missing().first() else {
+        return Ok(());
+    };
+    let ids = format::names(plan.missing().iter().map(ToString::to_string));
+    let message = format!(
+        "`{}` does not apply to {ids}: not found, or in another state",
+        plan.action().name()
+    );
+    Err(Error::not_found(message).suggest(format!("{} trace {first}", session.program)))
+}

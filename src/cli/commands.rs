@@ -1,0 +1,50 @@
+//! The commands as a part of another program.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use outbox_core::Broker;
+
+use super::{
+    arguments::Command,
+    dispatch::dispatch,
+    exit::finish,
+    output::Output,
+    session::{Connections, Session},
+};
+use crate::admin::Admin;
+
+/// The operator's commands, for a subcommand of your program. The [module](super) has an example.
+#[derive(Debug, Args)]
+#[command(
+    about = "Show which messages wait or fail, and repair them",
+    long_about = None,
+    after_help = "Set OUTBOX_OPERATOR to your name for the audit log.\n\n\
+        Exit codes: 0 done, 1 failed or unknown, 2 wrong usage, 3 `check` has found a problem"
+)]
+pub struct Commands {
+    /// Print JSON, one object per line
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+impl Commands {
+    /// Runs the command, prints its result or its error, and returns the exit code for `main`.
+    ///
+    /// `program` is what an operator types before a command, such as `shop outbox`. Suggested commands begin with it.
+    ///
+    /// This method blocks its thread while it reads the standard input or writes the output.
+    pub async fn run<B: Broker>(self, program: &str, admin: Admin<B>) -> ExitCode {
+        let out = &Output::new(self.json);
+        let session = Session {
+            admin,
+            out,
+            program,
+            connections: Connections::default(),
+        };
+        let result = dispatch(session, &self.command).await;
+        finish(result, matches!(self.command, Command::Check), out)
+    }
+}

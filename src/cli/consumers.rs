@@ -1,0 +1,150 @@
+//! `outbox consumers`.
+
+use outbox_core::{
+    Broker, Problem,
+    admin::{ConsumerOverview, MessageFilter, MessageState, Overview},
+    store::Component,
+};
+use serde_json::{Value, json};
+
+use super::{
+    error::Error,
+    messages,
+    output::{
+        Output, format, note,
+        text::{Text, bad, good, optional, plain, warning},
+    },
+    problems,
+    session::Session,
+};
+
+const LATEST_FAILURES: u32 = 5;
+
+pub(crate) async fn list(session: &Session<'_, impl Broker>) -> Result<(), Error> {
+    let overview = session.overview().await;
+    for consumer in &overview.consumers {
+        session
+            .out
+            .json(&to_json(&overview, consumer, session.program));
+    }
+    show_table(&overview, session.out);
+    problems::check_known(&overview.problems)?;
+    if overview.consumers.is_empty() {
+        note("no consumers");
+    }
+    Ok(())
+}
+
+pub(crate) async fn show(session: &Session<'_, impl Broker>, name: &str) -> Result<(), Error> {
+    let filter = MessageFilter {
+        consumer: Some(name.to_owned()),
+        limit: LATEST_FAILURES,
+        ..MessageFilter::default()
+    };
+    // This refuses an unknown name, with a suggestion.
+    let retrying = session
+        .admin
+        .messages(MessageState::Retrying, &filter)
+        .await?;
+    let (overview, out) = (session.overview().await, session.out);
+    let Some(consumer) = overview.consumer(name) else {
+        problems::check_known(&overview.problems)?;
+        return Err(Error::not_found(format!(
+            "consumer `{name}` was removed, and has only dead letters"
+        )));
+    };
+    out.json(&to_json(&overview, consumer, session.program));
+    out.table(HEADER, [row(&overview, consumer)]);
+    if let Some(description) = &consumer.description {
+        out.line("");
+        out.fields([
+            (
+                "stream",
+                optional(consumer.progress.as_ref().map(|it| &it.stream)),
+            ),
+            ("subjects", plain(description.subjects.join(", "))),
+            (
+                "ordered",
+                plain(if description.ordered { "yes" } else { "no" }),
+            ),
+            ("concurrency", plain(description.concurrency)),
+            ("ack wait", plain(format::duration(description.ack_wait))),
+        ]);
+        out.line("");
+        let handlers = description.handlers.iter();
+        out.table(
+            ["HANDLER", "MAX ATTEMPTS", "TIME-OUT"],
+            handlers.map(|it| {
+                [
+                    plain(&it.event_type),
+                    plain(it.max_attempts),
+                    plain(format::duration(it.timeout)),
+                ]
+            }),
+        );
+    }
+    if !retrying.is_empty() {
+        out.line("");
+        messages::show_table(MessageState::Retrying, &retrying, out);
+    }
+    for problem in problems_of(&overview, consumer) {
+        out.line("");
+        problems::show(session, &problem);
+    }
+    problems::check_known(&overview.problems)
+}
+
+const HEADER: [&str; 7] = [
+    "CONSUMER",
+    "STATE",
+    "PENDING",
+    "ACK PENDING",
+    "RETRYING",
+    "OLDEST",
+    "PROCESSES",
+];
+
+pub(crate) fn show_table(overview: &Overview, out: &Output) {
+    out.table(
+        HEADER,
+        overview.consumers.iter().map(|it| row(overview, it)),
+    );
+}
+
+fn row(overview: &Overview, consumer: &ConsumerOverview) -> [Text; 7] {
+    let progress = consumer.progress.as_ref();
+    let known = |count: Option<u64>| count.map_or_else(|| plain("?"), plain);
+    let state = match problems_of(overview, consumer).first() {
+        Some(problem) => problems::code(problem),
+        None if consumer.processes == 0 => warning("stopped"),
+        None if progress.is_none() => bad("unknown"),
+        None => good("running"),
+    };
+    [
+        plain(&consumer.name),
+        state,
+        known(progress.map(|it| it.pending)),
+        known(progress.map(|it| it.ack_pending)),
+        known(progress.map(|_| consumer.retrying)),
+        progress.map_or_else(
+            || plain("?"),
+            |it| optional(it.oldest.map(format::duration)),
+        ),
+        plain(consumer.processes),
+    ]
+}
+
+fn problems_of(overview: &Overview, consumer: &ConsumerOverview) -> Vec<Problem> {
+    let component = Component::Consumer(consumer.name.clone());
+    overview.problems_of(&component).cloned().collect()
+}
+
+fn to_json(overview: &Overview, consumer: &ConsumerOverview, program: &str) -> Value {
+    let mut object = json!(consumer);
+    let found = problems_of(overview, consumer);
+    object["problems"] = found
+        .iter()
+        .map(|it| problems::to_json(it, program))
+        .collect();
+    object
+}

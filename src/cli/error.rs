@@ -1,0 +1,86 @@
+//! Why a command has failed.
+
+use std::io;
+
+use outbox_core::{
+    admin::AdminError,
+    broker::BrokerError,
+    error::{StoreError, StoreErrorKind},
+};
+use serde::Serialize;
+
+use crate::causes::with_causes;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Error {
+    /// For scripts. `database`, `schema`, `broker` and `unknown` are also codes of problems.
+    pub(crate) code: &'static str,
+    #[serde(rename = "error")]
+    pub(crate) message: String,
+    /// The command to run next.
+    pub(crate) command: Option<String>,
+}
+
+impl Error {
+    pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            command: None,
+        }
+    }
+
+    /// A flag or a variable is missing or wrong.
+    #[cfg(feature = "cli")]
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new("usage", message)
+    }
+
+    /// A file or the standard input cannot be used.
+    pub(crate) fn input(message: impl Into<String>) -> Self {
+        Self::new("input", message)
+    }
+
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new("not-found", message)
+    }
+
+    pub(crate) fn suggest(mut self, command: String) -> Self {
+        self.command = Some(command);
+        self
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        let code = match error.kind() {
+            StoreErrorKind::Schema => "schema",
+            _ => "database",
+        };
+        Self::new(code, with_causes(&error))
+    }
+}
+
+impl From<BrokerError> for Error {
+    fn from(error: BrokerError) -> Self {
+        Self::new("broker", with_causes(&error))
+    }
+}
+
+impl From<AdminError> for Error {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::Store(error) => error.into(),
+            AdminError::Broker(error) => error.into(),
+            AdminError::WrongBroker { .. } => Self::new("unknown", error.to_string()),
+            AdminError::UnknownName { .. } => Self::not_found(error.to_string()),
+            _ => Self::new("refused", with_causes(&error)),
+        }
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::new("io", error.to_string())
+    }
+}

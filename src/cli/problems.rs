@@ -1,0 +1,66 @@
+//! Prints problems with their advice.
+
+use outbox_core::{Broker, Problem, Severity};
+use serde_json::{Value, json};
+
+use super::{
+    error::Error,
+    invocation::command_line,
+    output::{
+        format,
+        text::{Text, bad, bold, command, dim, plain, warning},
+    },
+    session::Session,
+};
+
+/// The problem's own fields, and what people are told.
+pub(crate) fn to_json(problem: &Problem, program: &str) -> Value {
+    let advice = problem.advice();
+    let mut object = json!({
+        "summary": problem.summary(),
+        "severity": problem.severity(),
+        "advice": advice.text,
+        "command": command_line(program, &advice.step),
+    });
+    if let (Some(object), Value::Object(fields)) = (object.as_object_mut(), json!(problem)) {
+        object.extend(fields);
+    }
+    object
+}
+
+pub(crate) fn code(problem: &Problem) -> Text {
+    match problem.severity() {
+        Severity::Late | Severity::Paused => warning(problem.code()),
+        _ => bad(problem.code()),
+    }
+}
+
+pub(crate) fn show(session: &Session<'_, impl Broker>, problem: &Problem) {
+    let (out, advice) = (session.out, problem.advice());
+    let since = problem
+        .since()
+        .map(|at| format!(", since {} ({})", format::time(at), format::relative(at)));
+    out.line(
+        code(problem) + plain(": ") + bold(problem.summary()) + dim(since.unwrap_or_default()),
+    );
+    if let Some(error) = problem.error().filter(|error| !error.is_empty()) {
+        out.line(format!("    error: {error}"));
+    }
+    out.line(format!("    {}", advice.text));
+    out.line(plain("    ") + command(command_line(session.program, &advice.step)));
+}
+
+/// Fails if a part of the state could not be read.
+pub(crate) fn check_known(problems: &[Problem]) -> Result<(), Error> {
+    for problem in problems {
+        let code = match problem {
+            Problem::Schema { .. } => "schema",
+            Problem::Database { .. } => "database",
+            Problem::Broker { .. } => "broker",
+            Problem::Unknown { .. } => "unknown",
+            _ => continue,
+        };
+        return Err(Error::new(code, problem.to_string()));
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The flags that select messages.
+
+use std::time::{Duration, SystemTime};
+
+use clap::{ArgGroup, Args, value_parser};
+use humantime::parse_duration;
+use outbox_core::admin::{MessageFilter, MessageRef, Selection};
+
+use super::output::{note, text::dim};
+
+const CONDITIONS: [&str; 5] = ["consumer", "cause", "event_type", "contains", "since"];
+
+#[derive(Debug, Args)]
+pub(crate) struct Filter {
+    /// Only messages of this consumer
+    #[arg(long, value_name = "NAME")]
+    consumer: Option<String>,
+    /// Only dead letters with this cause, as `dead causes` shows it
+    #[arg(long)]
+    cause: Option<String>,
+    /// Only events with this stable name
+    #[arg(long, value_name = "TYPE")]
+    event_type: Option<String>,
+    /// Only messages whose error or ordering key contains this text
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    contains: Option<String>,
+    /// Only messages that have got their state within this time, such as 10m or 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    since: Option<Duration>,
+}
+
+impl Filter {
+    pub(crate) fn all(&self) -> MessageFilter {
+        MessageFilter {
+            consumer: self.consumer.clone(),
+            cause: self.cause.clone(),
+            event_type: self.event_type.clone(),
+            text: self.contains.clone(),
+            since: self
+                .since
+                .and_then(|age| SystemTime::now().checked_sub(age)),
+            ..MessageFilter::default()
+        }
+    }
+
+    pub(crate) fn page(&self, limit: &Limit) -> MessageFilter {
+        MessageFilter {
+            limit: limit.to_read(),
+            ..self.all()
+        }
+    }
+}
+
+// A change needs ids, a filter or `--all`, so that a forgotten word does not select everything.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("selection").arg("ids").args(CONDITIONS).arg("all").multiple(true).required(true))]
+pub(crate) struct Messages {
+    /// Any ids of the messages: a UUID, shipping:UUID, consumer:42 or outbox:17
+    #[arg(value_name = "ID", conflicts_with_all = CONDITIONS)]
+    ids: Vec<MessageRef>,
+    #[command(flatten)]
+    filter: Filter,
+    /// All messages to which the command applies
+    #[arg(long, conflicts_with_all = CONDITIONS.into_iter().chain(["ids"]))]
+    all: bool,
+}
+
+impl Messages {
+    pub(crate) fn selection(&self) -> Selection {
+        match self.ids.is_empty() {
+            true => Selection::Matching(self.filter.all()),
+            false => Selection::Ids(self.ids.clone()),
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Limit {
+    /// The most rows to list
+    #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+impl Limit {
+    /// One more than is shown, to know whether the list is complete.
+    pub(crate) const fn to_read(&self) -> u32 {
+        self.limit.saturating_add(1)
+    }
+
+    /// Shows the first items, and says if there are none or more.
+    pub(crate) fn show<T>(&self, items: &[T], plural: &str, show: impl FnOnce(&[T])) {
+        let shown = items.get(..self.limit as usize).unwrap_or(items);
+        show(shown);
+        if items.is_empty() {
+            note(format!("no {plural}"));
+        } else if shown.len() < items.len() {
+            note(dim(format!("there are more {plural}: raise `--limit`")));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! `outbox show`.
+
+use outbox_core::{
+    Broker,
+    admin::{DeadLetterSummary, MessageRef, MessageState, PendingMessage},
+};
+use serde_json::json;
+
+use super::{
+    dead,
+    error::Error,
+    messages,
+    output::{
+        Output, format, note,
+        text::{Text, dim, plain},
+    },
+    session::{Session, operator},
+};
+
+pub(crate) async fn run(
+    session: &Session<'_, impl Broker>,
+    id: &MessageRef,
+    payload: bool,
+) -> Result<(), Error> {
+    let Session {
+        admin,
+        out,
+        program,
+        ..
+    } = session;
+    let mut history = admin.history(id).await?;
+    // The history has the message's copies for all consumers.
+    let is_meant = |own: MessageRef, consumer: &Option<String>| match id {
+        MessageRef::Message { consumer: only, .. } => only.is_none() || only == consumer,
+        _ => own == *id,
+    };
+    history
+        .dead_letters
+        .retain(|it| is_meant(it.id.into(), &it.consumer));
+    history
+        .discarded
+        .retain(|it| is_meant(it.dead_letter.id.into(), &it.dead_letter.consumer));
+    history
+        .pending
+        .retain(|it| is_meant(it.id.clone(), &it.consumer));
+    if history.dead_letters.is_empty() && history.discarded.is_empty() && history.pending.is_empty()
+    {
+        let message =
+            format!("{id} is not dead, discarded, retrying, running, blocked or scheduled");
+        return Err(Error::not_found(message).suggest(format!("{program} trace {id}")));
+    }
+    for letter in &history.dead_letters {
+        show_dead_letter(letter, "dead", out);
+    }
+    for it in &history.discarded {
+        let state = format!(
+            "discarded by {}, restorable until {}",
+            it.operator,
+            format::time(it.expires_at)
+        );
+        show_dead_letter(&it.dead_letter, &state, out);
+    }
+    for message in &history.pending {
+        show_pending(message, out);
+    }
+    let mut object = json!({
+        "dead_letters": history.dead_letters.iter().map(dead::to_json).collect::<Vec<_>>(),
+        "discarded": history.discarded,
+        "pending": history.pending,
+    });
+    if !payload {
+        out.json(&object);
+        note(dim(
+            "`--payload` shows the headers and the payload, which can contain personal data",
+        ));
+        return Ok(());
+    }
+    let content = admin.open(id, &operator()).await?.ok_or_else(|| {
+        Error::not_found(
+            "only dead letters, discarded messages and events of the outbox have a payload to show",
+        )
+    })?;
+    object["headers"] = json!(content.headers.iter().collect::<Vec<_>>());
+    object["payload"] = json!(String::from_utf8_lossy(&content.payload));
+    out.json(&object);
+    out.fields(
+        content
+            .headers
+            .iter()
+            .map(|(name, value)| (name, plain(value))),
+    );
+    out.line("");
+    out.payload(&content.payload);
+    Ok(())
+}
+
+fn show_dead_letter(letter: &DeadLetterSummary, state: &str, out: &Output) {
+    let origin = letter.origin.as_ref();
+    let fields = [
+        ("id", Some(plain(letter.id))),
+        ("state", Some(plain(state))),
+        ("message", letter.message_id.map(plain)),
+        ("consumer", letter.consumer.as_ref().map(plain)),
+        ("target", letter.target.as_ref().map(plain)),
+        ("type", letter.event_type.as_ref().map(plain)),
+        ("subject", Some(plain(&letter.subject))),
+        ("key", letter.key.as_ref().map(plain)),
+        ("cause", Some(plain(letter.cause()))),
+        ("reason", Some(plain(&letter.reason))),
+        ("error", Some(plain(&letter.error))),
+        ("first error", letter.first_error.as_ref().map(plain)),
+        ("attempts", Some(plain(letter.attempts))),
+        ("deliveries", letter.deliveries.map(plain)),
+        ("replays", Some(plain(letter.replays))),
+        (
+            "first failure",
+            letter.first_failed_at.map(format::time).map(plain),
+        ),
+        ("dead since", Some(plain(format::time(letter.dead_at)))),
+        (
+            "stored as",
+            origin.map(|it| plain(format!("{} {}", it.stream, it.sequence))),
+        ),
+        (
+            "size",
+            Some(plain(format::count(letter.size as u64, "byte"))),
+        ),
+    ];
+    show_known(fields, out);
+}
+
+fn show_pending(message: &PendingMessage, out: &Output) {
+    let is_blocked = message.state == MessageState::Blocked;
+    let fields = [
+        ("id", Some(plain(&message.id))),
+        ("state", Some(plain(message.state))),
+        ("since", Some(plain(format::time(message.since)))),
+        ("message", Some(plain(message.message_id))),
+        ("consumer", message.consumer.as_ref().map(plain)),
+        ("target", message.target.as_ref().map(plain)),
+        ("type", Some(plain(&message.event_type))),
+        ("key", message.key.as_ref().map(plain)),
+        ("error", message.error.as_ref().map(plain)),
+        ("attempts", Some(messages::attempts(message))),
+        (
+            "due",
+            message.next_attempt_at.map(|_| messages::due(message)),
+        ),
+        ("waits for", is_blocked.then(|| messages::blocker(message))),
+        ("process", message.process.as_ref().map(plain)),
+    ];
+    show_known(fields, out);
+}
+
+fn show_known<const N: usize>(fields: [(&str, Option<Text>); N], out: &Output) {
+    out.fields(
+        fields
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?))),
+    );
+    out.line("");
+}

@@ -1,0 +1,96 @@
+//! The command line of the program `outbox`.
+
+use std::{env, path::PathBuf};
+
+use clap::{ArgMatches, Args, CommandFactory, Parser, Subcommand, parser::ValueSource};
+use clap_complete::Shell;
+
+use super::{nats::NatsOptions, tables::TableOptions};
+use crate::cli::{arguments::Command, invocation::quote};
+
+const AFTER_HELP: &str = "\
+Environment:
+  DATABASE_URL     the service's database: postgres://.., mysql://.. or sqlite://..
+  NATS_URL         the NATS servers. By default those that the service has recorded in the database
+  OUTBOX_OPERATOR  your name for the audit log. By default that of the system's user
+  NATS_PASSWORD, NATS_TOKEN, NATS_NKEY_SEED, NATS_CREDS_TEXT
+                   a secret for NATS. `--help` lists the other options of the connection
+
+Exit codes: 0 done, 1 failed or unknown, 2 wrong usage, 3 `check`, `contract` or `permissions` has found a problem";
+
+/// Shows which messages wait or fail, and why. Replays and discards dead letters.
+///
+/// It connects to the database and the broker itself, so it works while the services are down.
+#[derive(Debug, Parser)]
+#[command(name = "outbox", version, after_help = AFTER_HELP)]
+pub(super) struct Arguments {
+    /// Print JSON, one object per line
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+    /// The service. By default the only one that has run in the database
+    #[arg(long, global = true, env = "OUTBOX_SERVICE")]
+    pub(super) service: Option<String>,
+    #[command(flatten)]
+    pub(super) tables: TableOptions,
+    #[command(flatten)]
+    pub(super) nats: NatsOptions,
+    #[command(subcommand)]
+    pub(super) command: ProgramCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ProgramCommand {
+    #[command(flatten)]
+    Service(Box<Command>),
+    /// Check that NATS lets this user publish and read the events of a contract. Connect as the service's own user
+    Permissions {
+        /// The AsyncAPI document of the service
+        contract: PathBuf,
+    },
+    /// Check that a consumer can read what a service publishes. Needs no database
+    Contract {
+        /// The AsyncAPI document of the service that publishes
+        publisher: PathBuf,
+        /// The AsyncAPI document of the service that handles the events
+        consumer: PathBuf,
+    },
+    /// Print the completions for a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+// A service's own program has these in its code.
+#[derive(Debug, Default, Args)]
+pub(super) struct MigrateOptions {
+    /// Also create the table of this target. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(super) target: Vec<String>,
+    /// Create the tables of `--schema` and `--prefix`, although outbox has tables under other names
+    #[arg(long)]
+    pub(super) separate: bool,
+}
+
+pub(super) fn definition() -> clap::Command {
+    Arguments::command().mut_subcommand("migrate", MigrateOptions::augment_args)
+}
+
+/// The program as it was called, with the flags that choose the service and its servers.
+pub(super) fn invocation(matches: &ArgMatches) -> String {
+    let program = env::args_os().next().unwrap_or_else(|| "outbox".into());
+    let mut words = vec![quote(&program.to_string_lossy())];
+    for argument in Arguments::command().get_arguments() {
+        let id = argument.get_id().as_str();
+        if id == "json" || matches.value_source(id) != Some(ValueSource::CommandLine) {
+            continue;
+        }
+        for value in matches.get_raw(id).into_iter().flatten() {
+            words.push(format!("--{}", argument.get_long().unwrap_or(id)));
+            if argument.get_action().takes_values() {
+                words.push(quote(&value.to_string_lossy()));
+            }
+        }
+    }
+    words.join(" ")
+}

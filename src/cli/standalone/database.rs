@@ -1,0 +1,125 @@
+//! Connects to the database of `DATABASE_URL`. The URL can contain a password, so errors do not quote it.
+
+use std::{env, time::Duration};
+
+use outbox_seaorm::DatabaseError;
+use sea_orm::{ConnectOptions, DatabaseConnection, DbErr, RuntimeErr};
+use sqlx::{
+    Connection as _, mysql::MySqlConnectOptions, postgres::PgConnectOptions,
+    sqlite::SqliteConnectOptions,
+};
+use tokio::time::timeout;
+
+use crate::cli::error::Error;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+const MALFORMED: &str = "DATABASE_URL is not valid. Write `postgres://user:password@host/database`, the same with `mysql://` \
+    for MySQL and MariaDB, or `sqlite://file`. Check its options, and percent-encode special characters in the \
+    password, such as `%2F` for `/`, `%3F` for `?` and `%23` for `#`";
+
+pub(super) struct Database {
+    pub(super) connection: DatabaseConnection,
+    /// Its name and its server, or its file.
+    pub(super) place: String,
+}
+
+pub(super) async fn connect() -> Result<Database, Error> {
+    let url = env::var("DATABASE_URL").map_err(|_| {
+        Error::usage("DATABASE_URL is not set: `export DATABASE_URL=postgres://..`")
+    })?;
+    let driver = Driver::parse(&url).ok_or_else(|| Error::usage(MALFORMED))?;
+    let server = driver.server();
+    let failed = |cause: String| {
+        let message =
+            format!("cannot connect to the database of DATABASE_URL at {server}: {cause}");
+        Error::new("database", message)
+    };
+    // A pool retries a refused connection until its time-out, and then hides the cause.
+    match timeout(TIMEOUT, driver.probe()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => return Err(failed(driver.explain(error))),
+        Err(_) => return Err(failed(format!("no answer in {} s", TIMEOUT.as_secs()))),
+    }
+    let mut options = ConnectOptions::new(url);
+    options.sqlx_logging(false).acquire_timeout(TIMEOUT);
+    let connection = sea_orm::Database::connect(options).await;
+    Ok(Database {
+        connection: connection.map_err(|error| failed(error.to_string()))?,
+        place: match driver.name() {
+            Some(name) => format!("{name} at {server}"),
+            None => server,
+        },
+    })
+}
+
+enum Driver {
+    Postgres(Box<PgConnectOptions>),
+    MySql(Box<MySqlConnectOptions>),
+    Sqlite(Box<SqliteConnectOptions>),
+}
+
+impl Driver {
+    /// The errors of SeaORM and the drivers quote what they cannot parse, so the URL is parsed here first.
+    fn parse(text: &str) -> Option<Self> {
+        let url = url::Url::parse(text).ok()?;
+        // After an unencoded `/`, `?` or `#`, the rest of the password and its `@` are read as another part of the URL.
+        let misplaced = url.path().contains('@')
+            || url.query_pairs().any(|(name, _)| name.contains('@'))
+            || url.fragment().is_some();
+        Some(match url.scheme() {
+            "sqlite" => Self::Sqlite(Box::new(text.parse().ok()?)),
+            _ if text.trim() != text || misplaced => return None,
+            "postgres" | "postgresql" => Self::Postgres(Box::new(text.parse().ok()?)),
+            "mysql" => Self::MySql(Box::new(text.parse().ok()?)),
+            _ => return None,
+        })
+    }
+
+    fn server(&self) -> String {
+        let (socket, host, port) = match self {
+            Self::Postgres(it) => (it.get_socket(), it.get_host(), it.get_port()),
+            Self::MySql(it) => (it.get_socket(), it.get_host(), it.get_port()),
+            Self::Sqlite(it) => return it.get_filename().display().to_string(),
+        };
+        socket.map_or_else(|| format!("{host}:{port}"), |it| it.display().to_string())
+    }
+
+    /// After a typing error, the name can contain the password. So it is shown only after the server has accepted it.
+    fn name(&self) -> Option<&str> {
+        match self {
+            Self::Postgres(options) => options.get_database(),
+            Self::MySql(options) => options.get_database(),
+            Self::Sqlite(_) => None,
+        }
+    }
+
+    async fn probe(&self) -> Result<(), sqlx::Error> {
+        use sqlx::ConnectOptions as _;
+        match self {
+            Self::Postgres(options) => options.connect().await?.close().await,
+            Self::MySql(options) => options.connect().await?.close().await,
+            Self::Sqlite(options) => options.connect().await?.close().await,
+        }
+    }
+
+    /// The server's own text quotes the user and the database. After a typing error, these can contain the password.
+    fn explain(&self, error: sqlx::Error) -> String {
+        let text = match &error {
+            sqlx::Error::Io(error) => error.to_string(),
+            error => error.to_string(),
+        };
+        let error = DbErr::Conn(RuntimeErr::SqlxError(error.into()));
+        match DatabaseError::from(&error).code() {
+            _ if matches!(self, Self::Sqlite(_)) => text,
+            Some("3D000" | "1044" | "1049") => {
+                "the database does not exist, or the user may not use it".to_owned()
+            }
+            Some("28000" | "28P01" | "1045" | "1698") => {
+                "the server refuses the user, the password or this host".to_owned()
+            }
+            Some(code) => format!("the server refuses the connection with code {code}"),
+            None => text,
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Connects to NATS. Flags and variables come first, then the settings that the service has recorded.
+//!
+//! Other users of a computer can read the flags of a process, so secrets come only from variables and files.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use clap::{Args, builder::FalseyValueParser};
+use humantime::parse_duration;
+use outbox_core::broker::BrokerInfo;
+use outbox_nats::{JetStream, JetStreamBuilder, Topology};
+
+use crate::cli::{error::Error, session::variable};
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "NATS")]
+pub(super) struct NatsOptions {
+    /// The user. The password is in NATS_PASSWORD, or in the password file
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_USER",
+        value_name = "USER"
+    )]
+    nats_user: Option<String>,
+    /// A file with the user's password
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_PASSWORD_FILE",
+        value_name = "FILE"
+    )]
+    nats_password_file: Option<PathBuf>,
+    /// A file with the seed of an NKey
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_NKEY",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    nats_nkey: Option<PathBuf>,
+    /// A credentials file (.creds)
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_CREDS",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    nats_creds: Option<PathBuf>,
+    /// Refuse connections without TLS
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_REQUIRE_TLS", value_parser = FalseyValueParser::new())]
+    nats_require_tls: bool,
+    /// A file with trusted CA certificates. Can be repeated
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_CA",
+        value_name = "FILE"
+    )]
+    nats_ca: Vec<PathBuf>,
+    /// A file with the client certificate
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_CERT",
+        value_name = "FILE"
+    )]
+    nats_cert: Option<PathBuf>,
+    /// A file with the key of the client certificate
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_KEY",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    nats_key: Option<PathBuf>,
+    /// The name of the connection in the server's monitoring
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_NAME",
+        value_name = "NAME",
+        default_value = "outbox-cli"
+    )]
+    nats_name: String,
+    /// The time-out for connecting to one server, such as 5s
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_CONNECT_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
+    nats_connect_timeout: Option<Duration>,
+    /// The interval of pings
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_PING_INTERVAL", value_name = "TIME", value_parser = parse_duration)]
+    nats_ping_interval: Option<Duration>,
+    /// The time-out of requests to the JetStream API
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_REQUEST_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
+    nats_request_timeout: Option<Duration>,
+    /// The time-out for the confirmation of a published message
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_ACK_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
+    nats_ack_timeout: Option<Duration>,
+    /// The prefix of reply subjects. By default the service's
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_INBOX_PREFIX",
+        value_name = "PREFIX"
+    )]
+    nats_inbox_prefix: Option<String>,
+    /// The JetStream domain. By default the service's
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_DOMAIN",
+        value_name = "DOMAIN"
+    )]
+    nats_domain: Option<String>,
+    /// The namespace. By default the service's
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_NAMESPACE",
+        value_name = "NAMESPACE"
+    )]
+    nats_namespace: Option<String>,
+    /// The name of the dead-letter stream, without the service's name. By default the service's
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_DEAD_LETTER_STREAM",
+        value_name = "STREAM"
+    )]
+    nats_dead_letter_stream: Option<String>,
+    /// The prefix of the dead letters' subjects. By default the service's
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_DEAD_LETTER_PREFIX",
+        value_name = "PREFIX"
+    )]
+    nats_dead_letter_prefix: Option<String>,
+}
+
+/// `NATS_URL`, or else the servers of the recorded broker, if that is NATS.
+pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
+    variable("NATS_URL").or_else(|| {
+        let broker = recorded.filter(|broker| broker.kind.starts_with("NATS"))?;
+        // An address can end with its JetStream domain.
+        let servers = broker
+            .addresses
+            .iter()
+            .filter_map(|it| it.split('/').next());
+        Some(
+            servers
+                .map(|server| format!("nats://{server}"))
+                .collect::<Vec<_>>()
+                .join(","),
+        )
+    })
+}
+
+impl NatsOptions {
+    /// Connecting creates and changes nothing in NATS.
+    pub(super) async fn connect(
+        &self,
+        url: &str,
+        recorded: Option<&BrokerInfo>,
+    ) -> Result<JetStream, Error> {
+        let builder = JetStream::builder().name(&self.nats_name);
+        let builder = self.credentials(builder.topology(Topology::Verify))?;
+        let builder = self.names(self.timeouts(self.tls(builder)?), recorded);
+        Ok(builder.connect(url).await?)
+    }
+
+    fn credentials(&self, builder: JetStreamBuilder) -> Result<JetStreamBuilder, Error> {
+        if let Some(user) = &self.nats_user {
+            return match (&self.nats_password_file, variable("NATS_PASSWORD")) {
+                (Some(file), _) => Ok(builder.user_and_password_file(user, file)),
+                (None, Some(password)) => Ok(builder.user_and_password(user, password)),
+                (None, None) => Err(Error::usage(
+                    "the NATS user has no password: set NATS_PASSWORD or `--nats-password-file`",
+                )),
+            };
+        }
+        if let Some(file) = &self.nats_creds {
+            return Ok(builder.credentials_file(file));
+        }
+        if let Some(file) = &self.nats_nkey {
+            // The name is not quoted, because it can be the seed itself by mistake.
+            let seed = fs::read_to_string(file).map_err(|error| {
+                Error::usage(format!("cannot read the file of `--nats-nkey`: {error}"))
+            })?;
+            return Ok(builder.nkey(seed.trim()));
+        }
+        Ok(if let Some(text) = variable("NATS_CREDS_TEXT") {
+            builder.credentials(text)
+        } else if let Some(seed) = variable("NATS_NKEY_SEED") {
+            builder.nkey(seed)
+        } else if let Some(token) = variable("NATS_TOKEN") {
+            builder.token(token)
+        } else {
+            builder
+        })
+    }
+
+    fn tls(&self, mut builder: JetStreamBuilder) -> Result<JetStreamBuilder, Error> {
+        if self.nats_require_tls {
+            builder = builder.require_tls();
+        }
+        for file in &self.nats_ca {
+            builder = builder.root_certificates(file);
+        }
+        match (&self.nats_cert, &self.nats_key) {
+            (Some(certificate), Some(key)) => Ok(builder.client_certificate(certificate, key)),
+            (None, None) => Ok(builder),
+            _ => Err(Error::usage("set both `--nats-cert` and `--nats-key`")),
+        }
+    }
+
+    fn timeouts(&self, mut builder: JetStreamBuilder) -> JetStreamBuilder {
+        if let Some(timeout) = self.nats_connect_timeout {
+            builder = builder.connect_timeout(timeout);
+        }
+        if let Some(interval) = self.nats_ping_interval {
+            builder = builder.ping_interval(interval);
+        }
+        if let Some(timeout) = self.nats_request_timeout {
+            builder = builder.request_timeout(timeout);
+        }
+        if let Some(timeout) = self.nats_ack_timeout {
+            builder = builder.ack_timeout(timeout);
+        }
+        builder
+    }
+
+    /// An empty flag turns a recorded setting off.
+    fn names(
+        &self,
+        mut builder: JetStreamBuilder,
+        recorded: Option<&BrokerInfo>,
+    ) -> JetStreamBuilder {
+        let choose = |flag: Option<&String>, recorded: Option<&String>| {
+            flag.or(recorded).filter(|it| !it.is_empty()).cloned()
+        };
+        let setting = |name: &str| recorded.and_then(|broker| broker.settings.get(name));
+        let namespace = recorded.and_then(|broker| broker.namespace.as_ref());
+        if let Some(namespace) = choose(self.nats_namespace.as_ref(), namespace) {
+            builder = builder.namespace(namespace);
+        }
+        if let Some(domain) = choose(self.nats_domain.as_ref(), setting("domain")) {
+            builder = builder.domain(domain);
+        }
+        if let Some(prefix) = choose(self.nats_inbox_prefix.as_ref(), setting("inbox_prefix")) {
+            builder = builder.inbox_prefix(prefix);
+        }
+        let stream = choose(
+            self.nats_dead_letter_stream.as_ref(),
+            setting("dead_letter_stream"),
+        );
+        let prefix = choose(
+            self.nats_dead_letter_prefix.as_ref(),
+            setting("dead_letter_prefix"),
+        );
+        builder.dead_letters(
+            stream.as_deref().unwrap_or("OUTBOX_DLQ"),
+            prefix.as_deref().unwrap_or("outbox.dlq"),
+        )
+    }
+}

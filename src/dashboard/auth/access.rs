@@ -1,0 +1,135 @@
+//! Operators, their roles and their tokens.
+
+use std::{collections::HashSet, fmt, sync::Arc};
+
+use axum::http::HeaderMap;
+use url::Url;
+
+/// The length of `openssl rand -hex 16`.
+const MIN_TOKEN_LENGTH: usize = 32;
+/// A random token of the shortest length has about 29 patterns. See [`is_weak`].
+const MIN_PATTERNS: usize = 18;
+
+/// The permissions of an operator. Each role includes the roles before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// Sees everything except payloads and headers.
+    Viewer,
+    /// Also opens payloads and headers, which can contain personal data.
+    Inspector,
+    /// Also makes changes, such as pausing, replaying and discarding.
+    Admin,
+}
+
+/// A user of the dashboard.
+#[derive(Debug, Clone)]
+pub struct Operator {
+    /// The name in the audit log.
+    pub name: String,
+    /// The operator's permissions.
+    pub role: Role,
+}
+
+/// A setting of [`Access`] is refused.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AccessError {
+    /// The token is short, or has a pattern.
+    #[error(
+        "a dashboard token must be random and have at least {MIN_TOKEN_LENGTH} characters: create one with \
+         `openssl rand -hex 16`"
+    )]
+    WeakToken,
+    /// The public URL is not the address of a web page.
+    #[error(
+        "the dashboard's public URL must have a scheme, a host and at most a path, such as `https://ops.example.com/outbox`"
+    )]
+    InvalidPublicUrl,
+}
+
+type Authenticate = dyn Fn(&HeaderMap) -> Option<Operator> + Send + Sync;
+
+/// The operators of a dashboard, and its public address. The default refuses every request.
+#[derive(Clone, Default)]
+pub struct Access {
+    pub(super) accounts: Vec<Account>,
+    pub(super) authenticate: Option<Arc<Authenticate>>,
+    pub(super) public_url: Option<Url>,
+}
+
+#[derive(Clone)]
+pub(super) struct Account {
+    pub(super) operator: Operator,
+    pub(super) token: String,
+}
+
+impl Access {
+    /// Admits one operator, who signs in with `token`.
+    ///
+    /// # Errors
+    ///
+    /// The token has fewer than 32 characters, or consists of repetitions or sequences.
+    pub fn token(name: &str, token: &str, role: Role) -> Result<Self, AccessError> {
+        Self::default().and_token(name, token, role)
+    }
+
+    /// Admits another operator, with another token.
+    ///
+    /// # Errors
+    ///
+    /// The token has fewer than 32 characters, or consists of repetitions or sequences.
+    pub fn and_token(mut self, name: &str, token: &str, role: Role) -> Result<Self, AccessError> {
+        if is_weak(token) {
+            return Err(AccessError::WeakToken);
+        }
+        let (name, token) = (name.to_owned(), token.to_owned());
+        let operator = Operator { name, role };
+        self.accounts.push(Account { operator, token });
+        Ok(self)
+    }
+
+    /// Admits the operator that `authenticate` finds in a request's headers. Use this behind your own sign-in. If it
+    /// returns `None`, the operators of [`and_token`](Self::and_token) can still sign in.
+    ///
+    /// If you trust a header that a proxy adds, make sure that requests can reach the service only through this proxy.
+    pub fn from_fn(
+        authenticate: impl Fn(&HeaderMap) -> Option<Operator> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            authenticate: Some(Arc::new(authenticate)),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the address at which browsers see the overview, such as `https://ops.example.com/outbox`. Set it behind a
+    /// proxy.
+    ///
+    /// Links, redirects and the cookie then use its path, and forms are accepted only from its origin. The last address
+    /// in `X-Forwarded-For` counts as the client's. An `http` URL allows signing in without encryption.
+    ///
+    /// # Errors
+    ///
+    /// `url` is not an `http` or `https` URL, or has a user, a query or a fragment.
+    pub fn public_url(mut self, url: &str) -> Result<Self, AccessError> {
+        let url = Url::parse(url).ok().filter(|url| {
+            let origin = url.origin().ascii_serialization();
+            matches!(url.scheme(), "http" | "https") && url.as_str() == origin + url.path()
+        });
+        self.public_url = Some(url.ok_or(AccessError::InvalidPublicUrl)?);
+        Ok(self)
+    }
+}
+
+impl fmt::Debug for Access {
+    /// Shows no token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").finish_non_exhaustive()
+    }
+}
+
+/// A pattern is the two steps between three neighbouring characters. `aaaa`, `abcd` and a repeated word have few.
+fn is_weak(token: &str) -> bool {
+    let triples = token.as_bytes().windows(3);
+    let patterns = triples.map(|c| (c[1].wrapping_sub(c[0]), c[2].wrapping_sub(c[1])));
+    token.len() < MIN_TOKEN_LENGTH || patterns.collect::<HashSet<_>>().len() < MIN_PATTERNS
+}

@@ -1,0 +1,90 @@
+//! Authentication, the check of `Origin`, and security headers for every request.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    extract::{OriginalUri, Request, State},
+    http::{
+        HeaderName, HeaderValue, StatusCode,
+        header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
+    },
+    middleware::Next,
+    response::Response,
+};
+
+use super::{
+    authenticator::{Authenticated, Authenticator},
+    origin::{self, Transport},
+    sign_in::{self, Client},
+};
+use crate::dashboard::{document::refusal, urls::Urls};
+
+const HEADERS: [(HeaderName, &str); 4] = [
+    (
+        CONTENT_SECURITY_POLICY,
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+         frame-ancestors 'none'; base-uri 'none'",
+    ),
+    (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    // With `no-referrer`, browsers would send `Origin: null` with the dashboard's own forms.
+    (REFERRER_POLICY, "same-origin"),
+    (CACHE_CONTROL, "no-store"),
+];
+
+const PUBLIC_PATHS: [&str; 4] = ["/style.css", "/live.js", "/outbox.svg", "/sign-in"];
+
+pub(in crate::dashboard) async fn protect(
+    State(auth): State<Arc<Authenticator>>,
+    OriginalUri(original): OriginalUri,
+    request: Request,
+    next: Next,
+) -> Response {
+    let public_url = auth.access.public_url.as_ref();
+    let urls = Urls::new(public_url, &original, request.uri());
+    let address = origin::client(&request, public_url.is_some());
+    let mut response = admit(&auth, urls, address, request, next).await;
+    for (name, value) in HEADERS {
+        let value = HeaderValue::from_static(value);
+        response.headers_mut().insert(name, value);
+    }
+    response
+}
+
+async fn admit(
+    auth: &Authenticator,
+    urls: Urls,
+    address: Option<IpAddr>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let public_url = auth.access.public_url.as_ref();
+    let transport = origin::transport(request.headers(), public_url);
+    let is_safe = request.method().is_safe();
+    if transport == Transport::Http && request.uri().path() == "/sign-in" {
+        return refusal(&urls, StatusCode::FORBIDDEN, sign_in::NEEDS_HTTPS);
+    }
+    if !is_safe && !origin::is_same_origin(request.headers(), public_url) {
+        let text = "This form was not sent from the dashboard's own address, so nothing was changed. If the dashboard is \
+                    behind a proxy, set its address with `Access::public_url`.";
+        return refusal(&urls, StatusCode::FORBIDDEN, text);
+    }
+    if PUBLIC_PATHS.contains(&request.uri().path()) {
+        request.extensions_mut().insert(Client {
+            urls,
+            address,
+            transport,
+        });
+        return next.run(request).await;
+    }
+    let Some((operator, session)) = auth.authenticate(request.headers(), address).await else {
+        // The target of a form is no page to return to.
+        let wanted = if is_safe { urls.current() } else { "/" };
+        return sign_in::required(auth, &urls, wanted, request.headers());
+    };
+    request.extensions_mut().insert(Authenticated {
+        operator,
+        urls,
+        session,
+    });
+    next.run(request).await
+}

@@ -1,0 +1,137 @@
+//! Signing in and out.
+
+use std::{net::IpAddr, sync::Arc};
+
+use axum::{
+    Extension, Form,
+    extract::{Query, State},
+    http::{HeaderMap, StatusCode, header::SET_COOKIE},
+    response::{IntoResponse, Redirect, Response},
+};
+use maud::html;
+use serde::Deserialize;
+
+use super::{
+    authenticator::{Authenticator, session_cookie, session_of},
+    form::VerifiedForm,
+    origin::Transport,
+    session::{LIFETIME, Session},
+};
+use crate::dashboard::{
+    document::{refusal, simple_page},
+    text::prose,
+    urls::Urls,
+};
+
+pub(super) const NEEDS_HTTPS: &str = "Signing in needs HTTPS, because plain HTTP shows the token to the network. Open the \
+    dashboard by an `https` address, or on `localhost`. To allow plain HTTP, give `Access::public_url` an `http` address.";
+const LINK_USED: &str =
+    "A sign-in link works once. Run `outbox dashboard` again, and open the new link.";
+
+/// The sender of a request that needs no authentication.
+#[derive(Clone)]
+pub(in crate::dashboard) struct Client {
+    pub(super) urls: Urls,
+    pub(super) address: Option<IpAddr>,
+    pub(super) transport: Transport,
+}
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Credentials {
+    token: String,
+    /// The page that the operator wanted to see.
+    #[serde(default)]
+    next: String,
+}
+
+pub(in crate::dashboard) async fn with_token(
+    State(auth): State<Arc<Authenticator>>,
+    Extension(client): Extension<Client>,
+    Form(Credentials { token, next }): Form<Credentials>,
+) -> Response {
+    match auth.sign_in(token.trim(), client.address).await {
+        Some(session) => signed_in(&client, &session, &next),
+        None => page(&auth, &client.urls, &next, Some("This token is wrong.")),
+    }
+}
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Link {
+    code: Option<String>,
+}
+
+pub(in crate::dashboard) async fn with_link(
+    State(auth): State<Arc<Authenticator>>,
+    Extension(client): Extension<Client>,
+    Query(link): Query<Link>,
+) -> Response {
+    if let Some(code) = link.code
+        && let Some(session) = auth.redeem(&code, client.address).await
+    {
+        return signed_in(&client, &session, "/");
+    }
+    page(&auth, &client.urls, "/", None)
+}
+
+pub(in crate::dashboard) async fn sign_out(
+    State(auth): State<Arc<Authenticator>>,
+    form: VerifiedForm,
+) -> Response {
+    if let Some(session) = &form.user.session {
+        auth.sessions.sign_out(session);
+    }
+    let urls = &form.user.urls;
+    without_cookie(urls, Redirect::to(&urls.to("/")).into_response())
+}
+
+/// The answer to a request without a valid session.
+pub(super) fn required(
+    auth: &Authenticator,
+    urls: &Urls,
+    wanted: &str,
+    headers: &HeaderMap,
+) -> Response {
+    if session_of(headers).is_none() {
+        return page(auth, urls, wanted, None);
+    }
+    // An open page would send the refused cookie again and again, and each time would count as a guess.
+    let ended = Some("Your session has ended.");
+    without_cookie(urls, page(auth, urls, wanted, ended))
+}
+
+fn signed_in(client: &Client, session: &Session, next: &str) -> Response {
+    let cookie = session_cookie(&client.urls, session.to_string())
+        .secure(client.transport == Transport::Https)
+        .max_age(LIFETIME.try_into().unwrap_or_default());
+    let redirect = Redirect::to(&client.urls.to_untrusted(next));
+    ([(SET_COOKIE, cookie.to_string())], redirect).into_response()
+}
+
+fn without_cookie(urls: &Urls, response: Response) -> Response {
+    let removal = session_cookie(urls, String::new()).removal();
+    ([(SET_COOKIE, removal.to_string())], response).into_response()
+}
+
+fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> Response {
+    if auth.is_local {
+        return refusal(urls, StatusCode::UNAUTHORIZED, LINK_USED);
+    }
+    if auth.access.accounts.is_empty() {
+        let text = "You may not see this dashboard.";
+        return refusal(urls, StatusCode::FORBIDDEN, text);
+    }
+    let public_url = auth.access.public_url.as_ref();
+    let allows_http = public_url.is_some_and(|url| url.scheme() == "http");
+    let content = html! {
+        @if let Some(error) = error { p.need role="alert" { (error) } }
+        // The script shows this before the token is sent. Only the browser knows how it is connected.
+        @if !allows_http { p #insecure.need hidden { (prose(NEEDS_HTTPS)) } }
+        form.filter method="post" action=(urls.to("/sign-in")) {
+            input type="hidden" name="next" value=(next);
+            label.long { "Token" input name="token" type="password" autocomplete="current-password" required autofocus; }
+            button.main { "Sign in" }
+        }
+    };
+    let page = simple_page(urls, "Sign in", &content);
+    (StatusCode::UNAUTHORIZED, page).into_response()
+}

@@ -1,0 +1,67 @@
+//! Entries of the audit log.
+
+use maud::{Markup, html};
+
+use super::buttons::open_payload;
+use crate::{
+    admin::{AuditEntry, AuditState},
+    dashboard::{
+        auth::Authenticated,
+        text::{ago, capitalized},
+    },
+};
+
+/// The result of a change that the operator has just made.
+pub(in crate::dashboard) fn outcome(entry: &AuditEntry) -> Markup {
+    html! {
+        i.mark.hand {} " "
+        b {
+            @match entry.state {
+                AuditState::Started => { "Started: " (entry.action) " " (entry.subject) }
+                AuditState::Failed => { "Failed: " (entry.result) }
+                _ => (capitalized(&entry.result)),
+            }
+        }
+        span.soft { " · " (entry.operator) ", " (ago(entry.at)) }
+    }
+}
+
+pub(in crate::dashboard) fn table(
+    user: &Authenticated,
+    caption: &str,
+    entries: &[AuditEntry],
+) -> Markup {
+    html! {
+        section #audit {
+            table {
+                caption { (caption) @if entries.is_empty() { small { "none" } } }
+                @if !entries.is_empty() {
+                    thead {
+                        tr { th scope="col" { "When" } th scope="col" { "Who" } th scope="col" { "What" } th scope="col" { "Result" } }
+                    }
+                }
+                tbody { @for entry in entries { (row(user, entry)) } }
+            }
+        }
+    }
+}
+
+fn row(user: &Authenticated, entry: &AuditEntry) -> Markup {
+    html! {
+        tr id={ "entry-" (entry.id) } {
+            td { (ago(entry.at)) }
+            td { (entry.operator) }
+            td.text { (entry.action) " " (entry.subject) @if !entry.reason.is_empty() { br; span.soft { "“" (entry.reason) "”" } } }
+            td.text {
+                @match entry.state {
+                    AuditState::Started => { i.mark.late {} " running, or interrupted" }
+                    AuditState::Failed => { i.mark.dead {} " failed: " (entry.result) }
+                    _ => (entry.result),
+                }
+                @if entry.action == "edit" && entry.state == AuditState::Done {
+                    (open_payload(user, "entry", &entry.id.to_string(), "Open the original"))
+                }
+            }
+        }
+    }
+}

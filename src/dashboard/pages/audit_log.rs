@@ -1,0 +1,39 @@
+//! The actions of operators.
+
+use axum::{extract::Query, response::Response};
+use maud::html;
+use serde::Deserialize;
+
+use crate::{
+    Broker,
+    dashboard::{
+        components::audit,
+        filter::PAGE_SIZE,
+        frame::{Frame, Page, Section},
+        state::App,
+    },
+};
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Params {
+    before: Option<i64>,
+}
+
+pub(in crate::dashboard) async fn get<B: Broker>(
+    app: App<B>,
+    frame: Frame,
+    Query(params): Query<Params>,
+) -> Response {
+    let load = async {
+        let entries = app.admin.audit_log(params.before, PAGE_SIZE).await?;
+        let main = html! {
+            section.verdict { h1 { "Audit log" } p { "Each change and each opened payload, the latest first. Entries are kept for a year." } }
+            (audit::table(&frame.user, "Entries", &entries))
+            @if let Some(last) = entries.get(PAGE_SIZE as usize - 1) {
+                p { a href=(frame.urls().with("/audit-log", &[("before", &last.id.to_string())])) { "Older entries" } }
+            }
+        };
+        Ok(Page::new(Section::AuditLog, "Audit log", main))
+    };
+    frame.show(load).await
+}

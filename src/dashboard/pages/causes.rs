@@ -1,0 +1,182 @@
+//! Dead letters by cause.
+
+use axum::{extract::Query, response::Response};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::{
+    Broker,
+    admin::{
+        Action, Admin, AdminError, Backlog, Component, DeadLetterCause, MessageFilter, Replay,
+        ReplayOptions,
+    },
+    dashboard::{
+        components::{buttons::button, links, problems, replays, totals},
+        filter::Filter,
+        frame::{Frame, Page, Section},
+        state::App,
+        text::{ago, capped, counted, number},
+    },
+    health::Problem,
+};
+
+const MAX_CAUSES: usize = 100;
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Params {
+    /// Reads all dead letters, however long that takes.
+    #[serde(default)]
+    all: bool,
+}
+
+pub(in crate::dashboard) async fn get<B: Broker>(
+    app: App<B>,
+    frame: Frame,
+    Query(filter): Query<Filter>,
+    Query(params): Query<Params>,
+) -> Response {
+    frame
+        .show(load(&app.admin, &frame, &filter, params.all))
+        .await
+}
+
+async fn load<B: Broker>(
+    admin: &Admin<B>,
+    frame: &Frame,
+    filter: &Filter,
+    all: bool,
+) -> Result<Page, AdminError> {
+    let is_partial = !all && totals::dead_letters(&frame.overview) >= Some(Backlog::COUNT_LIMIT);
+    let causes = match is_partial {
+        true => {
+            admin
+                .latest_causes(&filter.to_admin(), Backlog::COUNT_LIMIT)
+                .await?
+        }
+        false => admin.causes(&filter.to_admin()).await?,
+    };
+    let page = page(frame, filter, &causes, &admin.replays().await?, is_partial);
+    Ok(if all { page.snapshot() } else { page })
+}
+
+fn page(
+    frame: &Frame,
+    filter: &Filter,
+    causes: &[DeadLetterCause],
+    replays: &[Replay],
+    is_partial: bool,
+) -> Page {
+    let (urls, count) = (frame.urls(), causes.iter().map(|cause| cause.count).sum());
+    let title = match causes.len() as u64 {
+        _ if is_partial => format!(
+            "{} dead letters",
+            capped(totals::dead_letters(&frame.overview))
+        ),
+        0 if filter.is_empty() => "No dead letters".to_owned(),
+        0 => "No dead letter matches".to_owned(),
+        causes => format!(
+            "{}, {}",
+            counted(count, "dead letter"),
+            counted(causes, "cause")
+        ),
+    };
+    let events = causes
+        .iter()
+        .filter_map(|cause| cause.event_type.as_deref());
+    let main = html! {
+        section.verdict {
+            h1 { (title) }
+            p {
+                "Each is a message that could not be published or handled. It stays here until you replay or discard it. "
+                @if !filter.is_empty() { "This list is filtered. " a href=(urls.to("/dead-letters")) { "Show all" } }
+            }
+            @if is_partial {
+                p {
+                    b { "This page counts only " (number(count)) " recent ones. " }
+                    "The buttons of a cause include its older dead letters, and their question has the exact number. "
+                    a href=(filter.link(urls, "/dead-letters", &[("all", "true")])) { "Count all" }
+                }
+            }
+            (filter.form(&frame.overview, events, None))
+            (links::dead_letter_tabs(urls, "/dead-letters"))
+        }
+        (replays::recent(&frame.user, replays))
+        ol #causes.causes { @for cause in causes.iter().take(MAX_CAUSES) { (item(frame, filter, cause)) } }
+        @if causes.len() > MAX_CAUSES { p { "These are the " (MAX_CAUSES) " most frequent causes. Use the filter to see others." } }
+    };
+    Page::new(Section::DeadLetters, title, main)
+}
+
+fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
+    let (user, urls) = (&frame.user, frame.urls());
+    let selection = MessageFilter {
+        cause: Some(cause.id.clone()),
+        after: None,
+        ..filter.to_admin()
+    };
+    let obstacle = obstacle(frame, cause);
+    html! {
+        li id={ "cause-" (cause.id) } {
+            p.size {
+                b { (number(cause.count)) } " "
+                @if cause.last_minute > 0 { span.need { (number(cause.last_minute)) " in the last minute" } }
+            }
+            div {
+                h2 { code { (cause.error) } }
+                p { (explanation(frame, cause)) }
+                @if let Some(problem) = obstacle { p { b { "Not yet: " } (problems::title(problem)) ", so a replay would not help now." } }
+                @if !cause.variants.is_empty() {
+                    details {
+                        summary { "The most frequent variants" }
+                        ul.variants { @for (error, count) in &cause.variants { li { b { (number(*count)) } code { (error) } } } }
+                    }
+                }
+                div.acts {
+                    @if let Some(problem) = obstacle { div.advised { (problems::step(user, problem)) } }
+                    (button(user, &Action::StartReplay(selection.clone().into(), ReplayOptions::default()), "Replay"))
+                    (button(user, &Action::Discard(selection.into()), "Discard"))
+                    a.button href=(filter.link(urls, "/dead-letter-list", &[("cause", &cause.id)])) { "List" }
+                }
+            }
+            dl {
+                div { dt { "First" } dd { (ago(cause.first)) } }
+                div { dt { "Last" } dd { (ago(cause.last)) } }
+                div { dt { "Example" } dd { (links::message(urls, &cause.example.into())) } }
+                div { dt { "Cause" } dd { code { (cause.id) } } }
+            }
+        }
+    }
+}
+
+fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
+    let verb = match &*cause.reason {
+        "not-published" => "could not publish",
+        "rejected" => "rejected",
+        "out-of-attempts" => "used all attempts for",
+        "undecodable" => "could not read",
+        "unknown-type" => "has no handler for",
+        "newer-version" => "does not know the version of",
+        "crashed" => "crashed on",
+        "operator" => "was told by an operator to stop retrying",
+        _ => "could not handle",
+    };
+    html! {
+        @if cause.consumer.is_some() { (links::consumer(frame.urls(), cause.consumer.as_deref())) } @else { "The relay" }
+        " " (verb) " each " @match &cause.event_type { Some(name) => code { (name) }, None => "message" }
+        @if verb == "could not handle" { ": " (cause.reason) }
+    }
+}
+
+/// The problem that would make replayed messages fail or wait.
+fn obstacle<'a>(frame: &'a Frame, cause: &DeadLetterCause) -> Option<&'a Problem> {
+    let component = Component::Consumer(cause.consumer.clone()?);
+    frame.overview.problems.iter().find(|problem| {
+        let is_obstacle = matches!(
+            problem,
+            Problem::ConsumerFailing { .. }
+                | Problem::ConsumerError { .. }
+                | Problem::Paused { .. }
+        );
+        is_obstacle && problem.component().as_ref() == Some(&component)
+    })
+}

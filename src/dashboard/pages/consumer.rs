@@ -1,0 +1,203 @@
+//! One consumer: its state, its handlers and its last failures.
+
+use axum::{extract::Query, http::StatusCode, response::Response};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::{
+    Broker,
+    admin::{
+        Action, Admin, AdminError, Component, ConsumerDescription, ConsumerOverview,
+        DeadLetterCause, MessageFilter, MessageState, PendingMessage, Step,
+    },
+    dashboard::{
+        components::{audit, buttons::button, consumers, curves, links, problems, totals},
+        frame::{Frame, Page, Section},
+        state::App,
+        text::{ago, counted, due, rough, short_id},
+        urls::Urls,
+    },
+    health::Problem,
+};
+
+/// The number of the audit log's latest entries that are searched for this consumer.
+const SEARCHED_ENTRIES: u32 = 500;
+const ROWS: usize = 8;
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Params {
+    name: String,
+}
+
+pub(in crate::dashboard) async fn get<B: Broker>(
+    app: App<B>,
+    frame: Frame,
+    Query(params): Query<Params>,
+) -> Response {
+    frame.show(load(&app.admin, &frame, &params.name)).await
+}
+
+async fn load<B: Broker>(admin: &Admin<B>, frame: &Frame, name: &str) -> Result<Page, AdminError> {
+    let Some(consumer) = frame.overview.consumer(name) else {
+        let error = format!("no process and no broker knows a consumer `{name}`");
+        return Ok(Page::failure("There is no such consumer", &error).status(StatusCode::NOT_FOUND));
+    };
+    let filter = MessageFilter {
+        consumer: Some(name.to_owned()),
+        limit: ROWS as u32,
+        ..MessageFilter::default()
+    };
+    let retrying = admin.messages(MessageState::Retrying, &filter).await?;
+    let causes = consumers::causes(admin, &frame.overview).await;
+    let activity = admin.activity().await?;
+    let component = Component::Consumer(name.to_owned());
+    let mut entries = admin.audit_log(None, SEARCHED_ENTRIES).await?;
+    entries.retain(|entry| entry.subject.split([' ', ':']).any(|word| word == name));
+    entries.truncate(ROWS);
+
+    let problems: Vec<_> = frame.overview.problems_of(&component).collect();
+    let (title, verdict) = verdict(frame, consumer, &problems, causes.as_deref());
+    let since = problems.first().and_then(|problem| problem.since());
+    let main = html! {
+        section #verdict.verdict {
+            p.count { "Consumer" }
+            (verdict)
+            (controls(frame, consumer, &problems))
+        }
+        (curves::section(&activity, Some(name), totals::backlog(consumer), since))
+        @if let Some(description) = &consumer.description { (handlers(description)) }
+        (failures(frame.urls(), name, &retrying, causes.as_deref().unwrap_or_default()))
+        (audit::table(&frame.user, "Changes by operators", &entries))
+    };
+    Ok(Page::new(Section::Consumers, title, main))
+}
+
+fn verdict(
+    frame: &Frame,
+    consumer: &ConsumerOverview,
+    problems: &[&Problem],
+    causes: Option<&[DeadLetterCause]>,
+) -> (String, Markup) {
+    let facts = consumers::facts(frame.urls(), consumer, causes);
+    if let Some((worst, others)) = problems.split_first() {
+        return (
+            problems::title(worst),
+            problems::list(&frame.user, worst, others, &facts),
+        );
+    }
+    let name = &consumer.name;
+    let (mark, state) = match (
+        consumers::state(&frame.overview, consumer),
+        consumers::dead_letters(causes, name),
+    ) {
+        (("mark", _), Some(count @ 1..)) => (
+            "mark dead",
+            format!("has {}", counted(count, "dead letter")),
+        ),
+        (state, _) => state,
+    };
+    let title = format!("{name} {state}");
+    let verdict = html! { div.lead { div { h1 { i class=(mark) {} " " (title) } p { (facts) } } } };
+    (title, verdict)
+}
+
+/// The lists and the actions of a consumer, except the actions that the advice has.
+fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -> Markup {
+    let component = Component::Consumer(consumer.name.clone());
+    let mut actions = vec![match consumer.paused {
+        Some(_) => Action::Resume(component),
+        None => Action::Pause(component),
+    }];
+    actions
+        .extend((consumer.processes == 0).then(|| Action::RemoveConsumer(consumer.name.clone())));
+    actions.retain(|action| {
+        problems
+            .iter()
+            .all(|it| it.advice().step != Step::Apply(action.clone()))
+    });
+    html! {
+        div.acts.bulk {
+            @for action in &actions { (button(&frame.user, action, &problems::label(action))) }
+            span.soft { "Its messages:" }
+            @for state in [MessageState::Retrying, MessageState::Running, MessageState::Blocked] {
+                a href=(links::to_messages(frame.urls(), state, &consumer.name)) { (state) }
+            }
+            a href=(frame.urls().with("/dead-letters", &[("consumer", &consumer.name)])) { "dead" }
+        }
+    }
+}
+
+fn handlers(description: &ConsumerDescription) -> Markup {
+    html! {
+        section #handlers {
+            table {
+                caption {
+                    "Handlers"
+                    small { (description.concurrency) " at once per process" @if description.ordered { ", in the order of each key" } }
+                }
+                thead { tr { th scope="col" { "Name" } th.number scope="col" { "Attempts" } th.number.whole scope="col" { "Time-out" } } }
+                tbody {
+                    @for handler in &description.handlers {
+                        tr {
+                            th.text scope="row" { code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) } br; small { "takes " code { (handler.event_type) } } }
+                            td.number { (handler.max_attempts) }
+                            td.number {
+                                @if handler.timeout.as_secs() == 0 { (handler.timeout.as_millis()) " ms" } @else { (rough(handler.timeout)) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The messages that retry, and the last dead letter of each cause.
+fn failures(
+    urls: &Urls,
+    name: &str,
+    retrying: &[PendingMessage],
+    causes: &[DeadLetterCause],
+) -> Markup {
+    let retrying = retrying.iter().map(|message| {
+        let cells = html! {
+            td { (links::message(urls, &message.id)) }
+            td.more { @if let Some(key) = &message.key { (short_id(key)) } }
+            td.text { (message.error.as_deref().unwrap_or_default()) }
+            td.more.whole { (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } }
+            td { @match message.next_attempt_at { Some(at) => { "again " (due(at)) } None => "runs again" } }
+        };
+        (message.since, cells)
+    });
+    let dead = causes.iter().filter(|cause| cause.consumer.as_deref() == Some(name)).map(|cause| {
+        let cells = html! {
+            td { (links::message(urls, &cause.example.into())) }
+            td.more {}
+            td.text { (cause.error) }
+            td.more {}
+            td { i.mark.dead {} " " a href=(urls.with("/dead-letters", &[("cause", &cause.id)])) { (counted(cause.count, "dead letter")) } }
+        };
+        (cause.first, cells)
+    });
+    let rows: Vec<_> = dead.take(ROWS).chain(retrying).collect();
+    html! {
+        @if !rows.is_empty() {
+            section #failures {
+                table {
+                    caption { "The last failures" }
+                    thead {
+                        tr {
+                            th.more scope="col" { "Since" }
+                            th scope="col" { "Message" }
+                            th.more scope="col" { "Key" }
+                            th scope="col" { "Error" }
+                            th.more scope="col" { "Attempt" }
+                            th scope="col" { "Then" }
+                        }
+                    }
+                    tbody { @for (at, cells) in &rows { tr { td.more { (ago(*at)) } (cells) } } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! One message: where it is, what has happened to it, and what happens next.
+
+use axum::{extract::Query, http::StatusCode, response::Response};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::messages::actions;
+use crate::{
+    Broker,
+    admin::{
+        Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
+        HistoryEntry, KeyedMessage, MessageHistory, MessageRef, Selection,
+    },
+    dashboard::{
+        auth::Role,
+        components::{
+            buttons::{button, open_payload},
+            links, problems, story,
+        },
+        frame::{Frame, Page, Section},
+        state::App,
+        text::{ago, counted, due, prose, short_id},
+    },
+    health::Problem,
+};
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Params {
+    /// An id, or an ordering key.
+    id: String,
+}
+
+pub(in crate::dashboard) async fn get<B: Broker>(
+    app: App<B>,
+    frame: Frame,
+    Query(params): Query<Params>,
+) -> Response {
+    frame.show(load(&app.admin, &frame, params.id.trim())).await
+}
+
+async fn load<B: Broker>(
+    admin: &Admin<B>,
+    frame: &Frame,
+    wanted: &str,
+) -> Result<Page, AdminError> {
+    let history = match wanted.parse() {
+        Ok(id) => admin.history(&id).await?,
+        Err(_) => MessageHistory::default(),
+    };
+    if history.entries.is_empty() {
+        // A search reads many messages of the broker, so it is not repeated.
+        return Ok(with_key(frame, wanted, &admin.with_key(wanted).await?).snapshot());
+    }
+    let mut blocking = Vec::new();
+    for letter in &history.dead_letters {
+        if admin.blocks_its_key(letter.id).await? {
+            blocking.push(letter.id);
+        }
+    }
+    Ok(page(frame, wanted, &history, &blocking))
+}
+
+fn page(frame: &Frame, wanted: &str, history: &MessageHistory, blocking: &[DeadLetterId]) -> Page {
+    let urls = frame.urls();
+    let (mark, state) = state(history);
+    let title = format!(
+        "{} {state}",
+        history.event_type.as_deref().unwrap_or("The message")
+    );
+    let handled = history
+        .entries
+        .iter()
+        .filter(|entry| entry.kind == EntryKind::Handled);
+    let handled: Vec<_> = handled
+        .filter_map(|entry| entry.consumer.as_deref())
+        .collect();
+    let id = history
+        .message_id
+        .map_or_else(|| wanted.to_owned(), |id| id.to_string());
+    let main = html! {
+        section #verdict.verdict {
+            div.lead {
+                div {
+                    p.count { "Message " (short_id(&id)) }
+                    h1 { i class=(mark) {} " " (title) }
+                    @if !handled.is_empty() { p { "Handled by " (handled.join(", ")) "." } }
+                    @if let Some(error) = &history.search_error {
+                        p { "The streams could not be searched, so this page can be incomplete:" }
+                        pre.error { (error) }
+                    }
+                    dl.facts {
+                        @if let Some(key) = &history.key {
+                            div { dt { "Key" } dd { a href=(urls.with("/message", &[("id", key)])) { (short_id(key)) } } }
+                        }
+                        @if let Some(at) = story::created_at(history) { div { dt { "Created" } dd { (ago(at)) } } }
+                        @if let Some(letter) = history.dead_letters.first() { div { dt { "Size" } dd { (counted(letter.size as u64, "byte")) } } }
+                    }
+                }
+                (next(frame, history, blocking))
+            }
+        }
+        div #details.lead {
+            (story::section(urls, history))
+            (copies(frame, history, blocking))
+        }
+    };
+    Page::new(Section::Other, title, main)
+}
+
+/// A mark, and words that follow the event's name. The state that needs an operator most comes first.
+fn state(history: &MessageHistory) -> (&'static str, String) {
+    let places = |kind| {
+        let entries = history.entries.iter().filter(|entry| entry.kind == kind);
+        let mut names: Vec<_> = entries
+            .map(|it| it.consumer.as_deref().unwrap_or("the outbox"))
+            .collect();
+        names.dedup();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    if let Some(places) = places(EntryKind::Dead) {
+        ("mark dead", format!("is dead in {places}"))
+    } else if let Some(places) = places(EntryKind::Stuck) {
+        ("mark stuck", format!("is stuck in {places}"))
+    } else if let Some(places) = places(EntryKind::Waiting) {
+        ("mark late", format!("waits in {places}"))
+    } else if !history.discarded.is_empty() {
+        ("mark hand", "was discarded".to_owned())
+    } else if places(EntryKind::Handled).is_some() {
+        ("mark", "was handled".to_owned())
+    } else {
+        ("mark none", "has no record of being handled".to_owned())
+    }
+}
+
+/// The worst problem of the consumer or the relays at which a message is.
+fn obstacle<'a>(frame: &'a Frame, consumer: Option<&str>) -> Option<&'a Problem> {
+    let problems = frame.overview.problems.iter();
+    let mut problems = problems.filter(|it| {
+        !matches!(
+            it,
+            Problem::KeysBlocked { .. } | Problem::MessagesRetrying { .. }
+        )
+    });
+    problems.find(|problem| match problem.component() {
+        Some(Component::Consumer(name)) => consumer == Some(&name),
+        Some(_) => consumer.is_none(),
+        None => false,
+    })
+}
+
+fn next(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+    let waiting: Vec<_> = history
+        .entries
+        .iter()
+        .filter(|entry| story::is_waiting(entry))
+        .collect();
+    html! {
+        @if !waiting.is_empty() || !history.dead_letters.is_empty() {
+            div.first {
+                h2 { "What happens next" }
+                @for entry in waiting { (next_of_waiting(frame, history, entry)) }
+                @for letter in &history.dead_letters { (next_of_dead(frame, letter, blocking.contains(&letter.id))) }
+            }
+        }
+    }
+}
+
+fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry) -> Markup {
+    let (urls, consumer) = (frame.urls(), entry.consumer.as_deref());
+    let pending = history
+        .pending
+        .iter()
+        .find(|it| it.consumer == entry.consumer);
+    html! {
+        p {
+            b { "In " (links::consumer(urls, consumer)) ": " }
+            @match (entry.kind, &entry.link, pending.and_then(|it| it.next_attempt_at)) {
+                (EntryKind::Stuck, Some(first), _) => { "nothing, while " (links::message(urls, first)) " blocks its key." }
+                (EntryKind::Stuck, ..) => "nothing, while the consumer is paused or has no process.",
+                (_, Some(first), _) => { "it follows the earlier message " (links::message(urls, first)) "." }
+                (_, _, Some(at)) => { "it is due " (due(at)) "." }
+                _ => { "it " (pending.map_or("waits for its turn".to_owned(), |it| format!("is {}", it.state))) "." }
+            }
+            @if let Some(problem) = obstacle(frame, consumer) { " Note: " (problems::title(problem)) "." }
+        }
+        @if let Some(message) = pending {
+            div.acts { @for (action, label) in actions(message.state, message.id.clone().into()) { (button(&frame.user, &action, label)) } }
+        }
+    }
+}
+
+fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocks_key: bool) -> Markup {
+    let consumer = letter.consumer.as_deref();
+    let label = consumer.map_or("Replay".to_owned(), |name| format!("Replay to {name}"));
+    html! {
+        p {
+            b { "In " (links::consumer(frame.urls(), consumer)) ": " } "nothing, until you replay or discard it."
+            @if blocks_key { " Later messages of its key wait for it." }
+            @if let Some(problem) = obstacle(frame, consumer) { " A replay may not help yet: " (problems::title(problem)) "." }
+        }
+        (button(&frame.user, &Action::Replay(letter.id.into()), &label))
+    }
+}
+
+/// The stored copies of the message, with their actions.
+fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+    let user = &frame.user;
+    let held = history
+        .pending
+        .iter()
+        .filter(|it| it.consumer.is_none())
+        .map(|it| it.id.clone());
+    let letters = history
+        .dead_letters
+        .iter()
+        .chain(history.discarded.iter().map(|it| &it.dead_letter));
+    let first: Option<MessageRef> = letters.map(|letter| letter.id.into()).chain(held).next();
+    let owner = |letter: &DeadLetterSummary| {
+        letter
+            .consumer
+            .clone()
+            .unwrap_or_else(|| "the outbox".to_owned())
+    };
+    html! {
+        section #payload.copies {
+            h2 { "Payload and headers" }
+            div.sealed {
+                @match first {
+                    Some(id) if user.has(Role::Inspector) => {
+                        p { "Closed, because they can contain personal data. The audit log records who opens them." }
+                        (open_payload(user, "id", &id.to_string(), "Open"))
+                    }
+                    Some(_) => p { "Your role may not open them." },
+                    None => p { "Only those of dead letters, discarded messages and events that the outbox holds can be opened." },
+                }
+            }
+            @for letter in &history.dead_letters {
+                h2 { "The dead letter of " (owner(letter)) }
+                p { code { (letter.id) } @if letter.replays > 0 { ", replayed " (counted(letter.replays.into(), "time")) " before" } }
+                div.acts {
+                    @if user.has(Role::Admin) { (open_payload(user, "id", &letter.id.to_string(), "Open and edit")) }
+                    (button(user, &Action::Discard(letter.id.into()), "Discard"))
+                    @if blocking.contains(&letter.id) { (button(user, &Action::ReleaseKey(letter.id.into()), "Release its key")) }
+                }
+            }
+            @for copy in &history.discarded {
+                @let selection = Selection::from(copy.dead_letter.id);
+                h2 { "The discarded copy of " (owner(&copy.dead_letter)) }
+                p { "It is erased " (due(copy.expires_at)) "." }
+                div.acts {
+                    (button(user, &Action::Restore(selection.clone()), "Restore"))
+                    (button(user, &Action::Erase(selection), "Erase"))
+                }
+            }
+        }
+    }
+}
+
+fn with_key(frame: &Frame, key: &str, messages: &[KeyedMessage]) -> Page {
+    if messages.is_empty() {
+        let main = html! {
+            section.verdict {
+                h1 { "No message was found" }
+                p {
+                    "No message has the id or the ordering key " code { (key) } ". Old messages are deleted, only the latest ones "
+                    "of a stream are searched, and other services can have another database."
+                }
+            }
+        };
+        return Page::new(Section::Other, "Not found", main).status(StatusCode::NOT_FOUND);
+    }
+    let main = html! {
+        section.verdict { h1.long { "Messages with the key " code { (key) } } }
+        section {
+            table {
+                thead { tr { th scope="col" { "When" } th scope="col" { "Message" } th scope="col" { "Where" } } }
+                tbody {
+                    @for message in messages {
+                        tr {
+                            td { (ago(message.at)) }
+                            (links::message_cell(frame.urls(), &message.id.into(), Some(&message.event_type)))
+                            td.text { (prose(&message.place)) }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    Page::new(Section::Other, "Messages of a key", main)
+}

@@ -1,0 +1,15 @@
+//! One module per page.
+
+pub(super) mod audit_log;
+pub(super) mod causes;
+pub(super) mod consumer;
+pub(super) mod consumers;
+pub(super) mod dead_letters;
+pub(super) mod discarded;
+pub(super) mod message;
+pub(super) mod messages;
+pub(super) mod overview;
+pub(super) mod payload;
+pub(super) mod processes;
+pub(super) mod question;
+pub(super) mod replay;

@@ -1,0 +1,77 @@
+//! The result of each dead letter of a replay.
+
+use axum::{extract::Query, response::Response};
+use maud::html;
+use serde::Deserialize;
+
+use crate::{
+    Broker,
+    admin::{Replay, ReplayOutcome, ReplayedMessage},
+    dashboard::{
+        components::{links, replays},
+        filter::PAGE_SIZE,
+        frame::{Frame, Page, Section},
+        state::App,
+    },
+};
+
+#[derive(Deserialize)]
+pub(in crate::dashboard) struct Params {
+    id: i64,
+    /// The position after which the page begins.
+    #[serde(default)]
+    after: u64,
+}
+
+pub(in crate::dashboard) async fn get<B: Broker>(
+    app: App<B>,
+    frame: Frame,
+    Query(params): Query<Params>,
+) -> Response {
+    let load = async {
+        let replay = app
+            .admin
+            .replays()
+            .await?
+            .into_iter()
+            .find(|it| it.id == params.id);
+        let messages = app
+            .admin
+            .replayed(params.id, params.after, PAGE_SIZE)
+            .await?;
+        Ok(page(&frame, params.id, replay.as_ref(), &messages))
+    };
+    frame.show(load).await
+}
+
+fn page(frame: &Frame, id: i64, replay: Option<&Replay>, messages: &[ReplayedMessage]) -> Page {
+    let (urls, title) = (frame.urls(), format!("Replay {id}"));
+    let main = html! {
+        section.verdict { h1 { (title) } p { "The result of each replayed dead letter, " (PAGE_SIZE) " per page." } }
+        @if let Some(replay) = replay { (replays::progress(&frame.user, replay)) }
+        section #list {
+            table {
+                thead { tr { th scope="col" { "Message" } th scope="col" { "Where" } th scope="col" { "Result" } } }
+                tbody {
+                    @for message in messages {
+                        tr {
+                            td { @match message.message_id { Some(id) => (links::by_uuid(urls, id)), None => (message.id) } }
+                            td { (links::consumer(urls, message.consumer.as_deref())) }
+                            td.text {
+                                @match &message.outcome {
+                                    ReplayOutcome::Done => { i.mark {} " done" }
+                                    ReplayOutcome::Failed(error) => { i.mark.dead {} " failed again: " (error) }
+                                    _ => { i.mark.none {} " not known yet" }
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        @if let Some(last) = messages.get(PAGE_SIZE as usize - 1) {
+            p { a href=(urls.with("/replay", &[("id", &id.to_string()), ("after", &last.position.to_string())])) { "Next page" } }
+        }
+    };
+    Page::new(Section::DeadLetters, title, main)
+}

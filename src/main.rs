@@ -1,0 +1,5 @@
+//! The program `outbox`.
+
+fn main() -> std::process::ExitCode {
+    outbox::cli::main()
+}

@@ -1,0 +1,109 @@
+//! Incidents in the database.
+
+use outbox_tests::connect;
+use sea_orm::TransactionTrait;
+
+use super::{
+    super::shop::Shop,
+    scene::{Broker, CONSUMER, Scene, execute},
+};
+
+const LOCK: &[&str] = &["lock", "blocked"];
+
+pub(super) async fn a_forgotten_session_locks_a_row(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let (psql, pid) = scene.psql().await;
+    execute(&psql, "UPDATE stock SET items = 500").await;
+    scene.keep_ordering().await;
+    scene.await_blocked_session().await;
+    let holder = [pid.as_str(), "psql-of-bob"];
+    scene.expect(&[CONSUMER, LOCK, &holder]).await;
+}
+
+pub(super) async fn maintenance_locks_the_outbox(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    let (psql, pid) = scene.psql().await;
+    // The lock is granted with the commit of this order, so the relay cannot take it before.
+    let tx = scene.db.connection.begin().await.unwrap();
+    Shop::write_order(&scene.producer, &tx, 1, None)
+        .await
+        .unwrap();
+    tokio::join!(execute(&psql, "LOCK TABLE outbox_event"), async {
+        scene.await_blocked_session().await;
+        tx.commit().await.unwrap();
+    });
+    scene.expect(&[LOCK, &[pid.as_str(), "psql-of-bob"]]).await;
+}
+
+pub(super) async fn the_database_turns_read_only(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    let tx = scene.db.connection.begin().await.unwrap();
+    Shop::write_order(&scene.producer, &tx, 1, None)
+        .await
+        .unwrap();
+    let (_, name) = scene.db.url.rsplit_once('/').unwrap();
+    let alter = format!("ALTER DATABASE {name} SET default_transaction_read_only = on");
+    execute(&scene.db.connection, &alter).await;
+    scene.disconnect().await;
+    tx.commit().await.unwrap();
+    scene.expect(&[&["read-only", "read only"]]).await;
+}
+
+pub(super) async fn another_application_takes_all_connections(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let url = format!("{}?application_name=reports", scene.url);
+    let mut reports = Vec::new();
+    for _ in 0..3 {
+        reports.push(connect(&url, 1).await.unwrap());
+    }
+    let limit = format!(
+        "ALTER ROLE {} CONNECTION LIMIT {}",
+        scene.role,
+        reports.len()
+    );
+    execute(&scene.db.connection, &limit).await;
+    scene.disconnect().await;
+    scene.keep_ordering().await;
+    let full = [
+        "too many connections",
+        "connection limit",
+        "connection slots",
+        "max_connections",
+    ];
+    scene.expect(&[&full]).await;
+}
+
+pub(super) async fn a_sequence_runs_out(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let sql = "ALTER TABLE effects ADD id SERIAL; SELECT setval('effects_id_seq', 2147483647)";
+    execute(&scene.app.pool, sql).await;
+    scene.keep_ordering().await;
+    scene
+        .expect(&[CONSUMER, &["sequence", "maximum value", "out of range"]])
+        .await;
+}
+
+/// Triggers give the error of a full disk for each row that anybody writes.
+pub(super) async fn the_disk_is_full(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    let db = &scene.db.connection;
+    let disk = |body| {
+        format!(
+            "CREATE OR REPLACE FUNCTION store() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$"
+        )
+    };
+    execute(db, &disk("RETURN NEW")).await;
+    let triggers = "DO $$ DECLARE name regclass; BEGIN \
+        FOR name IN SELECT oid FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace LOOP \
+        EXECUTE format('CREATE TRIGGER store BEFORE INSERT OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION store()', name); \
+        COMMIT; END LOOP; END $$";
+    execute(db, triggers).await;
+    let tx = db.begin().await.unwrap();
+    Shop::write_order(&scene.producer, &tx, 1, None)
+        .await
+        .unwrap();
+    let full = r#"RAISE disk_full USING MESSAGE = 'could not extend file "base/5/16402": No space left on device'"#;
+    execute(&tx, &disk(full)).await;
+    tx.commit().await.unwrap();
+    scene.expect(&[&["disk", "no space"]]).await;
+}
