@@ -30,7 +30,7 @@ pub use outbox_core::{
     store::{
         AuditEntry, AuditState, Backlog, Component, ConsumerDescription, HandlerDescription,
         HeldReason, Leader, Process, ProcessDescription, ProcessStatus, Replay, ReplayState,
-        Sample, TargetDescription,
+        Sample, SubjectTraffic, TargetDescription,
     },
 };
 

@@ -131,6 +131,14 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
+    /// The service has stopped publishing `old`, which a consumer reads. At that time it began to publish `new`, which no
+    /// consumer reads.
+    SubjectRenamed {
+        old: String,
+        new: String,
+        #[serde(with = "serde_time")]
+        since: Option<SystemTime>,
+    },
     /// An operator has paused a component. `by` has the name and the reason. `error` is the consumer's latest one.
     Paused {
         component: Component,
@@ -149,7 +157,8 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
-    /// A message has been waiting for more than a minute. `count` messages are not handled yet.
+    /// A message has been waiting for more than a minute, or for 20 seconds in a backlog that does not shrink. `count`
+    /// messages are not handled yet.
     ConsumerLag {
         consumer: String,
         count: u64,
@@ -203,7 +212,7 @@ impl Problem {
             }
             Self::ProcessSilent { host, .. } => {
                 format!(
-                    "{host} sends no heartbeat: it has died, is frozen, or cannot connect or write \
+                    "`{host}` sends no heartbeat: it has died, is frozen, or cannot connect or write \
                      to the database"
                 )
             }
@@ -287,6 +296,9 @@ impl Problem {
             } => {
                 format!("consumer `{consumer}` retries {}", messages(count))
             }
+            Self::SubjectRenamed { old, new, .. } => {
+                format!("no consumer reads `{new}`, which seems to have replaced `{old}`")
+            }
             Self::Paused { component, by, .. } => format!("{component} is paused by {by}"),
             Self::DeadMessages { count, .. } => format!("{} could not be handled", messages(count)),
             Self::DeadEvents { count, .. } => {
@@ -342,6 +354,7 @@ impl Problem {
             | Self::EventsRefused { since, .. }
             | Self::HandlerSlow { since, .. }
             | Self::MessagesRetrying { since, .. }
+            | Self::SubjectRenamed { since, .. }
             | Self::Paused { since, .. }
             | Self::OutboxLag { since, .. }
             | Self::ConsumerLag { since, .. } => *since,

@@ -21,7 +21,7 @@ use crate::{
         permissions,
         progress::{of_durable, progress},
         search::find,
-        streams::event_streams,
+        streams::{event_streams, has_consumer},
         warnings::losses,
     },
     provision::Provision,
@@ -420,6 +420,10 @@ impl SubscribingBroker for JetStream {
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
         let Inner { api, positions, .. } = &*self.inner;
         progress(api, &self.scope, positions, &self.letters).await
+    }
+
+    async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError> {
+        has_consumer(&self.inner.api, &self.scope.namespace.subject(subject)).await
     }
 
     async fn progress(

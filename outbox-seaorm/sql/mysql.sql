@@ -24,13 +24,14 @@ CREATE TABLE IF NOT EXISTS `outbox_process` (
     id BINARY(16) NOT NULL PRIMARY KEY,
     service VARCHAR(64) NOT NULL,
     description MEDIUMTEXT NOT NULL,
+    status MEDIUMTEXT NOT NULL,
     started_at DATETIME(6) NOT NULL,
     heartbeat_at DATETIME(6) NOT NULL,
     stopped_at DATETIME(6),
     last_error TEXT
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.id, t.service, t.description, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_process', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_process' AND version = 1);
 
@@ -78,7 +79,7 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     service VARCHAR(64),
     KEY `outbox_held_due` (target, reason, due_at),
     KEY `outbox_held_key` (target, blocks_key, ordering_key, seq),
-    KEY `outbox_held_dead` (target, reason, service, id)
+    KEY `outbox_held_dead` (target, service, reason, id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
 SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
@@ -158,11 +159,17 @@ CREATE TABLE IF NOT EXISTS `outbox_attempt` (
     first_failed_at DATETIME(6),
     last_failed_at DATETIME(6),
     changed_at DATETIME(6) NOT NULL,
+    event_id BINARY(16),
+    event_type TEXT,
+    ordering_key TEXT,
+    next_attempt_at DATETIME(6),
+    receipt TEXT,
+    request VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin,
     PRIMARY KEY (message_id, consumer),
     KEY `outbox_attempt_changed` (changed_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at FROM `outbox_attempt` AS t WHERE 1 = 0;
+SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at, t.event_id, t.event_type, t.ordering_key, t.next_attempt_at, t.receipt, t.request FROM `outbox_attempt` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_attempt', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_attempt' AND version = 1);
 
@@ -308,69 +315,85 @@ SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.pa
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS `outbox_journal` (
+CREATE TABLE IF NOT EXISTS `outbox_audit_log` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    request BINARY(16) NOT NULL UNIQUE,
     service VARCHAR(64),
     at DATETIME(6) NOT NULL,
     operator VARCHAR(255) NOT NULL,
     action VARCHAR(64) NOT NULL,
     subject VARCHAR(255) NOT NULL,
     reason TEXT NOT NULL,
-    KEY `outbox_journal_subject` (action, subject, id),
-    KEY `outbox_journal_at` (at)
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    result TEXT NOT NULL,
+    KEY `outbox_audit_log_at` (at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.id, t.service, t.at, t.operator, t.action, t.subject, t.reason FROM `outbox_journal` AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM `outbox_audit_log` AS t WHERE 1 = 0;
 
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_journal', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_journal' AND version = 1);
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_audit_log', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_audit_log' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS `outbox_journal_letter` (
+CREATE TABLE IF NOT EXISTS `outbox_audit_message` (
     entry BIGINT NOT NULL,
-    letter VARCHAR(64) NOT NULL,
+    ordinal BIGINT NOT NULL,
+    reference VARCHAR(255) NOT NULL,
     at DATETIME(6) NOT NULL,
     message_id BINARY(16),
     attempt_id BINARY(16),
     consumer VARCHAR(255),
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    backup_kind VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin,
+    content MEDIUMTEXT,
     payload LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
-    PRIMARY KEY (entry, letter),
-    KEY `outbox_journal_letter_message` (message_id)
+    PRIMARY KEY (entry, ordinal),
+    KEY `outbox_audit_message_message` (message_id),
+    KEY `outbox_audit_message_reference` (reference),
+    KEY `outbox_audit_message_backup` (backup_kind, entry, ordinal)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.entry, t.letter, t.at, t.message_id, t.attempt_id, t.consumer, t.payload, t.payload_size FROM `outbox_journal_letter` AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload, t.payload_size FROM `outbox_audit_message` AS t WHERE 1 = 0;
 
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_journal_letter', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_journal_letter' AND version = 1);
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_audit_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_pause` (
-    part VARCHAR(255) NOT NULL PRIMARY KEY,
+    component VARCHAR(255) NOT NULL PRIMARY KEY,
     service VARCHAR(64),
     entry BIGINT NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.part, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
+SELECT t.component, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_pause', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_pause' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_replay` (
-    selection BINARY(16) NOT NULL PRIMARY KEY,
-    entry BIGINT NOT NULL,
-    target VARCHAR(64) NOT NULL,
-    consumer VARCHAR(255),
-    cause VARCHAR(255),
-    dead_until DATETIME(6),
-    trial INT NOT NULL,
-    per_second INT NOT NULL,
-    found BIGINT NOT NULL,
+    entry BIGINT NOT NULL PRIMARY KEY,
+    broker VARCHAR(64) NOT NULL,
+    canary BIGINT NOT NULL,
+    canary_after BIGINT NOT NULL,
+    per_second BIGINT NOT NULL,
+    planned BIGINT NOT NULL,
     replayed BIGINT NOT NULL,
-    after_outbox BIGINT NOT NULL,
-    after_consumer BIGINT NOT NULL,
+    skipped BIGINT NOT NULL,
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     stop_reason TEXT,
     process BINARY(16),
     claimed_until DATETIME(6) NOT NULL,
-    changed_at DATETIME(6) NOT NULL
+    changed_at DATETIME(6) NOT NULL,
+    KEY `outbox_replay_state` (state)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.selection, t.entry, t.target, t.consumer, t.cause, t.dead_until, t.trial, t.per_second, t.found, t.replayed, t.after_outbox, t.after_consumer, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM `outbox_replay` AS t WHERE 1 = 0;
+SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM `outbox_replay` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_replay', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_replay' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_expiry` (
+    consumer VARCHAR(255) NOT NULL PRIMARY KEY,
+    checkpoint TEXT NOT NULL,
+    lost BIGINT NOT NULL,
+    lost_at DATETIME(6)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM `outbox_expiry` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_expiry', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_expiry' AND version = 1);

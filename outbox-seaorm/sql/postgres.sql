@@ -24,13 +24,14 @@ CREATE TABLE IF NOT EXISTS "outbox_process" (
     id UUID NOT NULL PRIMARY KEY,
     service TEXT COLLATE "C" NOT NULL,
     description TEXT NOT NULL,
+    status TEXT NOT NULL,
     started_at TIMESTAMPTZ(6) NOT NULL,
     heartbeat_at TIMESTAMPTZ(6) NOT NULL,
     stopped_at TIMESTAMPTZ(6),
     last_error TEXT
 );
 
-SELECT t.id, t.service, t.description, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_process', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_process' AND version = 1);
 
@@ -86,7 +87,7 @@ CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, d
 
 CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, blocks_key, ordering_key, seq);
 
-CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, reason, service, id) WHERE reason = 'dead';
+CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, service, reason, id) WHERE reason = 'dead';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -164,10 +165,16 @@ CREATE TABLE IF NOT EXISTS "outbox_attempt" (
     first_failed_at TIMESTAMPTZ(6),
     last_failed_at TIMESTAMPTZ(6),
     changed_at TIMESTAMPTZ(6) NOT NULL,
+    event_id UUID,
+    event_type TEXT,
+    ordering_key TEXT,
+    next_attempt_at TIMESTAMPTZ(6),
+    receipt TEXT,
+    request TEXT COLLATE "C",
     PRIMARY KEY (message_id, consumer)
 );
 
-SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at FROM "outbox_attempt" AS t WHERE 1 = 0;
+SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at, t.event_id, t.event_type, t.ordering_key, t.next_attempt_at, t.receipt, t.request FROM "outbox_attempt" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_attempt_changed" ON "outbox_attempt" (changed_at);
 
@@ -329,64 +336,69 @@ CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter"
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_journal" (
+CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
     id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    request UUID NOT NULL UNIQUE,
     service TEXT COLLATE "C",
     at TIMESTAMPTZ(6) NOT NULL,
     operator TEXT COLLATE "C" NOT NULL,
     action TEXT COLLATE "C" NOT NULL,
     subject TEXT COLLATE "C" NOT NULL,
-    reason TEXT NOT NULL
+    reason TEXT NOT NULL,
+    state TEXT COLLATE "C" NOT NULL,
+    result TEXT NOT NULL
 );
 
-SELECT t.id, t.service, t.at, t.operator, t.action, t.subject, t.reason FROM "outbox_journal" AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM "outbox_audit_log" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_subject" ON "outbox_journal" (action, subject, id);
+CREATE INDEX IF NOT EXISTS "outbox_audit_log_at" ON "outbox_audit_log" (at);
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_at" ON "outbox_journal" (at);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_log', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_log' AND version = 1);
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_journal_letter" (
+CREATE TABLE IF NOT EXISTS "outbox_audit_message" (
     entry BIGINT NOT NULL,
-    letter TEXT COLLATE "C" NOT NULL,
+    ordinal BIGINT NOT NULL,
+    reference TEXT COLLATE "C" NOT NULL,
     at TIMESTAMPTZ(6) NOT NULL,
     message_id UUID,
     attempt_id UUID,
     consumer TEXT COLLATE "C",
+    state TEXT COLLATE "C" NOT NULL,
+    backup_kind TEXT COLLATE "C",
+    content TEXT,
     payload BYTEA NOT NULL,
-    PRIMARY KEY (entry, letter)
+    PRIMARY KEY (entry, ordinal)
 );
 
-SELECT t.entry, t.letter, t.at, t.message_id, t.attempt_id, t.consumer, t.payload FROM "outbox_journal_letter" AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload FROM "outbox_audit_message" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_letter_message" ON "outbox_journal_letter" (message_id);
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_message" ON "outbox_audit_message" (message_id);
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal_letter', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal_letter' AND version = 1);
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_reference" ON "outbox_audit_message" (reference);
+
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_backup" ON "outbox_audit_message" (backup_kind, entry, ordinal) WHERE backup_kind IS NOT NULL;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_pause" (
-    part TEXT COLLATE "C" NOT NULL PRIMARY KEY,
+    component TEXT COLLATE "C" NOT NULL PRIMARY KEY,
     service TEXT COLLATE "C",
     entry BIGINT NOT NULL
 );
 
-SELECT t.part, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
+SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_replay" (
-    selection UUID NOT NULL PRIMARY KEY,
-    entry BIGINT NOT NULL,
-    target TEXT COLLATE "C" NOT NULL,
-    consumer TEXT COLLATE "C",
-    cause TEXT COLLATE "C",
-    dead_until TIMESTAMPTZ(6),
-    trial INTEGER NOT NULL,
-    per_second INTEGER NOT NULL,
-    found BIGINT NOT NULL,
+    entry BIGINT NOT NULL PRIMARY KEY,
+    broker TEXT COLLATE "C" NOT NULL,
+    canary BIGINT NOT NULL,
+    canary_after BIGINT NOT NULL,
+    per_second BIGINT NOT NULL,
+    planned BIGINT NOT NULL,
     replayed BIGINT NOT NULL,
-    after_outbox BIGINT NOT NULL,
-    after_consumer BIGINT NOT NULL,
+    skipped BIGINT NOT NULL,
     state TEXT COLLATE "C" NOT NULL,
     stop_reason TEXT,
     process UUID,
@@ -394,6 +406,19 @@ CREATE TABLE IF NOT EXISTS "outbox_replay" (
     changed_at TIMESTAMPTZ(6) NOT NULL
 );
 
-SELECT t.selection, t.entry, t.target, t.consumer, t.cause, t.dead_until, t.trial, t.per_second, t.found, t.replayed, t.after_outbox, t.after_consumer, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
+SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_replay_state" ON "outbox_replay" (state);
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_expiry" (
+    consumer TEXT COLLATE "C" NOT NULL PRIMARY KEY,
+    checkpoint TEXT NOT NULL,
+    lost BIGINT NOT NULL,
+    lost_at TIMESTAMPTZ(6)
+);
+
+SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM "outbox_expiry" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_expiry', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_expiry' AND version = 1);

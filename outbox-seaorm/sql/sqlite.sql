@@ -26,13 +26,14 @@ CREATE TABLE IF NOT EXISTS "outbox_process" (
     id BLOB NOT NULL PRIMARY KEY,
     service TEXT NOT NULL,
     description TEXT NOT NULL,
+    status TEXT NOT NULL,
     started_at INTEGER NOT NULL,
     heartbeat_at INTEGER NOT NULL,
     stopped_at INTEGER,
     last_error TEXT
 ) STRICT, WITHOUT ROWID;
 
-SELECT t.id, t.service, t.description, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_process', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_process' AND version = 1);
 
@@ -84,7 +85,7 @@ CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, d
 
 CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, blocks_key, ordering_key, seq);
 
-CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, reason, service, id) WHERE reason = 'dead';
+CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, service, reason, id) WHERE reason = 'dead';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -162,10 +163,16 @@ CREATE TABLE IF NOT EXISTS "outbox_attempt" (
     first_failed_at INTEGER,
     last_failed_at INTEGER,
     changed_at INTEGER NOT NULL,
+    event_id BLOB,
+    event_type TEXT,
+    ordering_key TEXT,
+    next_attempt_at INTEGER,
+    receipt TEXT,
+    request TEXT,
     PRIMARY KEY (message_id, consumer)
 ) STRICT, WITHOUT ROWID;
 
-SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at FROM "outbox_attempt" AS t WHERE 1 = 0;
+SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at, t.event_id, t.event_type, t.ordering_key, t.next_attempt_at, t.receipt, t.request FROM "outbox_attempt" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_attempt_changed" ON "outbox_attempt" (changed_at);
 
@@ -315,71 +322,89 @@ CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter"
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_journal" (
+CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
+    request BLOB NOT NULL UNIQUE,
     service TEXT,
     at INTEGER NOT NULL,
     operator TEXT NOT NULL,
     action TEXT NOT NULL,
     subject TEXT NOT NULL,
-    reason TEXT NOT NULL
+    reason TEXT NOT NULL,
+    state TEXT NOT NULL,
+    result TEXT NOT NULL
 ) STRICT;
 
-SELECT t.id, t.service, t.at, t.operator, t.action, t.subject, t.reason FROM "outbox_journal" AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM "outbox_audit_log" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_subject" ON "outbox_journal" (action, subject, id);
+CREATE INDEX IF NOT EXISTS "outbox_audit_log_at" ON "outbox_audit_log" (at);
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_at" ON "outbox_journal" (at);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_log', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_log' AND version = 1);
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_journal_letter" (
+CREATE TABLE IF NOT EXISTS "outbox_audit_message" (
     entry INTEGER NOT NULL,
-    letter TEXT NOT NULL,
+    ordinal INTEGER NOT NULL,
+    reference TEXT NOT NULL,
     at INTEGER NOT NULL,
     message_id BLOB,
     attempt_id BLOB,
     consumer TEXT,
+    state TEXT NOT NULL,
+    backup_kind TEXT,
+    content TEXT,
     payload BLOB NOT NULL,
-    PRIMARY KEY (entry, letter)
-) STRICT, WITHOUT ROWID;
+    PRIMARY KEY (entry, ordinal)
+) STRICT;
 
-SELECT t.entry, t.letter, t.at, t.message_id, t.attempt_id, t.consumer, t.payload FROM "outbox_journal_letter" AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload FROM "outbox_audit_message" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_journal_letter_message" ON "outbox_journal_letter" (message_id);
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_message" ON "outbox_audit_message" (message_id);
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_journal_letter', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_journal_letter' AND version = 1);
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_reference" ON "outbox_audit_message" (reference);
+
+CREATE INDEX IF NOT EXISTS "outbox_audit_message_backup" ON "outbox_audit_message" (backup_kind, entry, ordinal) WHERE backup_kind IS NOT NULL;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_pause" (
-    part TEXT NOT NULL PRIMARY KEY,
+    component TEXT NOT NULL PRIMARY KEY,
     service TEXT,
     entry INTEGER NOT NULL
 ) STRICT;
 
-SELECT t.part, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
+SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_replay" (
-    selection BLOB NOT NULL PRIMARY KEY,
-    entry INTEGER NOT NULL,
-    target TEXT NOT NULL,
-    consumer TEXT,
-    cause TEXT,
-    dead_until INTEGER,
-    trial INTEGER NOT NULL,
+    entry INTEGER NOT NULL PRIMARY KEY,
+    broker TEXT NOT NULL,
+    canary INTEGER NOT NULL,
+    canary_after INTEGER NOT NULL,
     per_second INTEGER NOT NULL,
-    found INTEGER NOT NULL,
+    planned INTEGER NOT NULL,
     replayed INTEGER NOT NULL,
-    after_outbox INTEGER NOT NULL,
-    after_consumer INTEGER NOT NULL,
+    skipped INTEGER NOT NULL,
     state TEXT NOT NULL,
     stop_reason TEXT,
     process BLOB,
     claimed_until INTEGER NOT NULL,
     changed_at INTEGER NOT NULL
-) STRICT, WITHOUT ROWID;
+) STRICT;
 
-SELECT t.selection, t.entry, t.target, t.consumer, t.cause, t.dead_until, t.trial, t.per_second, t.found, t.replayed, t.after_outbox, t.after_consumer, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
+SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
+
+CREATE INDEX IF NOT EXISTS "outbox_replay_state" ON "outbox_replay" (state);
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_expiry" (
+    consumer TEXT NOT NULL PRIMARY KEY,
+    checkpoint TEXT NOT NULL,
+    lost INTEGER NOT NULL,
+    lost_at INTEGER
+) STRICT;
+
+SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM "outbox_expiry" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_expiry', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_expiry' AND version = 1);

@@ -13,7 +13,7 @@ use axum::{
 };
 use futures_util::future::join_all;
 use outbox::{
-    Backoff, Bus, HandlerError, PublishOptions, State,
+    Backoff, Bus, DeadKeyPolicy, HandlerError, PublishOptions, State,
     admin::{Action, Component},
     dashboard::{Access, Operator, Role, dashboard, local},
     handler, handlers,
@@ -636,4 +636,58 @@ async fn messages_are_shown_and_changed_before_they_die() {
         .has("Consumer billing is removed")
         .has("0 consumers");
     relay.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_and_blocked_messages_are_listed() {
+    // On SQLite, a handler that hangs has the write lock, and no heartbeat can report it.
+    let shop = Shop::open(Database::Postgres.fresh().await).await;
+    let script = Script::new(|number, _| if number == 1 { Act::Reject } else { Act::Hang });
+    let ordered = shipping().ordered().on_dead_event(DeadKeyPolicy::Block);
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, ordered));
+    let ann = Client::signed_in(&shop).await;
+    shop.order_for(1, Some("ann")).await;
+    let blocked = shop.order_for(2, Some("ann")).await;
+    let letter = shop.await_dead_letters(1).await[0].id.to_string();
+    ann.sees("/messages?state=blocked", "1 blocked message")
+        .await
+        .has(&blocked.to_string())
+        .has(&letter)
+        .has("until you replay, discard or release it");
+    let running = shop.order_for(3, Some("bob")).await;
+    ann.sees("/messages?state=running", "1 running message")
+        .await
+        .has(&running.to_string());
+    relay.stop().await;
+    consumer.abort().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_is_stopped_and_continued() {
+    const LETTERS: i64 = 20;
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|_, before| if before == 0 { Act::Reject } else { Act::Ship });
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+    let mut ann = Client::signed_in(&shop).await;
+    for number in 0..LETTERS {
+        shop.order(number).await;
+    }
+    let causes = ann.sees("/dead-letters", "20 dead letters, 1 cause").await;
+    let start = ann
+        .submit(causes.form("Replay"), &[])
+        .await
+        .form("Replay 20");
+    let pace = [("canary", "0"), ("per_second", "1")];
+    ann.submit(start, &pace).await.location();
+
+    let page = ann.sees("/replay?id=1", "Stop the replay").await;
+    let stopped = ann.change(&page, "Stop the replay", &[], "Stop").await;
+    stopped.has("Stopped: ");
+    assert!(!shop.dead_letters().await.is_empty());
+    ann.change(&stopped, "Resume the replay", &[], "Resume")
+        .await;
+    ann.sees("/replay?id=1", "20 of 20 replayed").await;
+    shop.await_effects(0..LETTERS).await;
+    relay.stop().await;
+    consumer.stop().await;
 }

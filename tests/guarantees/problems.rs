@@ -9,8 +9,9 @@ use outbox::{
 };
 use outbox_tests::{
     Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database,
+    test_on,
 };
-use sea_orm::ConnectionTrait;
+use sea_orm::{ConnectionTrait, TransactionTrait};
 
 use super::shop::{
     Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay,
@@ -172,6 +173,22 @@ on_every_database! {
         running.stop().await;
     }
 }
+
+/// The overview does not wait for the lock until its statements time out.
+async fn a_locked_table_is_named(kind: Database) {
+    let db = kind.fresh().await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let session = db.connect(1).await.begin().await.unwrap();
+    let lock = match kind {
+        Database::Postgres => "LOCK TABLE outbox_event",
+        _ => "LOCK TABLES outbox_event WRITE",
+    };
+    session.execute_unprepared(lock).await.unwrap();
+    assert_eq!(codes(&bus.admin().overview().await), ["database-locked"]);
+}
+
+test_on!(a_locked_table_is_named: postgres, mariadb, mysql);
 
 /// A consumer whose processes are gone.
 #[tokio::test(flavor = "multi_thread")]

@@ -146,6 +146,11 @@ impl Problem {
                 "Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.",
                 messages(M::Retrying, consumer),
             ),
+            Self::SubjectRenamed { .. } => (
+                "If a deploy has renamed the subject, deploy a handler for the new one. It gets the events that the stream still has. \
+                 If the old event has ended on purpose, remove its handlers.",
+                Show(View::Processes),
+            ),
             Self::Paused { component, error: Some(_), .. } => (
                 "Remove the cause of the error, and resume the consumer. Then replay its dead letters.",
                 Apply(Action::Resume(component.clone())),

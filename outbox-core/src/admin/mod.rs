@@ -22,6 +22,7 @@ mod overview;
 mod plan;
 mod planning;
 mod problems;
+mod renamed;
 mod replays;
 mod search;
 mod selection;

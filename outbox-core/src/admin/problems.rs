@@ -13,13 +13,15 @@ use crate::{
     problem::Problem,
     store::{
         AdminStore, AuditEntry, Component, HeldFilter, HeldReason, HeldRow, OrderedStore, Process,
-        RetryingMessage, RunningMessage,
+        RetryingMessage, RunningMessage, Sample,
     },
     telemetry::one_line,
 };
 
 /// A message that has waited longer than this is a problem.
 const LATE: Duration = Duration::from_secs(60);
+/// The same for a message in a backlog that does not shrink.
+const FALLING_BEHIND: Duration = Duration::from_secs(20);
 /// A consumer fails on every message if so many have failed, and it has handled none since.
 const MANY: usize = 5;
 /// How many dead letters are read for this rule, and how old they may be.
@@ -97,6 +99,9 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             &overview.processes,
             &self.store().targets(),
         ));
+        if overview.dead_messages.is_some() {
+            found.extend(self.renamed_subject(&overview.processes).await);
+        }
         if let Some(process) = silent_process(&overview.processes) {
             let error = self.store().explain_silence(process.id).await;
             found.push(Problem::ProcessSilent {
@@ -113,7 +118,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     async fn problems_of_outboxes(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let mut problems = Vec::new();
         for (place, it) in overview.targets.iter().enumerate() {
-            let (target, since) = (it.name.clone(), late(it.backlog.oldest_age));
+            let (target, since) = (it.name.clone(), late(it.backlog.oldest_age, LATE));
             // Another target can be one that the service no longer uses.
             let is_used = place == 0 || it.backlog.oldest_age.is_some();
             problems.extend(match &it.paused {
@@ -308,8 +313,8 @@ fn is_recent(at: SystemTime) -> bool {
     at.elapsed().unwrap_or_default() < RECENT
 }
 
-fn late(age: Option<Duration>) -> Option<SystemTime> {
-    SystemTime::now().checked_sub(age.filter(|age| *age > LATE)?)
+fn late(age: Option<Duration>, limit: Duration) -> Option<SystemTime> {
+    SystemTime::now().checked_sub(age.filter(|age| *age > limit)?)
 }
 
 fn paused(entry: &AuditEntry, error: Option<&String>) -> Option<Problem> {
@@ -329,7 +334,11 @@ fn problems_of_backlog(consumer: &ConsumerOverview, processes: &[Process]) -> Ve
         consumer.name.clone(),
         progress.pending + progress.ack_pending,
     );
-    let (since, is_paused) = (late(progress.oldest), consumer.paused.is_some());
+    let falls_behind = progress.pending >= MANY as u64
+        && consumer.retrying == 0
+        && recent_peak(&name, processes).is_some_and(|peak| count >= peak - peak / 10);
+    let limit = if falls_behind { FALLING_BEHIND } else { LATE };
+    let (since, is_paused) = (late(progress.oldest, limit), consumer.paused.is_some());
     let waits = if consumer.processes == 0 && count > 0 {
         let last = processes
             .iter()
@@ -351,6 +360,14 @@ fn problems_of_backlog(consumer: &ConsumerOverview, processes: &[Process]) -> Ve
     };
     let expiring = expiry::expiring(progress, is_paused, consumer.processes > 0);
     waits.into_iter().chain(expiring).collect()
+}
+
+/// The largest backlog of a consumer in this minute and the one before.
+fn recent_peak(consumer: &str, processes: &[Process]) -> Option<u64> {
+    let samples = processes.iter().flat_map(|it| &it.status.samples);
+    let recent = samples.filter(|it| it.minute + 1 >= Sample::current_minute());
+    let own = recent.filter(|it| it.consumer.as_deref() == Some(consumer));
+    own.map(|sample| sample.pending).max()
 }
 
 /// The problems that only the processes can see, and targets that they have and the store lacks.
@@ -377,7 +394,7 @@ fn problems_of_processes(processes: &[Process], targets: &[String]) -> Vec<Probl
     }
     let crashed = processes
         .iter()
-        .filter(|it| !it.stopped && !it.is_live() && it.heartbeat_age < RECENT);
+        .filter(|it| !it.stopped && (SILENT..RECENT).contains(&it.heartbeat_age));
     let count = crashed.count();
     problems.extend((count >= CRASHES).then_some(Problem::ProcessesCrashing {
         count: count as u64,

@@ -114,6 +114,19 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
         async { Ok(Vec::new()) }
     }
 
+    /// Whether a consumer of any service reads `subject`. The default is `true`, for a broker that cannot tell.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or does not permit listing consumers.
+    fn has_consumer(
+        &self,
+        subject: &str,
+    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
+        let _ = subject;
+        async { Ok(true) }
+    }
+
     /// The progress of one consumer that handles these subjects. `None` if the broker does not have it. A runtime calls this
     /// for its own consumers, so it should need only their permissions. Replayed dead letters need not count.
     ///

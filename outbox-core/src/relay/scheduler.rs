@@ -114,6 +114,8 @@ pub(super) struct Scheduler {
     /// Keys whose next held rows may come back.
     free_keys: Vec<Arc<str>>,
     pub(super) tally: Tally,
+    /// The confirmed rows per subject, until the relay's status takes them.
+    pub(super) published: HashMap<String, u64>,
 }
 
 impl Scheduler {
@@ -139,6 +141,7 @@ impl Scheduler {
             may_return: false,
             free_keys: Vec::new(),
             tally: Tally::default(),
+            published: HashMap::new(),
         }
     }
 
@@ -279,6 +282,7 @@ impl Scheduler {
         self.stream_answered(seq, now);
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;
+        *self.published.entry(row.data.subject).or_default() += 1;
         self.lost_connections.remove(&seq);
         self.confirmed.push(Settled {
             seq,

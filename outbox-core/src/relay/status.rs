@@ -2,8 +2,13 @@
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
-    time::Instant,
+    time::{Instant, SystemTime},
 };
+
+use crate::store::SubjectTraffic;
+
+/// The traffic of so many subjects is counted. Each heartbeat carries the counts.
+const SUBJECTS: usize = 100;
 
 /// The status of a relay in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +24,8 @@ pub struct RelayStatus {
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
     pub last_published: Option<Instant>,
+    /// The events that the broker has confirmed, for the first 100 subjects.
+    pub published: Vec<SubjectTraffic>,
     /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
     /// the reason.
     pub unavailable: Vec<(String, String)>,
@@ -28,6 +35,22 @@ pub struct RelayStatus {
     pub problem: Option<String>,
     /// The current database error. `None` if there is none.
     pub store_error: Option<String>,
+}
+
+impl RelayStatus {
+    pub(super) fn count_published(&mut self, subject: String, count: u64, now: SystemTime) {
+        if let Some(known) = self.published.iter_mut().find(|it| it.subject == subject) {
+            known.count += count;
+            known.last = now;
+        } else if self.published.len() < SUBJECTS {
+            self.published.push(SubjectTraffic {
+                subject,
+                count,
+                first: now,
+                last: now,
+            });
+        }
+    }
 }
 
 /// What a relay is doing.
@@ -54,6 +77,7 @@ impl Default for SharedStatus {
             broker_error: None,
             last_read: None,
             last_published: None,
+            published: Vec::new(),
             unavailable: Vec::new(),
             paused_by: None,
             problem: None,

@@ -153,6 +153,7 @@ impl Health {
             problems: report.problems,
             running: running.collect(),
             samples: state.samples.last_hour(),
+            published: report.relay.map(|it| it.published).unwrap_or_default(),
         }
     }
 

@@ -64,7 +64,7 @@ pub use {
     lease::{Lease, LeaseStore},
     message_key::{Identity, MessageKey, Recorded},
     ordering::OrderedStore,
-    process_status::{ProcessStatus, RunningMessage, Sample},
+    process_status::{ProcessStatus, RunningMessage, Sample, SubjectTraffic},
     processes::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, ProcessStore,
         TargetDescription, this_host,

@@ -20,6 +20,24 @@ pub struct ProcessStatus {
     pub running: Vec<RunningMessage>,
     /// The minutes of the last hour that had a backlog or a failure.
     pub samples: Vec<Sample>,
+    /// The events that the relay of the bus's own target has published in this process: the first 100 subjects.
+    pub published: Vec<SubjectTraffic>,
+}
+
+/// The events of one subject that a relay has published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SubjectTraffic {
+    /// The subject, without a namespace.
+    pub subject: String,
+    /// The number of events that the broker has confirmed.
+    pub count: u64,
+    /// When the broker confirmed the first one, by the process's clock.
+    #[serde(with = "serde_time")]
+    pub first: SystemTime,
+    /// When the broker confirmed the last one.
+    #[serde(with = "serde_time")]
+    pub last: SystemTime,
 }
 
 /// A message whose handler runs.

@@ -3,8 +3,9 @@
 use outbox_core::broker::BrokerError;
 
 use crate::{
-    api::{Api, StreamInfo},
+    api::{Api, ApiError, StreamInfo},
     scope::{Scope, holds_dead_letters},
+    topology::{consumer_settings::filters, filter::covers},
 };
 
 /// The streams of the scope's namespace, without dead-letter streams. `letters` is the scope's own one.
@@ -31,4 +32,19 @@ pub(crate) async fn event_streams(
         }
     }
     Ok(found)
+}
+
+/// Whether the stream of `subject` has a consumer for it, of any service or program.
+pub(crate) async fn has_consumer(api: &Api, subject: &str) -> Result<bool, BrokerError> {
+    let failed = |error: ApiError| {
+        error.while_doing(format_args!("list the consumers of subject `{subject}`"))
+    };
+    for stream in api.streams_of(subject).await.map_err(failed)? {
+        let consumers = api.consumers(&stream).await.map_err(failed)?;
+        let mut filters = consumers.iter().flat_map(|(_, info)| filters(&info.config));
+        if filters.any(|filter| covers(&filter, subject)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

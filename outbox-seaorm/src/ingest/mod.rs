@@ -197,6 +197,10 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         Ok(consumers)
     }
 
+    async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError> {
+        self.owned().await?.has_consumer(subject).await
+    }
+
     async fn progress(
         &self,
         consumer: &str,

@@ -104,6 +104,14 @@ pub(super) async fn get(store: &SeaOrm, name: &str) -> Result<Option<Head>, Stor
         .await
 }
 
+/// Reads the queues of all services without a lock.
+pub(super) async fn all(store: &SeaOrm) -> Result<Vec<Head>, StoreError> {
+    let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
+    store
+        .fetch("list the queues", store.sql(&sql, vec![]), Head::read)
+        .await
+}
+
 /// Locks a queue. `None` if it does not exist.
 pub(super) async fn lock(
     tx: &SystemTransaction<'_>,

@@ -155,6 +155,11 @@ impl SubscribingBroker for DatabaseBroker {
         progress.map_err(broker_error)
     }
 
+    async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError> {
+        let heads = head::all(&self.store).await.map_err(broker_error)?;
+        Ok(heads.iter().any(|head| head.wants(subject)))
+    }
+
     async fn blocked(
         &self,
         consumer: Option<&str>,

@@ -122,3 +122,15 @@ fn now() -> u64 {
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed();
     since_1970.unwrap_or_default().as_secs()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_session_is_refused() {
+        let cookie = |expires| format!("{}.{expires}.signature", Uuid::new_v4());
+        assert!(Session::parse(&cookie(now() + 60)).is_some());
+        assert!(Session::parse(&cookie(now())).is_none());
+    }
+}

@@ -56,7 +56,7 @@ pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> M
             }
             @match &replay.state {
                 ReplayState::Running => (button(user, &Action::StopReplay(replay.id), "Stop the replay")),
-                ReplayState::Stopped(_) => (button(user, &Action::ResumeReplay(replay.id), "Continue the replay")),
+                ReplayState::Stopped(_) => (button(user, &Action::ResumeReplay(replay.id), "Resume the replay")),
                 _ => {}
             }
         }

@@ -22,7 +22,7 @@ fn every_problem(letter: &str, message: uuid::Uuid) -> Vec<Problem> {
         let fields = json!({
             "code": code, "consumer": "shipping", "component": { "consumer": "shipping" }, "target": "default",
             "dead_letter": letter, "message_id": message, "count": 1, "paused": true, "error": "", "what": "", "subject": "",
-            "by": "", "since": null, "at": "2030-01-01T00:00:00Z",
+            "by": "", "holder": "", "old": "", "new": "", "host": "", "looks_removed": true, "since": null, "at": "2030-01-01T00:00:00Z",
         });
         serde_json::from_value(fields).unwrap_or_else(|error| panic!("{code}: {error}"))
     };

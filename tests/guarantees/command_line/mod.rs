@@ -2,6 +2,7 @@
 
 mod advice;
 mod connecting;
+mod credentials;
 mod dead_letters;
 mod output;
 mod pending;

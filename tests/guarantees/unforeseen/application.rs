@@ -5,7 +5,10 @@ use std::sync::Arc;
 use sea_orm::TransactionTrait;
 use tokio::sync::Notify;
 
-use super::scene::{Broker, CONSUMER, Fault, PACE, POOL_SIZE, Scene, order};
+use super::{
+    super::shop::OrderPlaced,
+    scene::{Broker, CONSUMER, Course, Fault, PACE, POOL_SIZE, Scene, execute, order},
+};
 
 pub(super) async fn the_application_leaks_its_pool(broker: Broker) {
     let mut scene = Scene::open(broker).await;
@@ -38,6 +41,42 @@ pub(super) async fn the_handler_panics_without_its_setting(broker: Broker) {
     scene.break_handler(Fault::Panics);
     scene.keep_ordering().await;
     scene.expect(&[CONSUMER, &["panic"]]).await;
+}
+
+/// Each message takes two seconds, and twenty arrive per second.
+pub(super) async fn the_handler_becomes_too_slow(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::IsSlow);
+    order(&scene.producer, 1).await;
+    let producer = scene.producer.clone();
+    scene.traffic.spawn(async move {
+        let mut seconds = tokio::time::interval(PACE / 2);
+        for first in (2..).step_by(20) {
+            seconds.tick().await;
+            let (tx, last) = (producer.begin().await.unwrap(), first + 19);
+            execute(
+                &tx,
+                &format!("INSERT INTO orders SELECT generate_series({first}, {last})"),
+            )
+            .await;
+            let event = |number| OrderPlaced {
+                number,
+                customer: None,
+            };
+            let events: Vec<_> = (first..=last).map(event).collect();
+            producer.publish_all(&tx, &events).await.unwrap();
+            tx.commit().await.unwrap();
+        }
+    });
+    let behind = [
+        "slow",
+        "behind",
+        "keep up",
+        "backlog",
+        "growing",
+        "faster than",
+    ];
+    scene.watch(&[CONSUMER, &behind], Course::Lags).await;
 }
 
 pub(super) async fn a_message_crashes_the_service_again_and_again(broker: Broker) {

@@ -1,9 +1,9 @@
 //! Incidents that a deploy causes.
 
-use outbox::IntegrationEvent;
+use outbox::{HandlerError, IntegrationEvent, handler, handlers};
 use serde::{Deserialize, Serialize};
 
-use super::scene::{Broker, CONSUMER, Scene, execute};
+use super::scene::{Broker, CONSUMER, Course, PACE, Scene, execute};
 
 pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
     #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -22,6 +22,41 @@ pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
     tx.commit().await.unwrap();
     let unreadable = ["missing field", "decode", "deserializ"];
     scene.expect(&[CONSUMER, &unreadable]).await;
+}
+
+pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.orders.created")]
+    struct OrderCreated {}
+
+    #[handler(consumer = "packing")]
+    async fn pack(_: OrderCreated) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    scene.keep_ordering().await;
+    scene.await_shipped(10).await;
+    scene.traffic.shutdown().await;
+    let producer = scene.producer.clone();
+    let order = async move || {
+        let tx = producer.begin().await.unwrap();
+        execute(&tx, "INSERT INTO orders VALUES (0)").await;
+        producer.publish(&tx, &OrderCreated {}).await.unwrap();
+        tx.commit().await.unwrap();
+    };
+    order().await;
+    scene.traffic.spawn(async move {
+        loop {
+            tokio::time::sleep(PACE).await;
+            order().await;
+        }
+    });
+    let cause: [&[&str]; 2] = [&["shop.orders.created"], &["no consumer"]];
+    scene.watch(&cause, Course::Lags).await;
+
+    let _deployed = scene.start(scene.producer.runtime().consumer(handlers![pack]));
+    scene.await_well().await;
 }
 
 pub(super) async fn a_deploy_turns_the_relay_off(broker: Broker) {

@@ -1,5 +1,6 @@
 //! Incidents that a change of rights, of the network or of the broker causes.
 
+use outbox_tests::{Database, Postgres, TestDatabase};
 use sea_orm::ConnectionTrait;
 
 use super::scene::{Broker, Course, Scene, execute};
@@ -10,6 +11,21 @@ pub(super) async fn the_rights_on_the_inbox_are_revoked(broker: Broker) {
     execute(&scene.db.connection, &revoke).await;
     scene.keep_ordering().await;
     scene.expect(&[&["permission denied", "privilege"]]).await;
+}
+
+/// The process cannot report this error. The password is one of the causes that the advice lists.
+pub(super) async fn the_password_is_rotated(broker: Broker) {
+    let server = Postgres::start().await;
+    let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
+    let require_passwords = "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'host all postgres all trust', \
+        'host all all all scram-sha-256', current_setting('hba_file')); PERFORM pg_reload_conf(); END $$";
+    execute(&db.connection, require_passwords).await;
+    let mut scene = Scene::open_on(db, broker, false).await;
+    let rotate = format!("ALTER ROLE {} PASSWORD 'rose'", scene.role);
+    execute(&scene.db.connection, &rotate).await;
+    scene.disconnect().await;
+    scene.keep_ordering().await;
+    scene.expect(&[&["cannot connect"], &["password"]]).await;
 }
 
 pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {

@@ -34,12 +34,14 @@ pub(super) enum Broker {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Course {
     Stops,
+    Lags,
     MayHeal,
 }
 
 /// What is wrong with the handler.
 pub(super) enum Fault {
     Hangs,
+    IsSlow,
     Panics,
     /// Tells the supervisor to end the service.
     Crashes(Arc<Notify>),
@@ -61,6 +63,7 @@ async fn ship(
     match app.fault.get() {
         None => {}
         Some(Fault::Hangs) => pending().await,
+        Some(Fault::IsSlow) => execute(tx, "SELECT pg_sleep(2)").await,
         Some(Fault::Panics) => drop(std::env::var("URL_OF_THE_CARRIER").unwrap()),
         Some(Fault::Crashes(supervisor)) => {
             supervisor.notify_one();
@@ -98,7 +101,10 @@ impl Scene {
     }
 
     pub(super) async fn open_with(broker: Broker, has_firewall: bool) -> Self {
-        let db = Database::Postgres.fresh().await;
+        Self::open_on(Database::Postgres.fresh().await, broker, has_firewall).await
+    }
+
+    pub(super) async fn open_on(db: TestDatabase, broker: Broker, has_firewall: bool) -> Self {
         let role = unique("shop");
         let sql = format!(
             "CREATE ROLE {role} LOGIN PASSWORD 'tulip'; GRANT ALL ON SCHEMA public TO {role}"
@@ -141,17 +147,25 @@ impl Scene {
         };
         scene.service = Some(scene.start(scene.runtime()));
         order(&scene.producer, 0).await;
-        eventually("the first shipment", DEADLINE, async || {
-            scene.count("effects").await == 1
+        scene.await_shipped(1).await;
+        scene.await_well().await;
+        scene
+    }
+
+    pub(super) async fn await_shipped(&self, count: i64) {
+        eventually("the shipments", DEADLINE, async || {
+            self.count("effects").await >= count
         })
         .await;
+    }
+
+    pub(super) async fn await_well(&self) {
         eventually("all is well", DEADLINE, async || {
             tokio::time::sleep(PACE).await;
-            let printed = scene.cli.run("check").await;
+            let printed = self.cli.run("check").await;
             (printed.code == 0).then_some(()).ok_or(printed.text())
         })
         .await;
-        scene
     }
 
     pub(super) fn runtime(&self) -> Runtime {
@@ -245,6 +259,7 @@ impl Scene {
             }
             match course {
                 Course::Stops => assert!(shipped == 1 && orders > 1, "no incident"),
+                Course::Lags => assert!(shipped < orders, "no incident"),
                 Course::MayHeal if orders > 3 && shipped == orders => return println!("healed"),
                 Course::MayHeal => {}
             }

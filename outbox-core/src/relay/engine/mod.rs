@@ -408,6 +408,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             self.parts.status.update(|status| {
                 status.last_published = Some(std::time::Instant::now());
                 status.broker_error = None;
+                let now = std::time::SystemTime::now();
+                for (subject, count) in self.scheduler.published.drain() {
+                    status.count_published(subject, count, now);
+                }
             });
         }
         if tally.failed > self.reported.failed {

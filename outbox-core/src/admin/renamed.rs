@@ -1,0 +1,117 @@
+//! Finds a subject that has replaced another one, while the consumers still read the old one.
+//!
+//! An event without a consumer is normal, and so is a pause between two events. Together they suggest a renamed subject.
+
+use std::time::{Duration, SystemTime};
+
+use super::handle::Admin;
+use crate::{
+    broker::{Broker, SubscribingBroker},
+    problem::Problem,
+    store::{AdminStore, OrderedStore, Process, SubjectTraffic},
+    telemetry::one_line,
+};
+
+/// Traffic is regular if it has so many events, and lasts so long.
+const REGULAR_COUNT: u64 = 5;
+const REGULAR_TIME: Duration = Duration::from_secs(5);
+/// A subject is absent after so many of its mean intervals without an event. Random arrivals have such a gap once in 22,000.
+const ABSENT_INTERVALS: u32 = 10;
+/// The shortest absence that counts as the end of a subject.
+const ENDED: Duration = Duration::from_secs(15);
+/// How long a deploy can take, and how long after its last event a new subject is reported.
+const RECENT: Duration = Duration::from_secs(600);
+
+impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
+    /// A broker that does not answer, or does not list consumers, gives no result.
+    pub(super) async fn renamed_subject(&self, processes: &[Process]) -> Option<Problem> {
+        let traffic = merge(processes);
+        for new in &traffic {
+            let replaced: Vec<_> = traffic.iter().filter(|old| replaces(new, old)).collect();
+            let is_current = new.last + RECENT > SystemTime::now();
+            if replaced.is_empty()
+                || !is_current
+                || self.broker.has_consumer(&new.subject).await.ok()?
+            {
+                continue;
+            }
+            for old in replaced {
+                if self.broker.has_consumer(&old.subject).await.ok()? {
+                    return Some(Problem::SubjectRenamed {
+                        old: one_line(&old.subject, 200),
+                        new: one_line(&new.subject, 200),
+                        since: Some(new.first),
+                    });
+                }
+            }
+        }
+        None
+    }
+}
+
+/// The traffic of all processes, per subject.
+fn merge(processes: &[Process]) -> Vec<SubjectTraffic> {
+    let mut merged: Vec<SubjectTraffic> = Vec::new();
+    for part in processes.iter().flat_map(|it| &it.status.published) {
+        match merged.iter_mut().find(|it| it.subject == part.subject) {
+            Some(sum) => {
+                sum.count += part.count;
+                sum.first = sum.first.min(part.first);
+                sum.last = sum.last.max(part.last);
+            }
+            None => merged.push(part.clone()),
+        }
+    }
+    merged
+}
+
+/// Whether `old` was regular before `new` began, and has been absent while `new` is regular.
+fn replaces(new: &SubjectTraffic, old: &SubjectTraffic) -> bool {
+    let (Some(old_interval), Some(_)) = (interval(old), interval(new)) else {
+        return false;
+    };
+    let absence = ENDED.max(old_interval * ABSENT_INTERVALS);
+    old.first + REGULAR_TIME <= new.first
+        && new.first <= old.last + absence + RECENT
+        && old.last.max(new.first) + absence <= new.last
+}
+
+/// The mean time between two events. `None` if the traffic is not regular.
+fn interval(traffic: &SubjectTraffic) -> Option<Duration> {
+    let time = traffic.last.duration_since(traffic.first).ok()?;
+    let intervals = u32::try_from(traffic.count.saturating_sub(1)).unwrap_or(u32::MAX);
+    (traffic.count >= REGULAR_COUNT && time >= REGULAR_TIME).then(|| time / intervals)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn traffic(count: u64, first: u64, last: u64) -> SubjectTraffic {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        SubjectTraffic {
+            subject: String::new(),
+            count,
+            first: at(first),
+            last: at(last),
+        }
+    }
+
+    #[test]
+    fn only_regular_traffic_that_has_ended_is_replaced() {
+        let new = traffic(100, 1000, 1100);
+        for (old, is_replaced, case) in [
+            (traffic(1000, 0, 1000), true, "ends when the new one begins"),
+            (traffic(1000, 0, 1060), true, "overlaps in a rolling deploy"),
+            (traffic(1000, 0, 1095), false, "continues"),
+            (traffic(20, 0, 1000), false, "has long pauses"),
+            (traffic(1000, 990, 991), false, "is a burst"),
+            (traffic(1000, 0, 100), false, "has ended long before"),
+            (traffic(100, 1000, 1020), false, "is not older"),
+        ] {
+            assert_eq!(replaces(&new, &old), is_replaced, "the old subject {case}");
+        }
+        let burst = traffic(100, 1100, 1101);
+        assert!(!replaces(&burst, &traffic(1000, 0, 1000)));
+    }
+}
