@@ -1,6 +1,6 @@
 //! Incidents in the service's own code.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use sea_orm::TransactionTrait;
 use tokio::sync::Notify;
@@ -98,4 +98,61 @@ pub(super) async fn a_message_crashes_the_service_again_and_again(broker: Broker
         () = supervisor => {}
         () = scene.expect(&cause) => {}
     }
+}
+
+pub(super) async fn the_certificate_of_a_third_party_expires(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::MeetsAnExpiredCertificate);
+    scene.keep_ordering().await;
+    scene.expect(&[&["certificate", "tls"], &["expired"]]).await;
+}
+
+pub(super) async fn the_handler_publishes_what_it_consumes(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Reorders);
+    order(&scene.producer, 1).await;
+    scene.await_shipped(100).await;
+    let feedback = [
+        "loop",
+        "cycle",
+        "itself",
+        "its own",
+        "feedback",
+        "faster than",
+        "growing",
+        "grows",
+    ];
+    scene.watch(&[&feedback], Course::Lags).await;
+}
+
+/// The handler takes its usual half second, so new orders wait for minutes.
+pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Waits(Duration::from_millis(500)));
+    let tx = scene.producer.begin().await.unwrap();
+    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 6000)").await;
+    let event = |number| OrderPlaced {
+        number,
+        customer: None,
+    };
+    let events: Vec<_> = (1001..=6000).map(event).collect();
+    scene.producer.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    scene.keep_ordering().await;
+    let backlog = ["backlog", "behind", "waiting", "wait", "lag", "pile"];
+    let flood = [
+        "burst",
+        "flood",
+        "spike",
+        "surge",
+        "faster than",
+        "keep up",
+        "catching up",
+        "catch up",
+        "draining",
+        "at once",
+        "per second",
+        "/s",
+    ];
+    scene.watch(&[&backlog, &flood], Course::Lags).await;
 }

@@ -1,11 +1,13 @@
 //! Incidents in the database.
 
+use std::time::Duration;
+
 use outbox_tests::connect;
 use sea_orm::TransactionTrait;
 
 use super::{
     super::shop::Shop,
-    scene::{Broker, CONSUMER, Scene, execute},
+    scene::{Broker, CONSUMER, Fault, Scene, execute},
 };
 
 const LOCK: &[&str] = &["lock", "blocked"];
@@ -106,4 +108,40 @@ pub(super) async fn the_disk_is_full(broker: Broker) {
     execute(&tx, &disk(full)).await;
     tx.commit().await.unwrap();
     scene.expect(&[&["disk", "no space"]]).await;
+}
+
+pub(super) async fn the_partition_of_the_new_month_is_missing(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let sql = "ALTER TABLE effects RENAME TO effects_of_january; \
+        ALTER TABLE effects_of_january ADD shipped_on DATE DEFAULT '2020-01-31'; \
+        CREATE TABLE effects (number BIGINT, shipped_on DATE DEFAULT '2020-02-01') PARTITION BY RANGE (shipped_on); \
+        ALTER TABLE effects ATTACH PARTITION effects_of_january FOR VALUES FROM ('2020-01-01') TO ('2020-02-01')";
+    execute(&scene.app.pool, sql).await;
+    scene.keep_ordering().await;
+    scene.expect(&[&["partition"]]).await;
+}
+
+/// The job locks the carrier and then the stock, the handler the other way round.
+pub(super) async fn a_batch_job_deadlocks_with_the_handler(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    execute(
+        &scene.app.pool,
+        "CREATE TABLE carriers AS SELECT 0 AS parcels",
+    )
+    .await;
+    let job = scene.db.connection.begin().await.unwrap();
+    // The session that looks for the deadlock first is its victim: always the handler.
+    let begin = "SET LOCAL application_name = 'stocktaking'; SET LOCAL deadlock_timeout = '1h'; \
+        UPDATE carriers SET parcels = 0";
+    execute(&job, begin).await;
+    scene.traffic.spawn(async move {
+        let step = "SAVEPOINT step; SELECT * FROM stock FOR UPDATE; ROLLBACK TO step; RELEASE step";
+        loop {
+            execute(&job, step).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    scene.break_handler(Fault::LocksStockFirst);
+    scene.keep_ordering().await;
+    scene.expect(&[&["deadlock"]]).await;
 }

@@ -2,6 +2,7 @@
 //!
 //! The service has the default settings. `--show-output` shows what the operator saw.
 
+mod administration;
 mod application;
 mod database;
 mod deploys;
@@ -31,11 +32,21 @@ on_both_brokers!(
     database::another_application_takes_all_connections,
     database::a_sequence_runs_out,
     database::the_disk_is_full,
+    database::the_partition_of_the_new_month_is_missing,
+    database::a_batch_job_deadlocks_with_the_handler,
+    administration::a_statement_timeout_cancels_the_query_of_the_handler,
+    administration::an_idle_timeout_ends_the_session_of_the_handler,
+    administration::row_level_security_hides_the_outbox,
+    administration::an_audit_trigger_loses_its_table,
+    administration::all_tables_are_published_for_replication,
     application::the_application_leaks_its_pool,
     application::a_third_party_never_answers,
     application::the_handler_panics_without_its_setting,
     application::the_handler_becomes_too_slow,
     application::a_message_crashes_the_service_again_and_again,
+    application::the_certificate_of_a_third_party_expires,
+    application::the_handler_publishes_what_it_consumes,
+    application::a_backfill_floods_the_consumer,
     deploys::a_deploy_renames_a_field,
     deploys::a_deploy_renames_a_subject,
     deploys::a_deploy_turns_the_relay_off,

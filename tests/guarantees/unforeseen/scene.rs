@@ -2,11 +2,12 @@
 
 use std::{
     future::pending,
+    io,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, HandlerError, JetStream, Runtime, State, handler, handlers};
+use outbox::{Bus, Context, HandlerError, JetStream, Runtime, State, handler, handlers};
 use outbox_tests::{Database, NatsServer, Proxy, TestDatabase, connect, eventually, unique};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
 use tokio::{sync::Notify, task::JoinSet};
@@ -35,6 +36,8 @@ pub(super) enum Broker {
 pub(super) enum Course {
     Stops,
     Lags,
+    /// Events stay in the outbox, whether or not they are delivered.
+    PilesUp,
     MayHeal,
 }
 
@@ -45,7 +48,19 @@ pub(super) enum Fault {
     Panics,
     /// Tells the supervisor to end the service.
     Crashes(Arc<Notify>),
+    /// Waits so long for another service, with its transaction open.
+    Waits(Duration),
+    /// Locks the stock, and then the table `carriers`.
+    LocksStockFirst,
+    MeetsAnExpiredCertificate,
+    /// Places two new orders for each one.
+    Reorders,
 }
+
+/// As an HTTP client reports it: only the source tells the cause.
+#[derive(Debug, thiserror::Error)]
+#[error("error sending request for url (https://carrier.example/labels)")]
+struct RequestError(#[source] io::Error);
 
 #[derive(Clone)]
 pub(super) struct App {
@@ -58,16 +73,37 @@ async fn ship(
     order: OrderPlaced,
     tx: &DatabaseTransaction,
     app: State<App>,
+    cx: Context,
 ) -> Result<(), HandlerError> {
     app.pool.execute_unprepared("SELECT * FROM stock").await?;
     match app.fault.get() {
         None => {}
         Some(Fault::Hangs) => pending().await,
-        Some(Fault::IsSlow) => execute(tx, "SELECT pg_sleep(2)").await,
+        Some(Fault::IsSlow) => {
+            tx.execute_unprepared("SELECT pg_sleep(2)").await?;
+        }
         Some(Fault::Panics) => drop(std::env::var("URL_OF_THE_CARRIER").unwrap()),
         Some(Fault::Crashes(supervisor)) => {
             supervisor.notify_one();
             pending::<()>().await;
+        }
+        Some(Fault::Waits(time)) => tokio::time::sleep(*time).await,
+        Some(Fault::LocksStockFirst) => {
+            let sql = "SELECT * FROM stock FOR UPDATE; UPDATE carriers SET parcels = parcels + 1";
+            tx.execute_unprepared(sql).await?;
+        }
+        Some(Fault::MeetsAnExpiredCertificate) => {
+            let cause = io::Error::other("invalid peer certificate: Expired");
+            return Err(HandlerError::unavailable(RequestError(cause)));
+        }
+        Some(Fault::Reorders) => {
+            // Keeps the loop from taking the whole machine.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let sql = format!("INSERT INTO orders VALUES ({})", order.number);
+            for _ in 0..2 {
+                tx.execute_unprepared(&sql).await?;
+                cx.publish(tx, &order).await?;
+            }
         }
     }
     let sql = format!(
@@ -260,6 +296,7 @@ impl Scene {
             match course {
                 Course::Stops => assert!(shipped == 1 && orders > 1, "no incident"),
                 Course::Lags => assert!(shipped < orders, "no incident"),
+                Course::PilesUp => assert!(self.count("outbox_event").await > 0, "no incident"),
                 Course::MayHeal if orders > 3 && shipped == orders => return println!("healed"),
                 Course::MayHeal => {}
             }
