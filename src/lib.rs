@@ -74,7 +74,7 @@ pub mod extract {
 pub mod health {
     pub use outbox_core::{
         ConsumerState, ConsumerStatus, Health, HealthReport, Problem, RelayState, RelayStatus,
-        Severity, ShutdownReport, broker::ConsumerBacklog, store::RunningMessage,
+        Severity, ShutdownReport, Trend, broker::ConsumerBacklog, store::RunningMessage,
     };
 }
 

@@ -54,7 +54,7 @@ pub use middleware::{
 };
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
-pub use problem::{Problem, Severity};
+pub use problem::{Problem, Severity, Trend};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
 pub use runtime::{
     BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, ShutdownReport,

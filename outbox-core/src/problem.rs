@@ -123,7 +123,7 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
-    /// `count` messages fail repeatedly, or wait for a minute or more. `error` is the latest one.
+    /// `count` messages fail repeatedly, or wait for 45 seconds or more. `error` is the latest one.
     MessagesRetrying {
         consumer: String,
         count: u64,
@@ -162,11 +162,22 @@ pub enum Problem {
     ConsumerLag {
         consumer: String,
         count: u64,
+        trend: Option<Trend>,
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
     /// A setting can cause duplicates or outages.
     Settings { error: String },
+}
+
+/// How a backlog compares with its peak of this minute and the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trend {
+    /// It is above the peak.
+    Growing,
+    /// It is at least a tenth below the peak.
+    Shrinking,
 }
 
 /// How a [`Problem`] affects messages.
@@ -308,9 +319,20 @@ impl Problem {
                 format!("events wait longer than a minute to be published to target `{target}`")
             }
             Self::ConsumerLag {
-                consumer, count, ..
+                consumer,
+                count,
+                trend,
+                ..
             } => {
-                format!("consumer `{consumer}` is behind by {}", messages(count))
+                let trend = match trend {
+                    Some(Trend::Growing) => ", and its backlog grows",
+                    Some(Trend::Shrinking) => ", and is catching up",
+                    None => "",
+                };
+                format!(
+                    "consumer `{consumer}` is behind by {}{trend}",
+                    messages(count)
+                )
             }
             Self::Settings { .. } => "a setting is wrong".to_owned(),
         }

@@ -45,7 +45,7 @@ pub(crate) async fn original(session: &Session<'_, impl Broker>, entry: i64) -> 
         .await?
         .ok_or_else(|| {
             Error::not_found(format!(
-                "entry {entry} of the audit log is no edit, or its message was erased"
+                "entry {entry} of the audit log is no edit, or its old payload was erased or has expired"
             ))
         })?;
     session

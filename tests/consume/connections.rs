@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, handlers};
 use outbox_tests::{Database, Proxy, connect, eventually, test_on};
-use sea_orm::ConnectOptions;
+use sea_orm::{ConnectOptions, ConnectionTrait};
 use tokio::time::sleep;
 use tower::timeout::TimeoutLayer;
 
@@ -128,7 +128,7 @@ async fn health_names_a_connection_limit_that_is_too_low(database: Database) {
         .max_connections(6)
         .build()
         .unwrap();
-    let problem = outbox_core::store::InboxStore::check_connection_limit(&small)
+    let problem = outbox_core::store::InboxStore::check_settings(&small)
         .await
         .unwrap();
     assert!(problem.is_none_or(|problem| !problem.contains(limit)));
@@ -142,6 +142,29 @@ async fn health_names_a_connection_limit_that_is_too_low(database: Database) {
 }
 
 test_on!(health_names_a_connection_limit_that_is_too_low: postgres, mariadb, mysql);
+
+/// The owner of a table passes its policies, unless they are forced.
+#[tokio::test(flavor = "multi_thread")]
+async fn row_level_security_is_refused_at_the_start() {
+    let db = Database::Postgres.fresh().await;
+    let role = outbox_tests::unique("owner");
+    let run = async |sql: &str| drop(db.connection.execute_unprepared(sql).await.unwrap());
+    run(&format!(
+        "CREATE ROLE {role} LOGIN; GRANT ALL ON SCHEMA public TO {role}"
+    ))
+    .await;
+    let url = db.url.replace("postgres@", &format!("{role}@"));
+    let bus = Bus::new("shop", connect(&url, 2).await.unwrap());
+    bus.migrate().await.unwrap();
+    run("ALTER TABLE outbox_event ENABLE ROW LEVEL SECURITY").await;
+    bus.check_schema().await.unwrap();
+    run("ALTER TABLE outbox_event FORCE ROW LEVEL SECURITY").await;
+    let error = format!("{:?}", bus.runtime().start().await.unwrap_err());
+    assert!(
+        error.contains("row-level security") && error.contains("outbox_event"),
+        "{error}"
+    );
+}
 
 /// A process commits 100 times while its first notification is still in flight.
 #[tokio::test(flavor = "multi_thread")]

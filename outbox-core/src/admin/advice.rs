@@ -3,7 +3,10 @@
 use serde::Serialize;
 
 use super::{action::Action, messages::MessageState, selection::MessageRef};
-use crate::{problem::Problem, store::Component};
+use crate::{
+    problem::{Problem, Trend},
+    store::Component,
+};
 
 /// What to do first about a [`Problem`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -165,8 +168,13 @@ impl Problem {
                 "The relay reports no error. Check that the database can write, and whether events come faster than they are published.",
                 Show(View::Processes),
             ),
+            Self::ConsumerLag { consumer, trend: Some(Trend::Shrinking), .. } => (
+                "Wait until the backlog is handled. To shorten that, raise the consumer's concurrency, or start more processes.",
+                Show(View::Consumer(consumer.clone())),
+            ),
             Self::ConsumerLag { consumer, .. } => (
-                "The consumer reports no error. Check how long its handlers take. Raise its concurrency, or start more processes.",
+                "The consumer reports no error. Check whether its handlers have become slower, or more messages arrive. Raise its \
+                 concurrency, or start more processes.",
                 Show(View::Consumer(consumer.clone())),
             ),
             Self::Settings { .. } =>

@@ -87,7 +87,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     }
 
     /// The payload that a dead letter had before the edit with this entry in the audit log. `None` if the entry is no edit, or
-    /// if the message was erased. The audit log records that `operator` has read it.
+    /// if the message was erased, or after [seven days](super::RESTORABLE_FOR). The audit log records that `operator` has read it.
     pub async fn original(&self, entry: i64, operator: &str) -> Result<Option<Bytes>, AdminError> {
         let before_first = AuditKey { entry, position: 0 };
         let Some(message) = self.store().messages_after(before_first, 1).await?.pop() else {

@@ -21,7 +21,8 @@ use crate::{
     wire,
 };
 
-/// How long a discarded message can be restored. A runtime deletes the copy within an hour afterwards.
+/// How long a discarded message can be restored, and how long the old payload of an edited one is kept. A runtime deletes the
+/// copy within an hour afterwards.
 pub const RESTORABLE_FOR: Duration = Duration::from_hours(7 * 24);
 const PAGE: u32 = 500;
 

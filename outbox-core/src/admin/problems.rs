@@ -10,7 +10,7 @@ use crate::{
     broker::{Broker, DeadLetter, DeadLetterBroker, DeadLetterId, SubscribingBroker},
     error::StoreError,
     expiry,
-    problem::Problem,
+    problem::{Problem, Trend},
     store::{
         AdminStore, AuditEntry, Component, HeldFilter, HeldReason, HeldRow, OrderedStore, Process,
         RetryingMessage, RunningMessage, Sample,
@@ -334,9 +334,9 @@ fn problems_of_backlog(consumer: &ConsumerOverview, processes: &[Process]) -> Ve
         consumer.name.clone(),
         progress.pending + progress.ack_pending,
     );
-    let falls_behind = progress.pending >= MANY as u64
-        && consumer.retrying == 0
-        && recent_peak(&name, processes).is_some_and(|peak| count >= peak - peak / 10);
+    let peak = recent_peak(&name, processes).filter(|_| progress.pending >= MANY as u64);
+    let trend = peak.and_then(|peak| trend(count, peak));
+    let falls_behind = peak.is_some() && trend != Some(Trend::Shrinking) && consumer.retrying == 0;
     let limit = if falls_behind { FALLING_BEHIND } else { LATE };
     let (since, is_paused) = (late(progress.oldest, limit), consumer.paused.is_some());
     let waits = if consumer.processes == 0 && count > 0 {
@@ -355,11 +355,19 @@ fn problems_of_backlog(consumer: &ConsumerOverview, processes: &[Process]) -> Ve
         (since.is_some() && !is_paused).then_some(Problem::ConsumerLag {
             consumer: name,
             count,
+            trend,
             since,
         })
     };
     let expiring = expiry::expiring(progress, is_paused, consumer.processes > 0);
     waits.into_iter().chain(expiring).collect()
+}
+
+fn trend(count: u64, peak: u64) -> Option<Trend> {
+    let shrinks = count < peak - peak / 10;
+    (count > peak)
+        .then_some(Trend::Growing)
+        .or(shrinks.then_some(Trend::Shrinking))
 }
 
 /// The largest backlog of a consumer in this minute and the one before.

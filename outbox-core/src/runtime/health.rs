@@ -46,7 +46,7 @@ struct State {
     dead_letters: Option<u64>,
     /// What the runtime has found about its settings.
     settings: Vec<Problem>,
-    connection_limit: Option<String>,
+    database_setting: Option<String>,
     /// Problems of the whole service, which the database and the broker show.
     service: Vec<Problem>,
     samples: Samples,
@@ -218,8 +218,8 @@ impl Health {
         self.lock().dead_letters = count;
     }
 
-    pub(super) fn connection_limit(&self, problem: Option<String>) {
-        let before = std::mem::replace(&mut self.lock().connection_limit, problem.clone());
+    pub(super) fn database_setting(&self, problem: Option<String>) {
+        let before = std::mem::replace(&mut self.lock().database_setting, problem.clone());
         if let (None, Some(problem)) = (before, problem) {
             tracing::warn!("{problem}");
         }
@@ -250,7 +250,7 @@ impl State {
     /// The problems of the runtime itself and of the backlogs.
     fn problems(&self) -> Vec<Problem> {
         let mut problems = [self.service.as_slice(), &self.settings].concat();
-        let limit = self.connection_limit.clone();
+        let limit = self.database_setting.clone();
         problems.extend(limit.map(|error| Problem::Settings { error }));
         if !self.running {
             let error = self.failure.clone();

@@ -78,7 +78,7 @@ impl Requests {
 pub(super) async fn prune_audit_log(store: impl AdminStore) {
     loop {
         // If it fails, the next turn is soon enough.
-        let _ = store.prune_discarded(RESTORABLE_FOR).await;
+        let _ = store.prune_backups(RESTORABLE_FOR).await;
         let _ = store.prune_audit_log(AUDIT_RETENTION, PRUNE_ROWS).await;
         sleep(PRUNE_EVERY).await;
     }

@@ -198,10 +198,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         background.spawn(operators::prune_audit_log(store.clone()));
         background.spawn(upkeep::observe(broker.clone(), self.health.clone()));
         background.spawn(backlog::observe(self.bus.clone(), self.health.clone()));
-        background.spawn(upkeep::check_connection_limit(
-            store.clone(),
-            self.health.clone(),
-        ));
+        background.spawn(upkeep::check_settings(store.clone(), self.health.clone()));
         background.spawn(upkeep::prune_messages(store.clone()));
         background.spawn(upkeep::prune(
             store.clone(),

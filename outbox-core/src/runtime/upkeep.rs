@@ -13,7 +13,7 @@ use crate::{
 };
 
 const OBSERVE_EVERY: Duration = Duration::from_secs(10);
-const CHECK_LIMIT_EVERY: Duration = Duration::from_secs(55);
+const CHECK_SETTINGS_EVERY: Duration = Duration::from_secs(55);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// Rows deleted with one statement, and the pause between two: small steps that leave the table to
 /// others.
@@ -39,16 +39,16 @@ pub(super) async fn observe<B: Broker>(broker: B, health: Health) {
     }
 }
 
-/// Reports a database whose connection limit is too low for this process.
-pub(super) async fn check_connection_limit<S: InboxStore>(store: S, health: Health) {
+/// Reports wrong settings of the database. They can change while the runtime runs.
+pub(super) async fn check_settings<S: InboxStore>(store: S, health: Health) {
     loop {
-        match store.check_connection_limit().await {
-            Ok(problem) => health.connection_limit(problem),
+        match store.check_settings().await {
+            Ok(problem) => health.database_setting(problem),
             Err(error) => {
-                tracing::debug!(error = %Chain(&error), "the database's connection limit is unknown")
+                tracing::debug!(error = %Chain(&error), "the database's settings are unknown")
             }
         }
-        sleep(CHECK_LIMIT_EVERY).await;
+        sleep(CHECK_SETTINGS_EVERY).await;
     }
 }
 

@@ -230,9 +230,8 @@ pub trait AuditStore: Store {
         consumer: Option<&str>,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Deletes the copies of messages that were discarded longer ago than `age`.
-    fn prune_discarded(&self, age: Duration)
-    -> impl Future<Output = Result<(), StoreError>> + Send;
+    /// Deletes the copies of messages that were discarded or edited longer ago than `age`.
+    fn prune_backups(&self, age: Duration) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Pauses a consumer or a relay because of this entry. `None` resumes it.
     fn set_pause(

@@ -127,14 +127,13 @@ pub trait InboxStore:
     /// Whether only one transaction can write at a time.
     fn has_single_writer(&self) -> bool;
 
-    /// A sentence for the health report if the database would refuse connections that this process can need.
+    /// A sentence for the health report if the database can hide rows from this process, or would refuse connections that
+    /// the process can need.
     ///
     /// # Errors
     ///
     /// The database is unavailable or refuses the statement.
-    fn check_connection_limit(
-        &self,
-    ) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
+    fn check_settings(&self) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
 
     /// What the inbox knows of each of `messages`, read outside the handler's transaction. Changes nothing.
     ///

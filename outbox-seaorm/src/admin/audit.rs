@@ -303,9 +303,9 @@ impl AuditStore for SeaOrm {
         Ok(())
     }
 
-    async fn prune_discarded(&self, age: Duration) -> Result<(), StoreError> {
+    async fn prune_backups(&self, age: Duration) -> Result<(), StoreError> {
         let expired = format!(
-            "backup_kind = 'discarded' AND at < {}",
+            "backup_kind = ? AND at < {}",
             self.dialect().later(&self.statement_time(), "?")
         );
         let first = format!(
@@ -319,18 +319,22 @@ impl AuditStore for SeaOrm {
         );
         let age = Value::from(-duration_micros(age));
         let read = |row: Row<'_>| Ok((row.get::<i64>("entry")?, row.get::<i64>("ordinal")?));
-        while let Some((entry, from)) = self
-            .fetch_one(PRUNE, self.sql(&first, vec![age.clone()]), read)
-            .await?
-        {
-            let values = vec![
-                no_payload(),
-                entry.into(),
-                from.into(),
-                (from + PAGE).into(),
-                age.clone(),
-            ];
-            self.execute(PRUNE, self.sql(&update, values)).await?;
+        // One kind at a time, so that the index gives the order.
+        for kind in ["discarded", "original"] {
+            let expired = [Value::from(kind), age.clone()];
+            while let Some((entry, from)) = self
+                .fetch_one(PRUNE, self.sql(&first, expired.to_vec()), read)
+                .await?
+            {
+                let mut values = vec![
+                    no_payload(),
+                    entry.into(),
+                    from.into(),
+                    (from + PAGE).into(),
+                ];
+                values.extend(expired.clone());
+                self.execute(PRUNE, self.sql(&update, values)).await?;
+            }
         }
         Ok(())
     }

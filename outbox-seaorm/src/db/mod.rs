@@ -13,6 +13,7 @@ pub(crate) mod packet;
 pub(crate) mod pools;
 pub(crate) mod retry;
 pub(crate) mod rollback;
+pub(crate) mod row_security;
 pub(crate) mod rows;
 pub(crate) mod system_transaction;
 pub(crate) mod text;

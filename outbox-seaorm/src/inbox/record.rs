@@ -26,6 +26,7 @@ use crate::{
         error::{DatabaseError, cause, failed, is_duplicate},
         guard,
         rollback::State,
+        row_security,
         rows::read_all,
     },
 };
@@ -103,8 +104,11 @@ impl InboxStore for SeaOrm {
         self.dialect().backend() == DbBackend::Sqlite
     }
 
-    async fn check_connection_limit(&self) -> Result<Option<String>, StoreError> {
-        connection_limit::check(self).await
+    async fn check_settings(&self) -> Result<Option<String>, StoreError> {
+        match row_security::check(self).await? {
+            None => connection_limit::check(self).await,
+            problem => Ok(problem),
+        }
     }
 
     async fn look_up(

@@ -17,6 +17,7 @@ use crate::{
         error::{failed, refused},
         guard,
         retry::retried,
+        row_security,
     },
 };
 
@@ -200,6 +201,10 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     store.check_connection(CHECK)?;
     let (dialect, tables) = (store.dialect(), store.tables());
     let system = store.inner.connections.system();
+    // First, because hidden versions would look like missing tables.
+    if let Some(message) = row_security::check(store).await? {
+        return Err(refused(StoreErrorKind::Configuration, CHECK, message));
+    }
     if let Some(Step { table, .. }) = pending(store, CHECK, UPGRADES).await?.first() {
         let what = match **table == tables.migration {
             true => "the tables are".to_owned(),

@@ -28,7 +28,7 @@ pub(in crate::dashboard) async fn post<B: Broker>(app: App<B>, form: VerifiedFor
         Ok(Some(page)) => page,
         Ok(None) => Page::failure(
             "The payload is gone",
-            "the message was replayed, published or erased",
+            "the message was replayed, published or erased, or its copy has expired",
         )
         .status(StatusCode::NOT_FOUND),
         Err(error) => Page::error("The payload cannot be opened", &error),

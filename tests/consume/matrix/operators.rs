@@ -169,7 +169,7 @@ async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) 
     world
         .bus
         .store()
-        .prune_discarded(RESTORABLE_FOR)
+        .prune_backups(RESTORABLE_FOR)
         .await
         .unwrap();
     assert_eq!(
@@ -186,7 +186,7 @@ async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) 
     world
         .bus
         .store()
-        .prune_discarded(RESTORABLE_FOR)
+        .prune_backups(RESTORABLE_FOR)
         .await
         .unwrap();
     assert_eq!(

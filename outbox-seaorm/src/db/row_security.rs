@@ -1,0 +1,30 @@
+//! Finds PostgreSQL's row-level security on outbox's tables. A policy hides rows without an error, so events would wait unseen.
+
+use outbox_core::error::StoreError;
+use sea_orm::DbBackend;
+
+use crate::SeaOrm;
+
+const READ: &str = "look for row-level security";
+
+/// Returns the problem if row-level security applies to this user in one of the tables.
+pub(crate) async fn check(store: &SeaOrm) -> Result<Option<String>, StoreError> {
+    if store.dialect().backend() != DbBackend::Postgres {
+        return Ok(None);
+    }
+    let sql = "SELECT name FROM unnest(string_to_array(?, ',')) AS name \
+               WHERE row_security_active(to_regclass(name)::oid) LIMIT 1";
+    let names: Vec<_> = store
+        .tables()
+        .all()
+        .map(|(table, _)| table.to_string())
+        .collect();
+    let statement = store.sql(sql, vec![names.join(",").into()]);
+    let table = store.fetch_one(READ, statement, |row| row.get::<String>("name"));
+    Ok(table.await?.map(|table| {
+        format!(
+            "row-level security can hide messages in the table {table} from this user: run `ALTER TABLE {table} DISABLE ROW \
+             LEVEL SECURITY`, and limit access to outbox's tables with `GRANT`"
+        )
+    }))
+}
