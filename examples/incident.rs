@@ -69,7 +69,7 @@ pub struct Incident {
     pub orders: usize,
     db: DatabaseConnection,
     deploy: Deploy,
-    running: Running,
+    _running: Running,
 }
 
 impl Incident {
@@ -117,6 +117,9 @@ impl Incident {
             3 => {
                 let sql = "UPDATE outbox_event SET occurred_at = occurred_at - 120000000";
                 db.execute_unprepared(sql).await?;
+                let sql = "CREATE TABLE old_files AS SELECT zeroblob(20000000)";
+                db.execute_unprepared(sql).await?;
+                // The file cannot grow any more.
                 let mut options = ConnectOptions::new(&url);
                 options.map_sqlx_sqlite_opts(|options| options.pragma("max_page_count", "1"));
                 own = Database::connect(options).await?;
@@ -135,12 +138,12 @@ impl Incident {
             orders: events.len() - usize::from(number == 4),
             db,
             deploy,
-            running,
+            _running: running,
         })
     }
 
     /// Removes the cause. What has failed meanwhile stays for the operator.
-    pub async fn fix(&mut self) -> Result<(), BoxError> {
+    pub async fn fix(&self) -> Result<(), BoxError> {
         match self.number {
             1 => self.deploy.is_broken.store(false, Relaxed),
             2 => {
@@ -148,8 +151,7 @@ impl Incident {
                 self.db.execute_unprepared(sql).await?;
             }
             3 => {
-                let running = start(self.db.clone(), &self.deploy).await?;
-                std::mem::replace(&mut self.running, running).stop().await?;
+                self.db.execute_unprepared("DROP TABLE old_files").await?;
             }
             _ => {}
         }
@@ -181,7 +183,7 @@ async fn start(db: DatabaseConnection, deploy: &Deploy) -> Result<Running, BoxEr
 async fn main() -> Result<(), BoxError> {
     let number = env::args().nth(1).and_then(|number| number.parse().ok());
     let file = env::temp_dir().join("incident.db");
-    let mut incident = Incident::prepare(number.unwrap_or(1), &file).await?;
+    let incident = Incident::prepare(number.unwrap_or(1), &file).await?;
     println!("Alert: {}", incident.alert);
     println!("Find out what is wrong, in another terminal:");
     println!("  export DATABASE_URL=sqlite://{}", file.display());

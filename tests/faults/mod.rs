@@ -1,5 +1,6 @@
 //! Every failure, driven on purpose.
 
+mod auto_rollback;
 mod clocks;
 mod crash_points;
 mod histories;

@@ -154,7 +154,7 @@ enum Way {
 async fn repair(number: u32, way: Way) {
     let dir = WorkDir::new("incident");
     let file = dir.path().join("incident.db");
-    let mut incident = Incident::prepare(number, &file).await.unwrap();
+    let incident = Incident::prepare(number, &file).await.unwrap();
     let url = format!("sqlite://{}", file.display());
     let (commands, clicks) = steps(number);
     if way == Way::Clicks {

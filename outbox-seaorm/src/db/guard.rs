@@ -25,6 +25,7 @@ use sea_orm::{
 };
 
 use crate::db::{
+    auto_rollback,
     error::{Code, DatabaseError, code, failed, kind, was_answered},
     rollback::end,
     uncancelled::{Panicked, persistent},
@@ -195,7 +196,7 @@ async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
 }
 
 async fn finish(tx: DatabaseTransaction) -> Result<(), StoreError> {
-    tx.commit()
+    auto_rollback::commit(tx)
         .await
         .map_err(|error| match (code(&error), kind(&error)) {
             // No such savepoint: SeaORM tried to release that of a nested transaction.

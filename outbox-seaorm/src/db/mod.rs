@@ -1,5 +1,6 @@
 //! Access to the database: connections, transactions, errors, and the SQL that differs by database.
 
+mod auto_rollback;
 pub(crate) mod batches;
 pub(crate) mod clock;
 mod code;

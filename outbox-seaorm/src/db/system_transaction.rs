@@ -6,7 +6,10 @@ use outbox_core::{error::StoreError, failpoint::Failpoint};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, QueryResult, Statement};
 use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
-use super::rows::{Row, read_all};
+use super::{
+    auto_rollback,
+    rows::{Row, read_all},
+};
 use crate::{
     SeaOrm,
     db::{
@@ -147,7 +150,7 @@ impl Session {
                 .execute_unprepared(&format!("COMMIT; {reset}"))
                 .await?;
         }
-        self.tx.take().ok_or_else(ended)?.commit().await
+        auto_rollback::commit(self.tx.take().ok_or_else(ended)?).await
     }
 
     async fn rollback(mut self) -> Result<(), DbErr> {
@@ -157,8 +160,8 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if self.reset.is_some()
-            && let (Some(tx), Ok(runtime)) = (self.tx.take(), Handle::try_current())
+        if let (Some(tx), Ok(runtime)) = (self.tx.take(), Handle::try_current())
+            && (self.reset.is_some() || auto_rollback::is_possible(&tx))
         {
             runtime.spawn(timeout(RESET_TIMEOUT, rollback(tx, self.reset)));
         }
@@ -173,7 +176,7 @@ async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), Db
             tx.execute_unprepared(&sql).await?;
         }
     }
-    tx.rollback().await
+    auto_rollback::rollback(tx).await
 }
 
 fn ended() -> DbErr {
