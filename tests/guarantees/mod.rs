@@ -34,7 +34,7 @@ mod pausing;
 mod pooler;
 mod positions;
 mod problems;
-mod procedures;
+pub(crate) mod procedures;
 mod publishing;
 mod recipes;
 mod recorder;
