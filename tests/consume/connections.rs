@@ -148,7 +148,7 @@ test_on!(health_names_a_connection_limit_that_is_too_low: postgres, mariadb, mys
 async fn row_level_security_is_refused_at_the_start() {
     let db = Database::Postgres.fresh().await;
     let role = outbox_tests::unique("owner");
-    let run = async |sql: &str| drop(db.connection.execute_unprepared(sql).await.unwrap());
+    let run = async |sql: &str| db.connection.execute_unprepared(sql).await.unwrap();
     run(&format!(
         "CREATE ROLE {role} LOGIN; GRANT ALL ON SCHEMA public TO {role}"
     ))
