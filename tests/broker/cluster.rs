@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{
-    DeadLetterBroker, DeliveryHandle, Publisher, SubscribingBroker, Subscription,
+    DeadLetterBroker, DeliveryHandle, Publisher, PublishingBroker, SubscribingBroker, Subscription,
 };
 use outbox_nats::JetStreamSubscription;
 use outbox_tests::{NatsServer, eventually, nats_cluster};
@@ -16,11 +16,11 @@ use super::{RECOVERY, SOON, message, publish_at_last, publisher, pull, spec, tex
 async fn broker(servers: &[NatsServer]) -> JetStream {
     let spec = StreamSpec::new("SHOP", ["shop.>"]).replicas(3);
     eventually("a cluster that works", RECOVERY, async || {
-        JetStream::builder()
+        let builder = JetStream::builder()
             .stream(spec.clone())
-            .dead_letter_replicas(3)
-            .connect(servers[0].nats().url())
-            .await
+            .dead_letter_replicas(3);
+        let broker = builder.connect(servers[0].nats().url()).await?;
+        broker.publisher().await.map(|_| broker)
     })
     .await
 }
@@ -178,4 +178,16 @@ async fn a_frozen_leader_is_noticed() {
     assert_eq!(got, "a");
     assert!(start.elapsed() < RECOVERY, "{:?}", start.elapsed());
     servers[frozen].thaw();
+}
+
+/// A service can start together with its cluster, before all servers have joined.
+#[tokio::test]
+async fn too_few_servers_for_a_stream_are_an_outage() {
+    let servers = nats_cluster().await;
+    broker(&servers).await;
+    let builder = JetStream::builder().stream(StreamSpec::new("MAIL", ["mail.>"]).replicas(4));
+    builder
+        .connect(servers[0].nats().url())
+        .await
+        .expect("it waits for the fourth server");
 }

@@ -9,6 +9,7 @@ use crate::connection::CallError;
 
 /// Codes of the JetStream API that are told apart.
 pub(crate) mod code {
+    pub(crate) const NO_PEERS: u32 = 10005;
     pub(crate) const CONSUMER_NOT_FOUND: u32 = 10014;
     pub(crate) const CONSUMER_NAME_EXISTS: u32 = 10013;
     pub(crate) const CONSUMER_EXISTS: u32 = 10148;
@@ -40,6 +41,12 @@ impl Refusal {
     /// The subject has as many messages as it may have.
     pub(crate) fn is_subject_taken(&self) -> bool {
         self.err_code == code::STORE_FAILED && self.description.contains("per subject")
+    }
+
+    /// Too few servers of a cluster are up, as while it starts. The description names other reasons, such as tags or storage.
+    fn lacks_servers(&self) -> bool {
+        let text = &self.description;
+        self.err_code == code::NO_PEERS && (text.ends_with("placement") || text.contains("offline"))
     }
 }
 
@@ -106,7 +113,7 @@ impl ApiError {
                 | code::NOT_ENABLED_FOR_ACCOUNT
                 | code::INVALID_CONFIG
                 | code::REPLICAS_NOT_SUPPORTED => BrokerErrorKind::Configuration,
-                _ if refusal.code >= 500 => BrokerErrorKind::Unavailable,
+                _ if refusal.code >= 500 || refusal.lacks_servers() => BrokerErrorKind::Unavailable,
                 _ => BrokerErrorKind::Configuration,
             },
             Self::Unreadable(_) => BrokerErrorKind::Other,
