@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{
-    DeadLetterBroker, DeliveryHandle, Publisher, PublishingBroker, SubscribingBroker, Subscription,
+    DeadLetterBroker, DeliveryHandle, Publisher, SubscribingBroker, Subscription,
 };
 use outbox_nats::JetStreamSubscription;
 use outbox_tests::{NatsServer, eventually, nats_cluster};
@@ -19,8 +19,12 @@ async fn broker(servers: &[NatsServer]) -> JetStream {
         let builder = JetStream::builder()
             .stream(spec.clone())
             .dead_letter_replicas(3);
-        let broker = builder.connect(servers[0].nats().url()).await?;
-        broker.publisher().await.map(|_| broker)
+        let broker = builder
+            .connect(servers[0].nats().url())
+            .await
+            .expect("it waits for the cluster");
+        let jetstream = servers[0].nats().jetstream().await;
+        jetstream.get_stream("SHOP").await.map(|_| broker)
     })
     .await
 }
