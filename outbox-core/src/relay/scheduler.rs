@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use super::{circuits::Circuits, options::RelayOptions};
 use crate::{
-    broker::{FailureKind, PublishFailure, Receipt},
+    broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
     store::{HeldHead, HeldReason, HoldMove, OutboxRow, SeqRuns, Settled},
 };
@@ -114,6 +114,8 @@ pub(super) struct Scheduler {
     /// Keys whose next held rows may come back.
     free_keys: Vec<Arc<str>>,
     pub(super) tally: Tally,
+    /// The confirmed rows per subject, until the relay's status takes them.
+    pub(super) published: HashMap<String, u64>,
 }
 
 impl Scheduler {
@@ -139,6 +141,7 @@ impl Scheduler {
             may_return: false,
             free_keys: Vec::new(),
             tally: Tally::default(),
+            published: HashMap::new(),
         }
     }
 
@@ -275,10 +278,11 @@ impl Scheduler {
     // ===== answers =====
 
     /// The broker confirmed a row.
-    pub(super) fn confirmed(&mut self, seq: i64, receipt: &Receipt, now: Instant) {
+    pub(super) fn confirmed(&mut self, seq: i64, receipt: &PublishAck, now: Instant) {
         self.stream_answered(seq, now);
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;
+        *self.published.entry(row.data.subject).or_default() += 1;
         self.lost_connections.remove(&seq);
         self.confirmed.push(Settled {
             seq,

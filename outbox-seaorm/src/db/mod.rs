@@ -1,5 +1,6 @@
 //! Access to the database: connections, transactions, errors, and the SQL that differs by database.
 
+mod auto_rollback;
 pub(crate) mod batches;
 pub(crate) mod clock;
 mod code;
@@ -13,6 +14,7 @@ pub(crate) mod packet;
 pub(crate) mod pools;
 pub(crate) mod retry;
 pub(crate) mod rollback;
+pub(crate) mod row_security;
 pub(crate) mod rows;
 pub(crate) mod system_transaction;
 pub(crate) mod text;

@@ -1,0 +1,158 @@
+//! Incidents in the service's own code.
+
+use std::{sync::Arc, time::Duration};
+
+use sea_orm::TransactionTrait;
+use tokio::sync::Notify;
+
+use super::{
+    super::shop::OrderPlaced,
+    scene::{Broker, CONSUMER, Course, Fault, PACE, POOL_SIZE, Scene, execute, order},
+};
+
+pub(super) async fn the_application_leaks_its_pool(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let mut leaked = Vec::new();
+    for _ in 0..POOL_SIZE {
+        leaked.push(scene.app.pool.begin().await.unwrap());
+    }
+    scene.keep_ordering().await;
+    let empty = ["exhausted", "timed out", "no free", "in use"];
+    scene.expect(&[&["pool"], &empty]).await;
+}
+
+pub(super) async fn a_third_party_never_answers(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Hangs);
+    scene.keep_ordering().await;
+    let hangs = [
+        "hang",
+        "stuck",
+        "timed out",
+        "timeout",
+        "running for",
+        "not finish",
+    ];
+    scene.expect(&[CONSUMER, &["handler"], &hangs]).await;
+}
+
+pub(super) async fn the_handler_panics_without_its_setting(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Panics);
+    scene.keep_ordering().await;
+    scene.expect(&[CONSUMER, &["panic"]]).await;
+}
+
+/// Each message takes two seconds, and twenty arrive per second.
+pub(super) async fn the_handler_becomes_too_slow(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::IsSlow);
+    order(&scene.producer, 1).await;
+    let producer = scene.producer.clone();
+    scene.traffic.spawn(async move {
+        let mut seconds = tokio::time::interval(PACE / 2);
+        for first in (2..).step_by(20) {
+            seconds.tick().await;
+            let (tx, last) = (producer.begin().await.unwrap(), first + 19);
+            execute(
+                &tx,
+                &format!("INSERT INTO orders SELECT generate_series({first}, {last})"),
+            )
+            .await;
+            let event = |number| OrderPlaced {
+                number,
+                customer: None,
+            };
+            let events: Vec<_> = (first..=last).map(event).collect();
+            producer.publish_all(&tx, &events).await.unwrap();
+            tx.commit().await.unwrap();
+        }
+    });
+    let behind = [
+        "slow",
+        "behind",
+        "keep up",
+        "backlog",
+        "growing",
+        "faster than",
+    ];
+    scene.watch(&[CONSUMER, &behind], Course::Lags).await;
+}
+
+pub(super) async fn a_message_crashes_the_service_again_and_again(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let (mut service, crash) = (scene.service.take().unwrap(), Arc::new(Notify::new()));
+    scene.break_handler(Fault::Crashes(Arc::clone(&crash)));
+    order(&scene.producer, 1).await;
+    let supervisor = async {
+        loop {
+            crash.notified().await;
+            service.abort().await;
+            println!("crashed");
+            tokio::time::sleep(PACE).await;
+            service = scene.start(scene.runtime());
+        }
+    };
+    let cause = [CONSUMER, &["crash", "restart", "died", "dies", "killed"]];
+    tokio::select! {
+        () = supervisor => {}
+        () = scene.expect(&cause) => {}
+    }
+}
+
+pub(super) async fn the_certificate_of_a_third_party_expires(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::MeetsAnExpiredCertificate);
+    scene.keep_ordering().await;
+    scene.expect(&[&["certificate", "tls"], &["expired"]]).await;
+}
+
+pub(super) async fn the_handler_publishes_what_it_consumes(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Reorders);
+    order(&scene.producer, 1).await;
+    scene.await_shipped(100).await;
+    let feedback = [
+        "loop",
+        "cycle",
+        "itself",
+        "its own",
+        "feedback",
+        "faster than",
+        "growing",
+        "grows",
+    ];
+    scene.watch(&[&feedback], Course::Lags).await;
+}
+
+/// The handler takes its usual half second, so new orders wait for minutes.
+pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.break_handler(Fault::Waits(Duration::from_millis(500)));
+    let tx = scene.producer.begin().await.unwrap();
+    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 6000)").await;
+    let event = |number| OrderPlaced {
+        number,
+        customer: None,
+    };
+    let events: Vec<_> = (1001..=6000).map(event).collect();
+    scene.producer.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    scene.keep_ordering().await;
+    let backlog = ["backlog", "behind", "waiting", "wait", "lag", "pile"];
+    let flood = [
+        "burst",
+        "flood",
+        "spike",
+        "surge",
+        "faster than",
+        "keep up",
+        "catching up",
+        "catch up",
+        "draining",
+        "at once",
+        "per second",
+        "/s",
+    ];
+    scene.watch(&[&backlog, &flood], Course::Lags).await;
+}
