@@ -691,3 +691,25 @@ async fn a_replay_is_stopped_and_continued() {
     relay.stop().await;
     consumer.stop().await;
 }
+
+/// One failure with a short delay is not a problem yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_is_not_calm_while_a_message_retries() {
+    #[handler(consumer = "billing", backoff = Backoff::fixed(Duration::from_secs(40)))]
+    async fn fail(_: OrderPlaced) -> Result<(), HandlerError> {
+        Err(HandlerError::retry("the bank is closed"))
+    }
+
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let (relay, consumer) = (
+        shop.relay(),
+        shop.consumer(&Script::always_ship(), handlers![fail]),
+    );
+    shop.order(1).await;
+    let ann = Client::signed_in(&shop).await;
+    ann.sees("/", "Nothing is dead, stuck or late yet")
+        .await
+        .has("1 retrying message");
+    relay.stop().await;
+    consumer.stop().await;
+}

@@ -18,6 +18,9 @@ use super::shop::DEADLINE;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-cli");
 
+/// `tests/mutants/run` chooses a mistake with the second variable.
+const INHERITED: [&str; 2] = ["PATH", "OUTBOX_MISTAKE"];
+
 /// The program with its environment.
 #[derive(Debug, Clone)]
 pub(crate) struct Cli(Vec<(&'static str, String)>);
@@ -48,7 +51,7 @@ impl Cli {
         let mut command = Command::new(program);
         command
             .env_clear()
-            .envs(std::env::var("PATH").map(|path| ("PATH", path)))
+            .envs(std::env::vars().filter(|(name, _)| INHERITED.contains(&name.as_str())))
             .envs(self.0.clone());
         command
             .args(shlex::split(arguments).unwrap())
