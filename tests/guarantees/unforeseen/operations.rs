@@ -1,6 +1,5 @@
 //! Incidents that a change of rights, of the network or of the broker causes.
 
-use outbox_tests::{Database, Postgres, TestDatabase};
 use sea_orm::ConnectionTrait;
 
 use super::scene::{Broker, Course, Scene, execute};
@@ -15,12 +14,10 @@ pub(super) async fn the_rights_on_the_inbox_are_revoked(broker: Broker) {
 
 /// The process cannot report this error. The password is one of the causes that the advice lists.
 pub(super) async fn the_password_is_rotated(broker: Broker) {
-    let server = Postgres::start().await;
-    let db = TestDatabase::on(Database::Postgres, server.create_database().await).await;
+    let mut scene = Scene::open(broker).await;
     let require_passwords = "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'host all postgres all trust', \
         'host all all all scram-sha-256', current_setting('hba_file')); PERFORM pg_reload_conf(); END $$";
-    execute(&db.connection, require_passwords).await;
-    let mut scene = Scene::open_on(db, broker, false).await;
+    execute(&scene.db.connection, require_passwords).await;
     let rotate = format!("ALTER ROLE {} PASSWORD 'rose'", scene.role);
     execute(&scene.db.connection, &rotate).await;
     scene.disconnect().await;

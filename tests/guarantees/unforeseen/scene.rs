@@ -8,7 +8,9 @@ use std::{
 };
 
 use outbox::{Bus, Context, HandlerError, JetStream, Runtime, State, handler, handlers};
-use outbox_tests::{Database, NatsServer, Proxy, TestDatabase, connect, eventually, unique};
+use outbox_tests::{
+    Database, NatsServer, Postgres, Proxy, TestDatabase, connect, eventually, unique,
+};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
 use tokio::{sync::Notify, task::JoinSet};
 
@@ -129,6 +131,7 @@ pub(super) struct Scene {
     pub(super) nats: Option<(NatsServer, JetStream)>,
     pub(super) firewall: Option<Proxy>,
     cli: Cli,
+    _postgres: Postgres,
 }
 
 impl Scene {
@@ -137,10 +140,9 @@ impl Scene {
     }
 
     pub(super) async fn open_with(broker: Broker, has_firewall: bool) -> Self {
-        Self::open_on(Database::Postgres.fresh().await, broker, has_firewall).await
-    }
-
-    pub(super) async fn open_on(db: TestDatabase, broker: Broker, has_firewall: bool) -> Self {
+        // Long transactions would delay the tests that wait for a shared server's oldest one.
+        let postgres = Postgres::start().await;
+        let db = TestDatabase::on(Database::Postgres, postgres.create_database().await).await;
         let role = unique("shop");
         let sql = format!(
             "CREATE ROLE {role} LOGIN PASSWORD 'tulip'; GRANT ALL ON SCHEMA public TO {role}"
@@ -180,6 +182,7 @@ impl Scene {
             nats,
             firewall,
             cli,
+            _postgres: postgres,
         };
         scene.service = Some(scene.start(scene.runtime()));
         order(&scene.producer, 0).await;
@@ -298,6 +301,8 @@ impl Scene {
                 Course::Lags => assert!(shipped < orders, "no incident"),
                 Course::PilesUp => assert!(self.count("outbox_event").await > 0, "no incident"),
                 Course::MayHeal if orders > 3 && shipped == orders => return println!("healed"),
+                // The problem can end before the backlog is shipped.
+                Course::MayHeal if printed.code == 0 => looks_since_named = 0,
                 Course::MayHeal => {}
             }
             assert!(looks_since_named == 0 || printed.code != 0, "well again");
