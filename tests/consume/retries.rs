@@ -18,22 +18,43 @@ use super::{
 };
 use crate::guarantees::shop::await_count;
 
-/// Each call takes 50 ms. The state is the highest number that was seen.
+/// The part of a failed attempt that takes the time.
+#[derive(Clone, Copy)]
+enum Slow {
+    Handler,
+    AttemptLog,
+    Fetch,
+}
+
+/// Each call takes `pause`. `reached` is the highest number that was seen.
+struct Carrier {
+    pause: Duration,
+    reached: AtomicI64,
+}
+
 #[handler(consumer = "worker")]
-async fn call_slowly(job: Job, reached: State<Arc<AtomicI64>>) -> Result<(), HandlerError> {
-    reached.fetch_max(job.number, SeqCst);
-    tokio::time::sleep(Duration::from_millis(50)).await;
+async fn call_carrier(job: Job, carrier: State<Arc<Carrier>>) -> Result<(), HandlerError> {
+    carrier.reached.fetch_max(job.number, SeqCst);
+    tokio::time::sleep(carrier.pause).await;
     match job.steps[..] {
         [] => Ok(()),
         _ => Err(HandlerError::unavailable("the carrier is down")),
     }
 }
 
-/// With their backoff alone, about 30 retries would use all of the consumer's time.
-///
-/// Set `RETRYING_MESSAGES` for another number than 1,200. It must exceed JetStream's default `max_ack_pending`.
-async fn retries_do_not_stop_new_messages(broker: Broker) {
-    let count = std::env::var("RETRYING_MESSAGES").map_or(1200, |count| count.parse().unwrap());
+/// Each UPDATE of `table` that contains `text` takes 200 ms longer.
+async fn delay_updates(world: &World, table: &str, text: &str) {
+    let sql = format!(
+        "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+           IF current_query() LIKE '%{text}%' THEN PERFORM pg_sleep(0.2); END IF; RETURN NULL; \
+         END $$; \
+         CREATE TRIGGER delay AFTER UPDATE ON {table} EXECUTE FUNCTION delay()"
+    );
+    world.run(&sql).await;
+}
+
+/// `count` messages fail, and their backoff alone would use all of the consumer's time. The message behind them is handled.
+async fn retries_do_not_stop_new_messages(broker: Broker, slow: Slow, count: i64) {
     let mut world = World::open(Cell {
         broker,
         mode: Mode::Plain,
@@ -46,32 +67,59 @@ async fn retries_do_not_stop_new_messages(broker: Broker) {
             Vec::from_iter((number <= count).then_some(Step::Unavailable))
         }))
         .await;
+    let mut pause = Duration::ZERO;
+    match slow {
+        Slow::Handler => pause = Duration::from_millis(50),
+        Slow::AttemptLog => delay_updates(&world, "outbox_attempt", "receipt =").await,
+        Slow::Fetch => delay_updates(&world, "outbox_queue_claim", "deliveries + 1").await,
+    }
     let backoff = outbox::Backoff::fixed(Duration::from_millis(50));
-    let consumer = handlers![call_slowly].options(move |options| options.backoff(backoff));
-    let reached = Arc::<AtomicI64>::default();
+    let consumer = handlers![call_carrier].options(move |options| options.backoff(backoff));
+    let carrier = Arc::new(Carrier {
+        pause,
+        reached: AtomicI64::new(0),
+    });
     let running = world
         .start_runtime(
             world
                 .bus
                 .runtime()
-                .state(reached.clone())
+                .state(carrier.clone())
                 .consumer(consumer),
         )
         .await;
-    await_count("new messages", count + 1, async || reached.load(SeqCst)).await;
+    await_count("new messages", count + 1, async || {
+        carrier.reached.load(SeqCst)
+    })
+    .await;
     running.stop().await.unwrap();
     assert_eq!(world.count("outbox_inbox").await, 1);
     world.assert_result([], &[]).await;
 }
 
+/// More than JetStream's default `max_ack_pending`. Set `RETRYING_MESSAGES` for another number.
+fn many() -> i64 {
+    std::env::var("RETRYING_MESSAGES").map_or(1200, |count| count.parse().unwrap())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn retries_do_not_stop_new_messages_in_jetstream() {
-    retries_do_not_stop_new_messages(Broker::JetStream).await;
+    retries_do_not_stop_new_messages(Broker::JetStream, Slow::Handler, many()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retries_do_not_stop_new_messages_in_the_database() {
-    retries_do_not_stop_new_messages(Broker::Database).await;
+    retries_do_not_stop_new_messages(Broker::Database, Slow::Handler, many()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_with_a_slow_attempt_log_do_not_stop_new_messages() {
+    retries_do_not_stop_new_messages(Broker::JetStream, Slow::AttemptLog, 100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_with_slow_fetches_do_not_stop_new_messages() {
+    retries_do_not_stop_new_messages(Broker::Database, Slow::Fetch, 100).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 
 use super::{
@@ -98,13 +99,12 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             .start_entry(operator, plan.action.name(), &plan.subject, reason)
             .await?;
         outcome.entry = Some(entry);
-        let result = match plan.action.noun() {
-            Some(_) => {
-                self.change_messages(plan, entry, &mut outcome, progress)
-                    .await
-            }
-            None => self.change_service(plan, entry, operator).await,
+        // These futures are deeply nested. Without `dyn`, a caller's crate can exceed the compiler's recursion limit.
+        let change: BoxFuture<'_, _> = match plan.action.noun() {
+            Some(_) => Box::pin(self.change_messages(plan, entry, &mut outcome, progress)),
+            None => Box::pin(self.change_service(plan, entry, operator)),
         };
+        let result = change.await;
         self.bus.notify_relay();
         match result {
             Ok(summary) => outcome.summary = summary,

@@ -48,7 +48,7 @@ pub(super) struct Retry {
     pub(super) delay: Duration,
     /// The result of [`Retries::least_delay`].
     pub(super) paced: Duration,
-    /// How long the failed attempt took.
+    /// How long it took to run the failed attempt and to record it.
     pub(super) cost: Duration,
     pub(super) failures: u32,
     /// The broker counts replays separately.
@@ -112,6 +112,13 @@ impl Retries {
             self.waiting.insert(id, retry);
         }
         delay
+    }
+
+    pub(super) fn add_cost(&mut self, id: Uuid, cost: Duration) {
+        if let Some(retry) = self.waiting.get_mut(&id) {
+            retry.cost += cost;
+            self.cost += cost;
+        }
     }
 
     /// The next step of a redelivered message's paced delay. `None` if the message can run.

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
@@ -95,7 +96,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         cost: Duration,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (flight, class) = (attempt.flight, failure.class);
+            let (flight, class, began) = (attempt.flight, failure.class, Instant::now());
             if class == FailureClass::Outage {
                 self.database.down();
             }
@@ -121,6 +122,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 FailureClass::Outage => self.nak(flight, delay).await,
                 _ => self.retry(attempt, delay).await,
             }
+            // With a slow database, recording a failure takes longer than the attempt.
+            let recording = began.elapsed().min(limits.options.timeout);
+            self.retries().add_cost(attempt.log_id(), recording);
         })
     }
 

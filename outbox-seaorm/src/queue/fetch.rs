@@ -35,15 +35,20 @@ pub(super) struct Fetched {
     pub(super) claimed: Instant,
     /// More messages waited.
     pub(super) more: bool,
+    /// New messages waited, and only redeliveries were fetched.
+    pub(super) starved: bool,
     /// How long until the first message that is not settled is delivered again.
     pub(super) due_in: Option<Duration>,
 }
 
 /// Fetches up to `demand` messages, or up to `ahead` if many wait.
+///
+/// Redeliveries go first, unless `new_only` is set.
 pub(super) async fn fetch(
     queue: &Queue,
     demand: usize,
     ahead: usize,
+    new_only: bool,
 ) -> Result<Fetched, StoreError> {
     let (mut head, mut due_in) = look(queue).await?;
     if head.state == State::Rewinding
@@ -59,6 +64,7 @@ pub(super) async fn fetch(
             messages: Vec::new(),
             claimed: Instant::now(),
             more: is_backfilling,
+            starved: false,
             due_in,
         });
     }
@@ -69,8 +75,11 @@ pub(super) async fn fetch(
     } else {
         demand
     };
-    let (messages, claimed) = take(queue, limit).await?;
+    let redeliveries = if new_only { 0 } else { limit };
+    let (messages, claimed) = take(queue, limit, redeliveries).await?;
+    let has_new = messages.iter().any(|(_, deliveries, ..)| *deliveries == 1);
     Ok(Fetched {
+        starved: waiting > 0 && !messages.is_empty() && !has_new,
         messages,
         claimed,
         more: waiting > limit || is_backfilling,
@@ -111,8 +120,12 @@ async fn look(queue: &Queue) -> Result<(Head, Option<Duration>), StoreError> {
     })
 }
 
-/// Takes up to `limit` messages: those that are due again first, then new ones.
-async fn take(queue: &Queue, limit: i64) -> Result<(Vec<Taken>, Instant), StoreError> {
+/// Takes up to `limit` messages: up to `redeliveries` of those that are due again, then new ones.
+async fn take(
+    queue: &Queue,
+    limit: i64,
+    redeliveries: i64,
+) -> Result<(Vec<Taken>, Instant), StoreError> {
     let (store, name) = (&queue.store, queue.name.as_ref());
     let tables = store.tables();
     // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
@@ -133,7 +146,7 @@ async fn take(queue: &Queue, limit: i64) -> Result<(Vec<Taken>, Instant), StoreE
         store.statement_time()
     );
     let due = tx.fetch(
-        store.sql(&sql, vec![name.into(), name.into(), limit.into()]),
+        store.sql(&sql, vec![name.into(), name.into(), redeliveries.into()]),
         |row| Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1)),
     );
     let mut deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();

@@ -38,6 +38,8 @@ const POLL_SOON: Duration = Duration::from_millis(100);
 const RETURN: Duration = Duration::from_secs(1);
 /// The pause after another process was quicker.
 const PAUSE: Duration = Duration::from_millis(20);
+/// After so many fetches that had room only for redeliveries, one fetch takes only new messages.
+const MAX_STARVED: u8 = 2;
 
 /// The messages of one consumer in a [`DatabaseBroker`](super::DatabaseBroker).
 #[derive(Debug)]
@@ -47,6 +49,8 @@ pub struct DatabaseSubscription {
     ready: Arc<Ready>,
     /// More messages wait in the queue.
     more: bool,
+    /// How many fetches in a row had room only for redeliveries.
+    starved: u8,
     /// Runs in its own task. Inside `pull`, a dropped pull would lose the fetched messages and close the connection.
     fetching: Option<JoinHandle<Result<Looked, StoreError>>>,
     /// The running fetch may bring more than was asked for. The rest is kept for later pulls.
@@ -67,6 +71,7 @@ pub struct DatabaseSubscription {
 #[derive(Debug)]
 struct Looked {
     more: bool,
+    starved: bool,
     next_look: Instant,
 }
 
@@ -93,6 +98,7 @@ impl DatabaseSubscription {
             ready,
             queue,
             more: false,
+            starved: 0,
             fetching: None,
             ahead: false,
             changes: store.inner.subscriptions.changes(),
@@ -203,8 +209,9 @@ impl DatabaseSubscription {
             // More often after messages have come, since more may follow.
             self.poll.min((ready.idle() / 4).max(POLL_SOON))
         };
+        let new_only = self.starved >= MAX_STARVED;
         self.fetching = Some(tokio::spawn(async move {
-            let fetched = fetch::fetch(&queue, demand, ahead).await?;
+            let fetched = fetch::fetch(&queue, demand, ahead, new_only).await?;
             let pause = match fetched {
                 _ if !fetched.messages.is_empty() => Duration::ZERO,
                 // Another process was quicker, or a page of the backfill had no message for this queue.
@@ -214,6 +221,7 @@ impl DatabaseSubscription {
             queue.return_soon(ready.add(fetched.messages, fetched.claimed, ahead > 0));
             Ok(Looked {
                 more: fetched.more,
+                starved: fetched.starved && !new_only,
                 next_look: began + pause,
             })
         }));
@@ -222,10 +230,16 @@ impl DatabaseSubscription {
     fn looked(&mut self, looked: Option<Result<Looked, StoreError>>) -> Result<(), StoreError> {
         let failed = Looked {
             more: false,
+            starved: false,
             next_look: Instant::now() + PAUSE,
         };
         let looked = looked.transpose()?.unwrap_or(failed);
         (self.more, self.next_look) = (looked.more, looked.next_look);
+        self.starved = if looked.starved {
+            self.starved.saturating_add(1)
+        } else {
+            0
+        };
         Ok(())
     }
 }
