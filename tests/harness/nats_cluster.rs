@@ -6,6 +6,9 @@ use crate::{NatsConfig, NatsServer, free_port};
 /// stream can say where it is to be.
 ///
 /// The cluster has no leader yet when this returns: the first requests may have to be repeated.
+///
+/// List the test in `tests/only-in-all.txt`, so that it runs only with the newest NATS. Version 2.10 sometimes forms
+/// a new cluster of two servers, and never adds the third.
 pub async fn nats_cluster() -> Vec<NatsServer> {
     let ports = [free_port(), free_port(), free_port()];
     let routes = ports
