@@ -47,9 +47,40 @@ pub(crate) fn numbers_are_buffered_as_maps() -> bool {
         .is_ok_and(|number| number.to_string() == "0.10")
 }
 
+/// The part of serde's message that comes from the Rust type. The rest quotes the payload.
+///
+/// The formats are those of the provided methods of [`serde::de::Error`].
+fn mismatch(error: &serde_json::Error) -> Option<String> {
+    const WITH_NAME: [&str; 3] = [
+        "missing field `",
+        "duplicate field `",
+        "data did not match any variant of ",
+    ];
+    const WITH_VALUE: [&str; 5] = [
+        "invalid type",
+        "invalid value",
+        "invalid length",
+        "unknown variant",
+        "unknown field",
+    ];
+    let text = error.to_string();
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    let text = text.strip_suffix(&position).unwrap_or(&text);
+    if WITH_NAME.iter().any(|kind| text.starts_with(kind)) {
+        return Some(text.to_owned());
+    }
+    let kind = WITH_VALUE.iter().find(|kind| text.starts_with(*kind))?;
+    // A value can contain ", expected", too. The last one is serde's, unless the type has no variants or fields.
+    let expects_nothing =
+        text.ends_with("there are no variants") || text.ends_with("there are no fields");
+    Some(match text.rsplit_once(", expected ") {
+        Some((_, expected)) if !expects_nothing => format!("{kind}, expected {expected}"),
+        _ => (*kind).to_owned(),
+    })
+}
+
 impl DecodeError {
-    /// The payload does not decode. The cause's text is reduced to category and position, since
-    /// serde's own messages can quote values.
+    /// The payload does not decode. The text has the position and what the type expects, but no value of the payload.
     #[must_use]
     pub fn payload(event: &str, version: u16, error: &serde_json::Error) -> Self {
         let category = match error.classify() {
@@ -62,10 +93,12 @@ impl DecodeError {
             serde_json::error::Category::Data => "JSON of another shape",
             serde_json::error::Category::Eof => "JSON that ends too early",
         };
+        let mismatch = mismatch(error).filter(|_| error.is_data());
+        let mismatch = mismatch.map(|text| format!(": {text}")).unwrap_or_default();
         Self {
             kind: DecodeErrorKind::Payload,
             message: format!(
-                "the payload of event `{event}` version {version} is {category} (line {}, column {})",
+                "the payload of event `{event}` version {version} is {category}{mismatch} (line {}, column {})",
                 error.line(),
                 error.column()
             ),
@@ -266,5 +299,50 @@ impl fmt::Display for PublishError {
 impl Error for PublishError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         self.source.as_deref().map(|source| source as _)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[test]
+    fn a_decode_error_names_what_the_type_expects_and_no_value() {
+        #[derive(Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        #[expect(dead_code, reason = "only decoded")]
+        enum Event {
+            Card { number: u8 },
+            Cash {},
+            Host(std::net::Ipv4Addr),
+        }
+        for (payload, expected) in [
+            (r#"{"Card":{}}"#, "shape: missing field `number` (line 1"),
+            (
+                r#"{"Card":{"number":"secret"}}"#,
+                "invalid type, expected u8",
+            ),
+            (r#"{"Card":{"number":777}}"#, "invalid value, expected u8"),
+            (
+                r#"{"Card":{"secret":1}}"#,
+                "unknown field, expected `number`",
+            ),
+            (
+                r#"{"Cash":{"`, expected secret":1}}"#,
+                "unknown field (line 1",
+            ),
+            (
+                r#""`, expected secret""#,
+                "unknown variant, expected one of `Card`",
+            ),
+            (r#"{"Host":"secret"}"#, "shape (line 1"),
+        ] {
+            let error = serde_json::from_str::<Event>(payload).unwrap_err();
+            let text = DecodeError::payload("paid", 1, &error).to_string();
+            assert!(text.contains(expected), "{text}");
+            assert!(!text.contains("secret") && !text.contains("777"), "{text}");
+        }
     }
 }

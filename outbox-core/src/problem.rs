@@ -1,6 +1,9 @@
 //! The problems that health reports and overviews name.
 
-use std::{fmt, time::SystemTime};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -11,6 +14,11 @@ use crate::{
     store::component::Component,
     text::{counted, rough},
 };
+
+/// A message that is retried is a problem after so many failures.
+pub(crate) const STUCK_FAILURES: u32 = 3;
+/// The same if its failures and its next delay take so long together.
+pub(crate) const STUCK_TIME: Duration = Duration::from_secs(45);
 
 /// Something that is wrong. The variants are in the order of their urgency.
 ///
@@ -30,8 +38,11 @@ pub enum Problem {
     /// The database refuses writes, as a standby does.
     DatabaseReadOnly,
     /// The relay or a handler waits for a lock that `holder` has: another session of the database.
+    ///
+    /// With `in_application`, a connection of the application waits while a consumer has a problem. A handler may use it.
     DatabaseLocked {
         holder: String,
+        in_application: bool,
         table: Option<String>,
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
@@ -64,6 +75,14 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
+    /// A consumer fails on every message in `count` of its `total` processes, such as `host`. The others handle messages.
+    ProcessesFailing {
+        consumer: String,
+        count: u64,
+        total: u64,
+        host: String,
+        error: String,
+    },
     /// A message may have crashed a process. All other handlers of the runtime wait while it runs.
     MessageIsolated { consumer: String, message_id: Uuid },
     /// In the last ten minutes, `count` processes have ended without a graceful stop.
@@ -78,9 +97,10 @@ pub enum Problem {
     },
     /// A relay cannot use its database or its broker.
     RelayError { target: String, error: String },
-    /// No process has the lease of a target's relay.
+    /// No process has the lease of a target's relay. `error` is set if all processes have stopped.
     NoRelay {
         target: String,
+        error: Option<String>,
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
@@ -214,10 +234,20 @@ impl Problem {
             Self::Schema { .. } => "the tables are missing or have another version".to_owned(),
             Self::Database { .. } => "the database is unavailable".to_owned(),
             Self::DatabaseReadOnly => "the database is read-only".to_owned(),
-            Self::DatabaseLocked { holder, table, .. } => {
+            Self::DatabaseLocked {
+                holder,
+                in_application,
+                table,
+                ..
+            } => {
+                let waiter = if *in_application {
+                    "a connection of the application, possibly in a handler, waits"
+                } else {
+                    "messages wait"
+                };
                 let table = table.as_ref().map(|table| format!(" on `{table}`"));
                 format!(
-                    "messages wait for a lock{} that {holder} has",
+                    "{waiter} for a lock{} that {holder} has",
                     table.unwrap_or_default()
                 )
             }
@@ -249,6 +279,15 @@ impl Problem {
             Self::ConsumerFailing { consumer, .. } => {
                 format!("consumer `{consumer}` fails on every message")
             }
+            Self::ProcessesFailing {
+                consumer,
+                count,
+                total,
+                host,
+                ..
+            } => format!(
+                "consumer `{consumer}` fails on every message in {count} of {total} processes, such as `{host}`"
+            ),
             Self::MessageIsolated {
                 consumer,
                 message_id,
@@ -348,6 +387,7 @@ impl Problem {
             | Self::Unknown { error, .. }
             | Self::BrokerConflict { error }
             | Self::ConsumerFailing { error, .. }
+            | Self::ProcessesFailing { error, .. }
             | Self::RelayError { error, .. }
             | Self::SubjectUnavailable { error, .. }
             | Self::ConsumerError { error, .. }
@@ -356,6 +396,7 @@ impl Problem {
             | Self::Settings { error } => Some(error),
             Self::NotRunning { error }
             | Self::ProcessSilent { error, .. }
+            | Self::NoRelay { error, .. }
             | Self::Paused { error, .. }
             | Self::DeadMessages { error, .. }
             | Self::DeadEvents { error, .. } => error.as_deref(),
@@ -391,6 +432,7 @@ impl Problem {
             Self::MessagesExpiring { consumer, .. }
             | Self::MessagesExpired { consumer, .. }
             | Self::ConsumerFailing { consumer, .. }
+            | Self::ProcessesFailing { consumer, .. }
             | Self::MessageIsolated { consumer, .. }
             | Self::ConsumerError { consumer, .. }
             | Self::KeysBlocked {
@@ -420,6 +462,7 @@ impl Problem {
             Self::MessagesExpiring { .. }
             | Self::MessagesExpired { .. }
             | Self::ConsumerFailing { .. }
+            | Self::ProcessesFailing { .. }
             | Self::DeadMessages { .. }
             | Self::DeadEvents { .. } => Severity::Dead,
             Self::MessageIsolated { .. }

@@ -105,6 +105,10 @@ impl Problem {
                 "Pause the consumer, so that its messages wait and keep their attempts. Then remove the cause of the error.",
                 Apply(Action::Pause(of(consumer))),
             ),
+            Self::ProcessesFailing { .. } => (
+                "Compare the version, the configuration and the network of this process with the others. Stop it until it is corrected.",
+                Show(View::Processes),
+            ),
             Self::MessageIsolated { message_id, .. } => (
                 "Wait for this attempt. If the process crashes again, look for too much memory, `abort` and stack overflows.",
                 Show(View::Message((*message_id).into())),

@@ -22,7 +22,6 @@ mod overview;
 mod plan;
 mod planning;
 mod problems;
-mod renamed;
 mod replays;
 mod search;
 mod selection;

@@ -141,6 +141,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         };
         match obstacles {
             Ok(DatabaseObstacles { read_only, lock }) => {
+                let has_trouble = overview.problems.iter().any(can_follow_from_a_lock);
+                let lock = lock.filter(|lock| has_trouble || !lock.in_application);
                 overview
                     .problems
                     .extend(read_only.then_some(Problem::DatabaseReadOnly));
@@ -148,6 +150,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                     .problems
                     .extend(lock.map(|lock| Problem::DatabaseLocked {
                         holder: one_line(&lock.holder, 300),
+                        in_application: lock.in_application,
                         table: lock.table.map(|table| one_line(&table, 100)),
                         since: SystemTime::now().checked_sub(lock.waited),
                     }));
@@ -293,4 +296,16 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             }
         }
     }
+}
+
+/// Whether a handler that waits for a lock can have this effect.
+const fn can_follow_from_a_lock(problem: &Problem) -> bool {
+    use Problem as P;
+    matches!(
+        problem,
+        P::HandlerSlow { .. }
+            | P::ConsumerFailing { .. }
+            | P::MessagesRetrying { .. }
+            | P::ConsumerLag { .. }
+    )
 }

@@ -5,12 +5,8 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::problem::Problem;
+use crate::problem::{Problem, STUCK_FAILURES, STUCK_TIME};
 
-/// Health reports a message after so many failures.
-const STUCK_FAILURES: u32 = 3;
-/// Health reports a message whose failed attempt and delay take so long together.
-const STUCK_TIME: Duration = Duration::from_secs(45);
 /// Health reports a consumer after so many failures without a success.
 const FAILING_STREAK: u32 = 10;
 /// That report ends so long after the last failure, unless messages are stuck.

@@ -280,7 +280,11 @@ fn lag(target: &str, backlog: &Backlog) -> Option<Problem> {
     let (target, since) = (target.to_owned(), SystemTime::now().checked_sub(age));
     Some(match backlog.relay {
         Some(_) => Problem::OutboxLag { target, since },
-        None => Problem::NoRelay { target, since },
+        None => Problem::NoRelay {
+            target,
+            error: None,
+            since,
+        },
     })
 }
 

@@ -18,6 +18,8 @@ use crate::{
 const LOOK: &str = "look for locks";
 /// A session that has waited for a lock for so many seconds is reported.
 const WAIT_SECONDS: u32 = 5;
+/// Matches the `application_name` of outbox's sessions.
+const OWN: &str = "outbox (handlers|system)";
 
 /// Reads only the server's own views, so that no lock on a table delays it.
 pub(super) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError> {
@@ -33,6 +35,7 @@ pub(super) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
                 holder: row.get("holder")?,
                 table: row.get("locked_table")?,
                 blocks_reads: row.get("blocks_reads")?,
+                in_application: row.get("in_application")?,
                 waited: to_duration(waited),
             }),
             None => None,
@@ -48,11 +51,11 @@ pub(super) async fn explain_silence(
     process: Uuid,
 ) -> Result<Option<String>, StoreError> {
     if store.dialect().backend() == DbBackend::Postgres {
-        let limit = store.fetch_one(LOOK, store.sql(REACHED_LIMIT, vec![]), |row| {
-            row.get("reason")
-        });
-        if let Some(reason) = limit.await? {
-            return Ok(Some(reason));
+        for sql in [REACHED_LIMIT, &missing_privilege(store)] {
+            let reason = store.fetch_one(LOOK, store.sql(sql, vec![]), |row| row.get("reason"));
+            if let Some(reason) = reason.await? {
+                return Ok(Some(reason));
+            }
         }
     }
     let sql = format!(
@@ -83,28 +86,59 @@ const REACHED_LIMIT: &str = "\
     JOIN s ON s.usename = COALESCE(l.rolname, s.usename) AND s.datname = COALESCE(l.datname, s.datname) \
     GROUP BY owner, most HAVING COUNT(*) >= most LIMIT 1";
 
-/// The longest wait of outbox's sessions, or for its tables. The holder is a session that does not wait itself, and is not
-/// one of outbox. Only a privileged user sees the state of another user's session.
+/// Why a role with sessions of outbox cannot write its heartbeats: a missing privilege, or row-level security.
+///
+/// The own role is left out: an operator's role may only be allowed to read.
+fn missing_privilege(store: &SeaOrm) -> String {
+    format!(
+        "SELECT reason FROM (SELECT CASE \
+           WHEN NOT has_table_privilege(r.oid, c.oid, p.name) \
+             THEN concat('role ', r.rolname, ' lacks the privilege ', p.name, ' on ', c.relname) \
+           WHEN c.relrowsecurity AND NOT (r.rolsuper OR r.rolbypassrls) \
+             AND (c.relforcerowsecurity OR NOT pg_has_role(r.oid, c.relowner, 'USAGE')) \
+             THEN concat('row-level security can hide the rows of ', c.relname, ' from role ', r.rolname) END AS reason \
+         FROM pg_stat_activity AS a JOIN pg_roles AS r ON r.oid = a.usesysid, pg_class AS c, \
+           unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS p(name) \
+         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND r.rolname <> current_user \
+           AND c.oid = (SELECT tableoid FROM {} LIMIT 1)) AS reasons WHERE reason IS NOT NULL LIMIT 1",
+        store.tables().process
+    )
+}
+
+/// The longest wait of outbox's sessions or for its tables, unless only outbox's sessions cause it. Otherwise the longest
+/// wait of another session of outbox's role.
+///
+/// The holder is the end of the chain of waiting sessions. Only a privileged user sees the state of another user's session.
 fn postgres(store: &SeaOrm) -> String {
     format!(
-        "SELECT CASE WHEN current_setting('transaction_read_only') = 'on' THEN 1 ELSE 0 END AS is_read_only, l.* \
-         FROM (SELECT 1) AS one LEFT JOIN (\
-           SELECT (EXTRACT(EPOCH FROM clock_timestamp() - w.waitstart) * 1000000)::bigint AS waited, \
-             c.relname::text AS locked_table, \
-             CASE WHEN w.locktype = 'relation' AND c.relname IN ({tables}) THEN 1 ELSE 0 END AS blocks_reads, \
-             CASE WHEN b.pid = 0 THEN 'a prepared transaction' ELSE concat('session ', b.pid, ' (', concat_ws(', ', \
-               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END AS holder \
-           FROM pg_locks AS w JOIN pg_stat_activity AS a ON a.pid = w.pid AND a.datname = current_database() \
-           CROSS JOIN LATERAL unnest(pg_blocking_pids(w.pid)) AS b(pid) LEFT JOIN pg_stat_activity AS h ON h.pid = b.pid \
+        "WITH RECURSIVE sessions AS (\
+           SELECT pid, usename, application_name, state, COALESCE(application_name ~ '{OWN}', false) AS is_own \
+           FROM pg_stat_activity WHERE datname = current_database()\
+         ), waits AS (\
+           SELECT w.pid, w.waitstart, w.locktype, c.relname, a.usename, a.is_own, \
+             COALESCE(c.relname IN ({tables}), false) AS is_own_table \
+           FROM pg_locks AS w JOIN sessions AS a ON a.pid = w.pid \
            LEFT JOIN pg_class AS c ON c.oid = COALESCE(w.relation, \
              (SELECT t.relation FROM pg_locks AS t WHERE t.pid = w.pid AND t.locktype = 'tuple' LIMIT 1)) \
-           WHERE NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s' \
-             AND (a.application_name ~ '{OWN}' OR c.relname IN ({tables})) \
-             AND COALESCE(h.application_name, '') !~ '{OWN}' \
-           ORDER BY cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
+           WHERE NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+         ), chain(waiter, pid) AS (\
+           SELECT pid, unnest(pg_blocking_pids(pid)) FROM waits UNION SELECT waiter, unnest(pg_blocking_pids(pid)) FROM chain\
+         ) \
+         SELECT CASE WHEN current_setting('transaction_read_only') = 'on' THEN 1 ELSE 0 END AS is_read_only, l.* \
+         FROM (SELECT 1) AS one LEFT JOIN (\
+           SELECT (EXTRACT(EPOCH FROM clock_timestamp() - w.waitstart) * 1000000)::bigint AS waited, \
+             w.relname::text AS locked_table, \
+             CASE WHEN w.locktype = 'relation' AND w.is_own_table THEN 1 ELSE 0 END AS blocks_reads, \
+             CASE WHEN w.is_own OR w.is_own_table THEN 0 ELSE 1 END AS in_application, \
+             CASE WHEN b.pid = 0 THEN 'a prepared transaction' ELSE concat('session ', b.pid, ' (', concat_ws(', ', \
+               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END AS holder \
+           FROM waits AS w JOIN chain AS b ON b.waiter = w.pid LEFT JOIN sessions AS h ON h.pid = b.pid \
+           WHERE CASE WHEN w.is_own OR w.is_own_table THEN EXISTS (\
+               SELECT 1 FROM chain WHERE waiter = w.pid AND pid NOT IN (SELECT pid FROM sessions WHERE is_own)) \
+             ELSE w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
+           ORDER BY in_application, cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
          ) AS l ON true",
         tables = store.tables().literals(),
-        OWN = "outbox (handlers|system)",
     )
 }
 
@@ -112,7 +146,8 @@ fn postgres(store: &SeaOrm) -> String {
 fn mysql() -> String {
     format!(
         "SELECT CAST(@@global.read_only AS SIGNED) AS is_read_only, CAST(MAX(time) * 1000000 AS SIGNED) AS waited, \
-         NULLIF('', '') AS locked_table, 1 AS blocks_reads, 'another session (see `SHOW PROCESSLIST`)' AS holder \
+         NULLIF('', '') AS locked_table, 1 AS blocks_reads, 0 AS in_application, \
+         'another session (see `SHOW PROCESSLIST`)' AS holder \
          FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for % lock' AND time >= {WAIT_SECONDS}"
     )
 }

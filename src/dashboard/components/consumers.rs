@@ -48,6 +48,7 @@ pub(in crate::dashboard) fn state(
         let words = match problem {
             Problem::Paused { .. } => "is paused",
             Problem::ConsumerFailing { .. } => "fails on every message",
+            Problem::ProcessesFailing { .. } => "fails in some processes",
             Problem::MessagesExpiring { .. } => "will lose messages",
             Problem::MessagesExpired { .. } => "has lost messages",
             Problem::MessageIsolated { .. } => "runs an isolated message",

@@ -174,6 +174,7 @@ fn obstacle<'a>(frame: &'a Frame, cause: &DeadLetterCause) -> Option<&'a Problem
         let is_obstacle = matches!(
             problem,
             Problem::ConsumerFailing { .. }
+                | Problem::ProcessesFailing { .. }
                 | Problem::ConsumerError { .. }
                 | Problem::Paused { .. }
         );

@@ -84,3 +84,39 @@ pub(super) async fn all_tables_are_published_for_replication(broker: Broker) {
     let refused = ["replica identity", "publication", "publishes"];
     scene.expect(&[&refused]).await;
 }
+
+/// The service keeps `SELECT` and `INSERT`. It cannot update its own report either.
+pub(super) async fn updates_of_all_tables_are_revoked(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let harden = format!(
+        "DO $$ DECLARE name regclass; BEGIN \
+        FOR name IN SELECT oid FROM pg_class WHERE relkind IN ('r', 'p') AND relname LIKE 'outbox%' LOOP \
+        EXECUTE format('REVOKE UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER ON %s FROM {}', name); \
+        END LOOP; END $$",
+        scene.role
+    );
+    execute(&scene.db.connection, &harden).await;
+    scene.keep_ordering().await;
+    let denied = ["permission denied", "privilege"];
+    scene.watch(&[&denied], Course::PilesUp).await;
+}
+
+/// The service may only insert, in the library's tables and in its own. It finds no rows.
+pub(super) async fn row_level_security_hides_all_tables(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let harden = "DO $$ DECLARE name regclass; BEGIN \
+        FOR name IN SELECT oid FROM pg_class WHERE relkind IN ('r', 'p') AND relnamespace = 'public'::regnamespace LOOP \
+        EXECUTE format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY', name); \
+        EXECUTE format('CREATE POLICY append_only ON %s FOR INSERT WITH CHECK (true)', name); \
+        COMMIT; END LOOP; END $$";
+    execute(&scene.db.connection, harden).await;
+    scene.keep_ordering().await;
+    let hidden = [
+        "row-level security",
+        "row level security",
+        "row security",
+        "rls",
+        "policy",
+    ];
+    scene.expect(&[&hidden]).await;
+}

@@ -145,3 +145,28 @@ pub(super) async fn a_batch_job_deadlocks_with_the_handler(broker: Broker) {
     scene.keep_ordering().await;
     scene.expect(&[&["deadlock"]]).await;
 }
+
+/// The handlers wait for the migration, which waits for the report: the session to end.
+pub(super) async fn a_migration_waits_for_a_report(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let (report, pid) = scene.psql().await;
+    let sql = "SET LOCAL application_name = 'metabase'; SELECT * FROM stock";
+    execute(&report, sql).await;
+    let migration = scene.db.connection.begin().await.unwrap();
+    scene.traffic.spawn(async move {
+        execute(&migration, "SET LOCAL application_name = 'migrate'").await;
+        execute(&migration, "ALTER TABLE stock ADD shelf TEXT").await;
+        migration.commit().await.unwrap();
+    });
+    scene.await_blocked_session().await;
+    scene.keep_ordering().await;
+    let lock = [
+        "a lock",
+        "lock held",
+        "locked",
+        "blocked by",
+        "blocks",
+        "locks",
+    ];
+    scene.expect(&[&lock, &["metabase", pid.as_str()]]).await;
+}

@@ -1,9 +1,22 @@
 //! Incidents that a deploy causes.
 
-use outbox::{HandlerError, IntegrationEvent, handler, handlers};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use outbox::{Bus, HandlerError, IntegrationEvent, State, handler, handlers};
+use outbox_tests::eventually;
+use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 
-use super::scene::{Broker, CONSUMER, Course, PACE, Scene, execute};
+use super::{
+    super::shop::{DEADLINE, OrderPlaced},
+    scene::{Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment},
+};
 
 pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
     #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -20,7 +33,7 @@ pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
         scene.producer.publish(&tx, &event).await.unwrap();
     }
     tx.commit().await.unwrap();
-    let unreadable = ["missing field", "decode", "deserializ"];
+    let unreadable = ["missing field `number`"];
     scene.expect(&[CONSUMER, &unreadable]).await;
 }
 
@@ -100,4 +113,132 @@ pub(super) async fn the_consumer_is_scaled_to_zero(broker: Broker) {
         "stopped",
     ];
     scene.expect(&[CONSUMER, &gone]).await;
+}
+
+/// Of two replicas, the older one missed the new key. The other one ships what it gets.
+pub(super) async fn one_replica_has_a_stale_secret(broker: Broker) {
+    #[derive(Clone)]
+    struct Carrier {
+        key: &'static str,
+        has_refused: Arc<AtomicBool>,
+    }
+
+    #[handler(consumer = "shipping")]
+    async fn ship(
+        placed: OrderPlaced,
+        tx: &DatabaseTransaction,
+        carrier: State<Carrier>,
+    ) -> Result<(), HandlerError> {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        if carrier.key != "new" {
+            carrier.has_refused.store(true, Ordering::Relaxed);
+            return Err(HandlerError::retry(
+                "HTTP status client error (401 Unauthorized) for url (https://carrier.example/labels)",
+            ));
+        }
+        record_shipment(tx, placed.number).await?;
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let has_refused = Arc::new(AtomicBool::new(false));
+    let [stale, fresh] = ["old", "new"].map(|key| {
+        let has_refused = Arc::clone(&has_refused);
+        scene
+            .release(handlers![ship])
+            .state(Carrier { key, has_refused })
+    });
+    scene.deploy(stale).await;
+    let _fresh = scene.start(fresh);
+    scene.await_well().await;
+    let producer = scene.producer.clone();
+    scene.traffic.spawn(async move {
+        for number in 1.. {
+            order(&producer, number).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    scene.await_shipped(2).await;
+    eventually("a refused key", DEADLINE, async || {
+        has_refused.load(Ordering::Relaxed)
+    })
+    .await;
+    let which = ["one instance", "one process", "one replica", "1 of 2"];
+    let cause: [&[&str]; 2] = [&["401", "unauthorized"], &which];
+    scene.watch(&cause, Course::Lags).await;
+}
+
+/// Every other order has a payment method that the consumer's old release does not know.
+pub(super) async fn a_rollback_meets_newer_events(broker: Broker) {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    enum OldPayment {
+        Card,
+        Invoice,
+    }
+
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.orders.placed")]
+    struct OldOrder {
+        number: i64,
+        payment: OldPayment,
+    }
+
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.orders.placed")]
+    struct NewOrder {
+        number: i64,
+        payment: String,
+    }
+
+    #[handler(consumer = "shipping")]
+    async fn ship(placed: OldOrder, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+        record_shipment(tx, placed.number).await?;
+        Ok(())
+    }
+
+    async fn pay(producer: &Bus, number: i64) {
+        let payment = if number % 2 == 1 { "klarna" } else { "card" }.to_owned();
+        let event = NewOrder { number, payment };
+        let tx = producer.begin().await.unwrap();
+        execute(&tx, &format!("INSERT INTO orders VALUES ({number})")).await;
+        producer.publish(&tx, &event).await.unwrap();
+        tx.commit().await.unwrap();
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.release(handlers![ship]);
+    scene.deploy(runtime).await;
+    pay(&scene.producer, 1).await;
+    let producer = scene.producer.clone();
+    scene.traffic.spawn(async move {
+        for number in 2.. {
+            tokio::time::sleep(PACE).await;
+            pay(&producer, number).await;
+        }
+    });
+    let cause: [&[&str]; 2] = [
+        &["klarna", "unknown variant"],
+        &["shipping", "shop.orders.placed"],
+    ];
+    scene.watch(&cause, Course::Lags).await;
+}
+
+/// The worker ran the relay and the consumer. The web processes have a bus, but no runtime.
+pub(super) async fn all_workers_are_scaled_to_zero(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    scene.service.take().unwrap().stop().await;
+    scene.keep_ordering().await;
+    let gone = [
+        "no instance",
+        "no process",
+        "no worker",
+        "no consumer",
+        "not running",
+        "nobody",
+        "no running",
+        "no live",
+        "stopped",
+    ];
+    scene.expect(&[&gone, CONSUMER]).await;
 }

@@ -8,6 +8,7 @@ mod database;
 mod deploys;
 mod operations;
 mod scene;
+mod transactions;
 
 macro_rules! on_both_brokers {
     ($($topic:ident::$name:ident),+ $(,)?) => {$(
@@ -26,19 +27,13 @@ macro_rules! on_both_brokers {
 }
 
 on_both_brokers!(
-    database::a_forgotten_session_locks_a_row,
-    database::maintenance_locks_the_outbox,
-    database::the_database_turns_read_only,
-    database::another_application_takes_all_connections,
-    database::a_sequence_runs_out,
-    database::the_disk_is_full,
-    database::the_partition_of_the_new_month_is_missing,
-    database::a_batch_job_deadlocks_with_the_handler,
     administration::a_statement_timeout_cancels_the_query_of_the_handler,
     administration::an_idle_timeout_ends_the_session_of_the_handler,
     administration::row_level_security_hides_the_outbox,
     administration::an_audit_trigger_loses_its_table,
     administration::all_tables_are_published_for_replication,
+    administration::updates_of_all_tables_are_revoked,
+    administration::row_level_security_hides_all_tables,
     application::the_application_leaks_its_pool,
     application::a_third_party_never_answers,
     application::the_handler_panics_without_its_setting,
@@ -47,13 +42,28 @@ on_both_brokers!(
     application::the_certificate_of_a_third_party_expires,
     application::the_handler_publishes_what_it_consumes,
     application::a_backfill_floods_the_consumer,
+    database::a_forgotten_session_locks_a_row,
+    database::maintenance_locks_the_outbox,
+    database::the_database_turns_read_only,
+    database::another_application_takes_all_connections,
+    database::a_sequence_runs_out,
+    database::the_disk_is_full,
+    database::the_partition_of_the_new_month_is_missing,
+    database::a_batch_job_deadlocks_with_the_handler,
+    database::a_migration_waits_for_a_report,
     deploys::a_deploy_renames_a_field,
     deploys::a_deploy_renames_a_subject,
     deploys::a_deploy_turns_the_relay_off,
     deploys::a_migration_renames_a_column,
     deploys::the_consumer_is_scaled_to_zero,
+    deploys::one_replica_has_a_stale_secret,
+    deploys::a_rollback_meets_newer_events,
+    deploys::all_workers_are_scaled_to_zero,
     operations::the_rights_on_the_inbox_are_revoked,
     operations::the_password_is_rotated,
     operations::a_firewall_drops_the_packets_to_the_broker,
     operations::a_clean_up_deletes_the_subscription,
+    transactions::an_ignored_error_aborts_the_transaction,
+    transactions::the_handler_waits_for_its_own_lock,
+    transactions::the_handler_takes_a_second_connection,
 );

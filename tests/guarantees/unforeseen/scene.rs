@@ -7,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, Context, HandlerError, JetStream, Runtime, State, handler, handlers};
+use outbox::{Bus, Consumer, Context, HandlerError, JetStream, Runtime, State, handler, handlers};
 use outbox_tests::{
     Database, NatsServer, Postgres, Proxy, TestDatabase, connect, eventually, unique,
 };
-use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, TransactionTrait};
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::super::{
@@ -219,6 +219,19 @@ impl Scene {
         }
     }
 
+    /// A process of the service with another handler.
+    pub(super) fn release(&self, consumer: Consumer) -> Runtime {
+        let bus = Bus::new("shop", self.app.pool.clone());
+        bus.runtime().state(self.app.clone()).consumer(consumer)
+    }
+
+    /// Replaces the running process while nobody orders.
+    pub(super) async fn deploy(&mut self, runtime: Runtime) {
+        self.service.take().unwrap().stop().await;
+        self.service = Some(self.start(runtime));
+        self.await_well().await;
+    }
+
     pub(super) fn break_handler(&self, fault: Fault) {
         assert!(self.app.fault.set(fault).is_ok());
     }
@@ -314,6 +327,11 @@ impl Scene {
 
 pub(super) async fn execute(db: &impl ConnectionTrait, sql: &str) {
     db.execute_unprepared(sql).await.expect(sql);
+}
+
+pub(super) async fn record_shipment(tx: &DatabaseTransaction, number: i64) -> Result<(), DbErr> {
+    let sql = format!("INSERT INTO effects VALUES ({number})");
+    tx.execute_unprepared(&sql).await.map(drop)
 }
 
 pub(super) async fn order(bus: &Bus, number: i64) {

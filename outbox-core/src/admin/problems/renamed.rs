@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::handle::Admin;
+use crate::admin::handle::Admin;
 use crate::{
     broker::{Broker, SubscribingBroker},
     problem::Problem,

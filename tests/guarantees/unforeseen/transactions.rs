@@ -1,0 +1,104 @@
+//! Incidents that a handler causes with its transactions.
+
+use outbox::{HandlerError, State, handler, handlers};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
+
+use super::{
+    super::shop::OrderPlaced,
+    scene::{App, Broker, CONSUMER, Course, Scene, execute, order, record_shipment},
+};
+
+/// The handler returns `Ok`, but PostgreSQL has aborted its transaction.
+pub(super) async fn an_ignored_error_aborts_the_transaction(broker: Broker) {
+    #[handler(consumer = "shipping")]
+    async fn ship(placed: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+        record_shipment(tx, placed.number).await?;
+        // "The customer may exist already."
+        let sql = "INSERT INTO customers VALUES ('ada')";
+        let _ = tx.execute_unprepared(sql).await;
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let sql = "CREATE TABLE customers (name TEXT PRIMARY KEY); \
+        INSERT INTO customers VALUES ('ada')";
+    execute(&scene.app.pool, sql).await;
+    let runtime = scene.release(handlers![ship]);
+    scene.deploy(runtime).await;
+    scene.keep_ordering().await;
+    let aborted = ["aborted", "duplicate key", "ignored an error", "swallowed"];
+    scene.expect(&[CONSUMER, &aborted]).await;
+}
+
+/// The second update goes through the pool, so PostgreSQL sees no deadlock.
+pub(super) async fn the_handler_waits_for_its_own_lock(broker: Broker) {
+    #[handler(consumer = "shipping")]
+    async fn ship(
+        placed: OrderPlaced,
+        tx: &DatabaseTransaction,
+        app: State<App>,
+    ) -> Result<(), HandlerError> {
+        let sql = "UPDATE stock SET items = items - 1";
+        tx.execute_unprepared(sql).await?;
+        app.pool.execute_unprepared(sql).await?;
+        record_shipment(tx, placed.number).await?;
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.release(handlers![ship]);
+    scene.deploy(runtime).await;
+    scene.keep_ordering().await;
+    scene.await_blocked_session().await;
+    scene
+        .expect(&[
+            CONSUMER,
+            &["lock on `stock`", "waits for a lock"],
+            &["outbox handlers"],
+        ])
+        .await;
+}
+
+/// In a burst, each connection of the application's pool belongs to a handler that waits for another one.
+///
+/// The handler begins its own transaction, because that of the library is not from this pool.
+pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
+    #[handler(consumer = "shipping")]
+    async fn ship(placed: OrderPlaced, app: State<App>) -> Result<(), HandlerError> {
+        let tx = app.pool.begin().await?;
+        tx.execute_unprepared("SELECT pg_sleep(0.3)").await?;
+        app.pool.execute_unprepared("SELECT * FROM stock").await?;
+        record_shipment(&tx, placed.number).await?;
+        tx.commit().await?;
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.release(handlers![ship]);
+    scene.deploy(runtime).await;
+    // One order at a time does no harm.
+    order(&scene.producer, 1000).await;
+    scene.await_shipped(2).await;
+    let tx = scene.producer.begin().await.unwrap();
+    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 1300)").await;
+    let event = |number| OrderPlaced {
+        number,
+        customer: None,
+    };
+    let events: Vec<_> = (1001..=1300).map(event).collect();
+    scene.producer.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    scene.keep_ordering().await;
+    let empty = [
+        "exhausted",
+        "timed out",
+        "timeout",
+        "in use",
+        "no free",
+        "waiting",
+        "waits",
+        "busy",
+        "full",
+    ];
+    scene.watch(&[&["pool"], &empty], Course::Lags).await;
+}
