@@ -153,6 +153,12 @@ impl TraceContext {
         }
     }
 
+    /// The second field of `traceparent`, if it is valid. See <https://www.w3.org/TR/trace-context/#trace-id>.
+    pub(crate) fn trace_id(&self) -> Option<&str> {
+        let id = self.traceparent.as_deref()?.split('-').nth(1)?;
+        (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
+    }
+
     /// Whether both headers are missing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

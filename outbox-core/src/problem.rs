@@ -151,6 +151,8 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
+    /// A consumer gets an equal event several times per second, with one correlation id and ever new causes.
+    MessageLoop { consumer: String, subject: String },
     /// The service has stopped publishing `old`, which a consumer reads. At that time it began to publish `new`, which no
     /// consumer reads.
     SubjectRenamed {
@@ -346,6 +348,9 @@ impl Problem {
             } => {
                 format!("consumer `{consumer}` retries {}", messages(count))
             }
+            Self::MessageLoop { consumer, subject } => {
+                format!("consumer `{consumer}` handles the same event `{subject}` in a loop")
+            }
             Self::SubjectRenamed { old, new, .. } => {
                 format!("no consumer reads `{new}`, which seems to have replaced `{old}`")
             }
@@ -434,6 +439,7 @@ impl Problem {
             | Self::ConsumerFailing { consumer, .. }
             | Self::ProcessesFailing { consumer, .. }
             | Self::MessageIsolated { consumer, .. }
+            | Self::MessageLoop { consumer, .. }
             | Self::ConsumerError { consumer, .. }
             | Self::KeysBlocked {
                 consumer: Some(consumer),
@@ -466,6 +472,7 @@ impl Problem {
             | Self::DeadMessages { .. }
             | Self::DeadEvents { .. } => Severity::Dead,
             Self::MessageIsolated { .. }
+            | Self::MessageLoop { .. }
             | Self::EventsRefused { .. }
             | Self::HandlerSlow { .. }
             | Self::MessagesRetrying { .. }

@@ -13,7 +13,7 @@ use axum::{
 };
 use futures_util::future::join_all;
 use outbox::{
-    Backoff, Bus, DeadKeyPolicy, HandlerError, PublishOptions, State,
+    Backoff, Bus, DeadKeyPolicy, HandlerError, PublishOptions, State, TraceContext,
     admin::{Action, Component},
     dashboard::{Access, Operator, Role, dashboard, local},
     handler, handlers,
@@ -710,6 +710,32 @@ async fn the_overview_is_not_calm_while_a_message_retries() {
     ann.sees("/", "Nothing is dead, stuck or late yet")
         .await
         .has("1 retrying message");
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_dead_message_shows_its_trace() {
+    const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|_, _| Act::Reject);
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+    let trace = TraceContext::new(Some(format!("00-{TRACE_ID}-00f067aa0ba902b7-01")), None);
+    let (order, options) = (
+        OrderPlaced {
+            number: 1,
+            customer: None,
+        },
+        PublishOptions::new().trace(trace),
+    );
+    let tx = shop.bus.begin().await.unwrap();
+    let id = shop.bus.publish_with(&tx, &order, options).await.unwrap();
+    tx.commit().await.unwrap();
+    let ann = Client::signed_in(&shop).await;
+    let page = ann
+        .sees(&format!("/message?id={id}"), "is dead in shipping")
+        .await;
+    assert!(page.html.replace("</span>", "").contains(TRACE_ID));
     relay.stop().await;
     consumer.stop().await;
 }

@@ -153,6 +153,11 @@ impl Problem {
                 "Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.",
                 messages(M::Retrying, consumer),
             ),
+            Self::MessageLoop { consumer, .. } => (
+                "A handler seems to publish the event that caused its call, directly or through other events. Pause the consumer, and \
+                 correct the handler.",
+                Apply(Action::Pause(of(consumer))),
+            ),
             Self::SubjectRenamed { .. } => (
                 "If a deploy has renamed the subject, deploy a handler for the new one. It gets the events that the stream still has. \
                  If the old event has ended on purpose, remove its handlers.",

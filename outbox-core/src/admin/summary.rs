@@ -57,6 +57,8 @@ pub struct DeadLetterSummary {
     pub origin: Option<StreamPosition>,
     /// The payload's size in bytes.
     pub size: usize,
+    /// The id of the publisher's trace: 32 hexadecimal digits. `None` for an event of the outbox, or without a trace.
+    pub trace_id: Option<String>,
 }
 
 /// The headers and the payload of a message. Both can contain personal data.
@@ -140,6 +142,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
         dead_at: held.changed_at,
         origin: None,
         size: held.row.payload.len(),
+        trace_id: None,
     }
 }
 
@@ -157,6 +160,10 @@ pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
             .as_ref()
             .map(|envelope| one_line(&envelope.event_type, 200)),
         subject: one_line(&letter.message.subject, 200),
+        trace_id: envelope
+            .as_ref()
+            .and_then(|envelope| envelope.trace.trace_id())
+            .map(str::to_owned),
         key: envelope
             .and_then(|envelope| envelope.key)
             .map(|key| one_line(&key, 200)),

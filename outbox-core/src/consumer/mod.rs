@@ -19,6 +19,7 @@ mod heartbeat;
 mod in_flight;
 mod isolation;
 mod lifecycle;
+mod loops;
 mod permits;
 mod retries;
 mod running;

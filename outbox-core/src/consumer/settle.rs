@@ -62,6 +62,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             return;
         }
         self.retries().succeeded(attempt.log_id());
+        self.status.loops().handled(envelope);
         telemetry::handled(consumer, event_type, "ok", 1);
         if let Ok(age) = envelope.occurred_at.elapsed() {
             telemetry::critical_time(consumer, age);

@@ -6,6 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::{
+    loops::Loops,
     retries::{Retries, Totals},
     running::RunningCalls,
 };
@@ -30,7 +31,7 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
-    /// Describes messages that fail again and again, with the latest error. `None` if this process has seen none.
+    /// Describes messages that fail again and again, or that go round in a loop. `None` if this process has seen none.
     pub failures: Option<Problem>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,
@@ -59,6 +60,7 @@ pub enum ConsumerState {
 pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
+    loops: Arc<Mutex<Loops>>,
     running: Arc<RunningCalls>,
 }
 
@@ -66,6 +68,7 @@ impl SharedConsumerStatus {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             retries: Arc::default(),
+            loops: Arc::default(),
             running: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
@@ -86,8 +89,9 @@ impl SharedConsumerStatus {
 
     pub(crate) fn get(&self) -> ConsumerStatus {
         let status = self.status.lock().clone();
+        let failures = self.retries().problem(&status.name);
         ConsumerStatus {
-            failures: self.retries().problem(&status.name),
+            failures: failures.or_else(|| self.loops().problem(&status.name)),
             running: self.running.long(&status.name),
             ..status
         }
@@ -107,6 +111,10 @@ impl SharedConsumerStatus {
 
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.retries.lock()
+    }
+
+    pub(super) fn loops(&self) -> MutexGuard<'_, Loops> {
+        self.loops.lock()
     }
 
     pub(super) const fn store_error(&self) -> StoreErrorReport<'_> {

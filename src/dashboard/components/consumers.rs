@@ -57,6 +57,7 @@ pub(in crate::dashboard) fn state(
             Problem::ConsumerInactive { .. } => "has no process",
             Problem::HandlerSlow { .. } => "hangs or is slow",
             Problem::MessagesRetrying { .. } => "retries messages",
+            Problem::MessageLoop { .. } => "is in a loop",
             Problem::ConsumerLag { .. } => "is behind",
             _ => "has a problem",
         };

@@ -2,8 +2,11 @@
 
 use std::process::Command;
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use nkeys::KeyPair;
 use outbox::{Bus, JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_tests::{Database, NatsConfig, NatsServer, WorkDir, program};
+use serde_json::{Value, json};
 
 use super::Cli;
 use crate::guarantees::{
@@ -64,6 +67,61 @@ async fn with_an_nkey() {
         ("NATS_NKEY", file.to_str().unwrap()),
     ] {
         signs_in(&server, JetStream::builder().nkey(SEED), &[variable]).await;
+    }
+}
+
+/// A token of NATS's decentralised authentication: <https://github.com/nats-io/jwt>.
+fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: &Value) -> String {
+    let encode = |json: Value| URL_SAFE_NO_PAD.encode(json.to_string());
+    let header = encode(json!({"typ": "JWT", "alg": "ed25519-nkey"}));
+    let body =
+        encode(json!({"iss": issuer.public_key(), "sub": subject.public_key(), "nats": claims}));
+    let signed = format!("{header}.{body}");
+    let signature = URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()).unwrap());
+    format!("{signed}.{signature}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_credentials_file() {
+    let (operator, user) = (KeyPair::new_operator(), KeyPair::new_user());
+    let (system, shop) = (KeyPair::new_account(), KeyPair::new_account());
+    let account = |key: &KeyPair, storage: i64| {
+        let limits = json!({"subs": -1, "data": -1, "payload": -1, "conn": -1, "disk_storage": storage, "streams": storage, "consumer": storage});
+        let claims = json!({"type": "account", "version": 2, "limits": limits});
+        format!("{}: {:?}", key.public_key(), jwt(&operator, key, &claims))
+    };
+    let server = format!(
+        "operator: {:?}\nsystem_account: {}\nresolver: MEMORY\nresolver_preload: {{ {}, {} }}",
+        jwt(
+            &operator,
+            &operator,
+            &json!({"type": "operator", "version": 2})
+        ),
+        system.public_key(),
+        account(&system, 0),
+        account(&shop, -1),
+    );
+    let claims = json!({"type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1});
+    let text = format!(
+        "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n\
+         -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+        jwt(&shop, &user, &claims),
+        user.seed().unwrap()
+    );
+    let folder = WorkDir::new("secrets");
+    let file = folder.path().join("shop.creds").display().to_string();
+    std::fs::write(&file, &text).unwrap();
+    for (service, variable) in [
+        (
+            JetStream::builder().credentials_file(&file),
+            ("NATS_CREDS", &*file),
+        ),
+        (
+            JetStream::builder().credentials(&text),
+            ("NATS_CREDS_TEXT", &*text),
+        ),
+    ] {
+        signs_in(&server, service, &[variable]).await;
     }
 }
 

@@ -112,17 +112,7 @@ pub(super) async fn the_handler_publishes_what_it_consumes(broker: Broker) {
     scene.break_handler(Fault::Reorders);
     order(&scene.producer, 1).await;
     scene.await_shipped(100).await;
-    let feedback = [
-        "loop",
-        "cycle",
-        "itself",
-        "its own",
-        "feedback",
-        "faster than",
-        "growing",
-        "grows",
-    ];
-    scene.watch(&[&feedback], Course::Lags).await;
+    scene.watch(&[CONSUMER, &["loop"]], Course::Lags).await;
 }
 
 /// The handler takes its usual half second, so new orders wait for minutes.

@@ -48,9 +48,6 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
     }
 
     let mut scene = Scene::open(broker).await;
-    scene.keep_ordering().await;
-    scene.await_shipped(10).await;
-    scene.traffic.shutdown().await;
     let producer = scene.producer.clone();
     let order = async move || {
         let tx = producer.begin().await.unwrap();

@@ -131,7 +131,9 @@ fn remove_consequences(problems: &mut Vec<Problem>) {
             P::ConsumerFailing { .. } => {
                 others.any(|it| matches!(it, P::Paused { .. } | P::ProcessesFailing { .. }))
             }
-            P::ProcessesFailing { .. } => others.any(|it| matches!(it, P::Paused { .. })),
+            P::ProcessesFailing { .. } | P::MessageLoop { .. } => {
+                others.any(|it| matches!(it, P::Paused { .. }))
+            }
             _ => false,
         };
         if !is_explained

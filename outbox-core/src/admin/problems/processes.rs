@@ -24,6 +24,7 @@ pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -
                 | Problem::BrokerConflict { .. }
                 | Problem::ConsumerFailing { .. }
                 | Problem::MessageIsolated { .. }
+                | Problem::MessageLoop { .. }
                 | Problem::SubjectUnavailable { .. }
                 | Problem::HandlerSlow { .. }
                 | Problem::Settings { .. } => {}

@@ -4,8 +4,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::admin::handle::Admin;
 use crate::{
+    admin::handle::Admin,
     broker::{Broker, SubscribingBroker},
     problem::Problem,
     store::{AdminStore, OrderedStore, Process, SubjectTraffic},
@@ -21,6 +21,8 @@ const ABSENT_INTERVALS: u32 = 10;
 const ENDED: Duration = Duration::from_secs(15);
 /// How long a deploy can take, and how long after its last event a new subject is reported.
 const RECENT: Duration = Duration::from_secs(600);
+/// How long a new subject is reported if the old one was rare. A rare subject may only be pausing.
+const AFTER_RARE: Duration = Duration::from_secs(3600);
 
 impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     /// A broker that does not answer, or does not list consumers, gives no result.
@@ -65,15 +67,34 @@ fn merge(processes: &[Process]) -> Vec<SubjectTraffic> {
     merged
 }
 
-/// Whether `old` was regular before `new` began, and has been absent while `new` is regular.
+/// Whether `old` was published before `new` began, and has been absent while `new` is regular.
 fn replaces(new: &SubjectTraffic, old: &SubjectTraffic) -> bool {
-    let (Some(old_interval), Some(_)) = (interval(old), interval(new)) else {
+    if interval(new).is_none() {
         return false;
+    }
+    let Some(old_interval) = interval(old) else {
+        // The absence of a rare subject says little, so the names must be similar, too.
+        return are_similar(&old.subject, &new.subject)
+            && (old.last..=old.last + RECENT).contains(&new.first)
+            && (new.first + ENDED..=new.first + AFTER_RARE).contains(&new.last);
     };
     let absence = ENDED.max(old_interval * ABSENT_INTERVALS);
     old.first + REGULAR_TIME <= new.first
         && new.first <= old.last + absence + RECENT
         && old.last.max(new.first) + absence <= new.last
+}
+
+/// Whether one token was changed, added or removed.
+fn are_similar(old: &str, new: &str) -> bool {
+    let same = |pair: &(&str, &str)| pair.0 == pair.1;
+    let front = old.split('.').zip(new.split('.')).take_while(same).count();
+    let back = old
+        .rsplit('.')
+        .zip(new.rsplit('.'))
+        .take_while(same)
+        .count();
+    let tokens = old.split('.').count().max(new.split('.').count());
+    old != new && front + back + 1 >= tokens
 }
 
 /// The mean time between two events. `None` if the traffic is not regular.
@@ -113,5 +134,29 @@ mod tests {
         }
         let burst = traffic(100, 1100, 1101);
         assert!(!replaces(&burst, &traffic(1000, 0, 1000)));
+    }
+
+    #[test]
+    fn a_rare_subject_is_replaced_only_by_a_later_one_with_a_similar_name() {
+        let named = |subject: &str, traffic| SubjectTraffic {
+            subject: subject.to_owned(),
+            ..traffic
+        };
+        let old = named("shop.orders.placed", traffic(1, 1000, 1000));
+        for (subject, first, last, is_replaced) in [
+            ("shop.orders.created", 1010, 1100, true),
+            ("shop.order.placed", 1010, 1100, true),
+            ("shop.v2.orders.placed", 1010, 1100, true),
+            ("shop.pages.viewed", 1010, 1100, false),
+            ("shop.orders.viewed", 900, 1100, false),
+            ("shop.orders.viewed", 1010, 9000, false),
+        ] {
+            let new = named(subject, traffic(100, first, last));
+            assert_eq!(
+                replaces(&new, &old),
+                is_replaced,
+                "{subject} from {first} to {last}"
+            );
+        }
     }
 }
