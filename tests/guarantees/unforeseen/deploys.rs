@@ -239,3 +239,19 @@ pub(super) async fn all_workers_are_scaled_to_zero(broker: Broker) {
     ];
     scene.expect(&[&gone, CONSUMER]).await;
 }
+
+/// The new release still runs the relay, and another consumer of the same event.
+pub(super) async fn a_bad_merge_drops_one_handler(broker: Broker) {
+    #[handler(consumer = "billing")]
+    async fn bill(_: OrderPlaced) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let both = scene.runtime().consumer(handlers![bill]);
+    scene.deploy(both).await;
+    scene.service.take().unwrap().stop().await;
+    scene.service = Some(scene.start(scene.release(handlers![bill])));
+    scene.keep_ordering().await;
+    scene.expect(&[&["no process runs"], CONSUMER]).await;
+}

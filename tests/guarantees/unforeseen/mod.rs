@@ -51,6 +51,7 @@ on_both_brokers!(
     database::the_partition_of_the_new_month_is_missing,
     database::a_batch_job_deadlocks_with_the_handler,
     database::a_migration_waits_for_a_report,
+    deploys::a_bad_merge_drops_one_handler,
     deploys::a_deploy_renames_a_field,
     deploys::a_deploy_renames_a_subject,
     deploys::a_deploy_turns_the_relay_off,
