@@ -153,7 +153,7 @@ impl TraceContext {
         }
     }
 
-    /// The second field of `traceparent`, if it is valid. See <https://www.w3.org/TR/trace-context/#trace-id>.
+    /// The second field of `traceparent`, if it has 32 hexadecimal digits. See <https://www.w3.org/TR/trace-context/#trace-id>.
     pub(crate) fn trace_id(&self) -> Option<&str> {
         let id = self.traceparent.as_deref()?.split('-').nth(1)?;
         (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)

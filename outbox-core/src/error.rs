@@ -47,7 +47,7 @@ pub(crate) fn numbers_are_buffered_as_maps() -> bool {
         .is_ok_and(|number| number.to_string() == "0.10")
 }
 
-/// The part of serde's message that comes from the Rust type. The rest quotes the payload.
+/// Returns the part of serde's message that describes the Rust type. Drops the other parts, because they can quote the payload.
 ///
 /// The formats are those of the provided methods of [`serde::de::Error`].
 fn mismatch(error: &serde_json::Error) -> Option<String> {
@@ -57,11 +57,11 @@ fn mismatch(error: &serde_json::Error) -> Option<String> {
         "data did not match any variant of ",
     ];
     const WITH_VALUE: [&str; 5] = [
-        "invalid type",
-        "invalid value",
-        "invalid length",
-        "unknown variant",
-        "unknown field",
+        "invalid type: ",
+        "invalid value: ",
+        "invalid length ",
+        "unknown variant `",
+        "unknown field `",
     ];
     let text = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
@@ -70,17 +70,20 @@ fn mismatch(error: &serde_json::Error) -> Option<String> {
         return Some(text.to_owned());
     }
     let kind = WITH_VALUE.iter().find(|kind| text.starts_with(*kind))?;
+    let kind = kind.trim_end_matches([':', ' ', '`']);
     // A value can contain ", expected", too. The last one is serde's, unless the type has no variants or fields.
     let expects_nothing =
         text.ends_with("there are no variants") || text.ends_with("there are no fields");
     Some(match text.rsplit_once(", expected ") {
         Some((_, expected)) if !expects_nothing => format!("{kind}, expected {expected}"),
-        _ => (*kind).to_owned(),
+        _ => kind.to_owned(),
     })
 }
 
 impl DecodeError {
     /// The payload does not decode. The text has the position and what the type expects, but no value of the payload.
+    ///
+    /// The text of a custom error is dropped, unless it begins as one of serde's own messages.
     #[must_use]
     pub fn payload(event: &str, version: u16, error: &serde_json::Error) -> Self {
         let category = match error.classify() {

@@ -17,7 +17,7 @@ use crate::{
 
 /// A message that is retried is a problem after so many failures.
 pub(crate) const STUCK_FAILURES: u32 = 3;
-/// The same if its failures and its next delay take so long together.
+/// A message that is retried is a problem if its failures and its next delay together take this long.
 pub(crate) const STUCK_TIME: Duration = Duration::from_secs(45);
 
 /// Something that is wrong. The variants are in the order of their urgency.
@@ -39,7 +39,7 @@ pub enum Problem {
     DatabaseReadOnly,
     /// The relay or a handler waits for a lock that `holder` has: another session of the database.
     ///
-    /// With `in_application`, a connection of the application waits while a consumer has a problem. A handler may use it.
+    /// If `in_application` is set, the waiting connection belongs to the application. A handler may be using that connection.
     DatabaseLocked {
         holder: String,
         in_application: bool,
@@ -97,7 +97,7 @@ pub enum Problem {
     },
     /// A relay cannot use its database or its broker.
     RelayError { target: String, error: String },
-    /// No process has the lease of a target's relay. `error` is set if all processes have stopped.
+    /// No process has the lease of a target's relay. In an overview, `error` names the latest process if it has stopped and no other one runs.
     NoRelay {
         target: String,
         error: Option<String>,
@@ -151,7 +151,7 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
-    /// A consumer gets an equal event several times per second, with one correlation id and ever new causes.
+    /// A handler publishes the event that it handles, with the same payload, and repeats this at least twice per second.
     MessageLoop { consumer: String, subject: String },
     /// The service has stopped publishing `old`, which a consumer reads. At that time it began to publish `new`, which no
     /// consumer reads.
@@ -243,7 +243,7 @@ impl Problem {
                 ..
             } => {
                 let waiter = if *in_application {
-                    "a connection of the application, possibly in a handler, waits"
+                    "a handler or other code of the application waits"
                 } else {
                     "messages wait"
                 };

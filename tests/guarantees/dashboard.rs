@@ -735,7 +735,7 @@ async fn the_page_of_a_dead_message_shows_its_trace() {
     let page = ann
         .sees(&format!("/message?id={id}"), "is dead in shipping")
         .await;
-    assert!(page.html.replace("</span>", "").contains(TRACE_ID));
+    page.has(TRACE_ID);
     relay.stop().await;
     consumer.stop().await;
 }

@@ -106,7 +106,7 @@ impl Problem {
                 Apply(Action::Pause(of(consumer))),
             ),
             Self::ProcessesFailing { .. } => (
-                "Compare the version, the configuration and the network of this process with the others. Stop it until it is corrected.",
+                "Compare the version, the configuration and the network of the failing processes with the others. If they differ, stop the failing processes and correct them.",
                 Show(View::Processes),
             ),
             Self::MessageIsolated { message_id, .. } => (
@@ -154,8 +154,7 @@ impl Problem {
                 messages(M::Retrying, consumer),
             ),
             Self::MessageLoop { consumer, .. } => (
-                "A handler seems to publish the event that caused its call, directly or through other events. Pause the consumer, and \
-                 correct the handler.",
+                "A handler publishes the event that it handles. Pause the consumer, and correct the handler.",
                 Apply(Action::Pause(of(consumer))),
             ),
             Self::SubjectRenamed { .. } => (

@@ -298,7 +298,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     }
 }
 
-/// Whether a handler that waits for a lock can have this effect.
+/// Whether a handler that waits for a lock can cause `problem`.
 const fn can_follow_from_a_lock(problem: &Problem) -> bool {
     use Problem as P;
     matches!(

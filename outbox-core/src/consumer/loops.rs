@@ -1,21 +1,20 @@
-//! Finds an event that causes itself again, directly or through other handlers.
-//!
-//! Such an event arrives with the same subject, payload and correlation id, and each time with another causation id.
+//! Finds a handler that publishes the event that it handles, without a change.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, hash_map::Entry},
     hash::{DefaultHasher, Hash, Hasher},
     time::Duration,
 };
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use crate::{envelope::Envelope, problem::Problem, telemetry::one_line};
 
 /// The counts start again after this time.
 const WINDOW: Duration = Duration::from_secs(15);
-/// A loop repeats so often in a window. An event that schedules its successor is slower.
+/// The least number of equal events in one window that counts as a loop. A timer that schedules its next event is slower.
 const REPEATS: u32 = 30;
 /// A loop lasts at least so long. A burst of equal events is shorter.
 const LASTS: Duration = Duration::from_secs(10);
@@ -36,41 +35,49 @@ pub(super) struct Loops {
 struct Repeats {
     first: Instant,
     count: u32,
-    /// The hash of the latest causation id.
-    cause: u64,
+    /// The ids of the first and the latest of these events.
+    ids: [Uuid; 2],
+    /// Whether one of these events has caused another one. Otherwise they can come from the calls of another handler.
+    causes_itself: bool,
 }
 
 impl Loops {
     pub(super) fn handled(&mut self, message: &Envelope<Bytes>) {
-        let Some(cause) = message.causation_id.as_ref().map(hash) else {
+        let Some(cause) = &message.causation_id else {
             return;
         };
         let now = Instant::now();
         if self.window_start.is_none_or(|start| now - start > WINDOW) {
             self.window_start = Some(now);
-            self.seen.clear();
+            // Behind a backlog, an event arrives long after its cause. So a known loop is kept.
+            self.seen.retain(|_, repeats| {
+                repeats.first = now;
+                std::mem::take(&mut repeats.count) >= REPEATS && repeats.causes_itself
+            });
         }
-        let event = hash((&message.subject, &message.payload, &message.correlation_id));
+        let mut event = DefaultHasher::new();
+        (&message.subject, &message.payload, &message.correlation_id).hash(&mut event);
         let has_room = self.seen.len() < CAPACITY;
-        match self.seen.get_mut(&event) {
-            Some(repeats) if repeats.cause != cause => {
-                (repeats.count, repeats.cause) = (repeats.count + 1, cause);
-                if repeats.count >= REPEATS && now - repeats.first >= LASTS {
+        match self.seen.entry(event.finish()) {
+            Entry::Occupied(entry) => {
+                let repeats = entry.into_mut();
+                repeats.causes_itself |= cause.parse().is_ok_and(|id| repeats.ids.contains(&id));
+                repeats.ids[1] = message.id;
+                repeats.count += 1;
+                let lasts = repeats.count >= REPEATS && now - repeats.first >= LASTS;
+                if lasts && repeats.causes_itself {
                     self.found = Some((now, one_line(&message.subject, 200)));
                 }
             }
-            None if has_room => {
-                let (first, count) = (now, 1);
-                self.seen.insert(
-                    event,
-                    Repeats {
-                        first,
-                        count,
-                        cause,
-                    },
-                );
+            Entry::Vacant(entry) if has_room => {
+                entry.insert(Repeats {
+                    first: now,
+                    count: 1,
+                    ids: [message.id; 2],
+                    causes_itself: false,
+                });
             }
-            _ => {}
+            Entry::Vacant(_) => {}
         }
     }
 
@@ -83,31 +90,35 @@ impl Loops {
     }
 }
 
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn only_a_fast_and_lasting_repetition_is_a_loop() {
-        // Milliseconds between two messages, and the numbers of different payloads and causes.
-        for (pause, payloads, causes, is_loop, case) in [
-            (50, 1, 1000, true, "one event in a loop"),
-            (50, 3, 1000, true, "three events in loops"),
-            (1000, 1, 1000, false, "a timer"),
-            (1, 1, 1000, false, "a burst"),
-            (50, 1000, 1000, false, "pages of a job"),
-            (50, 1, 1, false, "equal events of one handler call"),
-        ] {
+        // The milliseconds between two events, the number of different payloads, and the number of an event's cause.
+        type Cause = fn(u128) -> u128;
+        let cases: [(u64, u128, Cause, bool, &str); 7] = [
+            (50, 1, |n| n - 1, true, "one event in a loop"),
+            (50, 3, |n| n - 3, true, "three events in loops"),
+            (200, 1, |n| n / 2, true, "each event causes two"),
+            (1000, 1, |n| n - 1, false, "a timer"),
+            (1, 1, |n| n - 1, false, "a burst"),
+            (50, 2000, |n| n - 1, false, "pages of a job"),
+            (
+                50,
+                1,
+                |n| n + 5000,
+                false,
+                "equal events of another handler",
+            ),
+        ];
+        for (pause, payloads, cause, is_loop, case) in cases {
             let (mut loops, mut message) = (Loops::default(), Envelope::for_tests(Bytes::new()));
-            for number in 0..1000 {
+            for number in 3..1000 {
                 message.payload = (number % payloads).to_string().into();
-                message.causation_id = Some((number % causes).to_string());
+                message.causation_id = Some(Uuid::from_u128(cause(number)).to_string());
+                message.id = Uuid::from_u128(number);
                 loops.handled(&message);
                 tokio::time::advance(Duration::from_millis(pause)).await;
             }

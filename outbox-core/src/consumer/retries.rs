@@ -1,6 +1,9 @@
 //! The messages of a consumer that have failed in this process and wait for a retry.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    time::{Duration, SystemTime},
+};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -24,6 +27,8 @@ pub(super) struct Retries {
     /// The sum of their costs.
     cost: Duration,
     failures_in_a_row: u32,
+    /// When the first of these failures happened.
+    failing_since: Option<SystemTime>,
     /// A retry has succeeded since the last failure.
     retries_succeed: bool,
     last_failure: Option<(Instant, String)>,
@@ -77,6 +82,9 @@ impl Retries {
 
     pub(super) fn failed(&mut self, error: &str) {
         self.totals.failed += 1;
+        if self.failures_in_a_row == 0 {
+            self.failing_since = Some(SystemTime::now());
+        }
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
         self.last_failure = Some((Instant::now(), error.to_owned()));
     }
@@ -155,12 +163,12 @@ impl Retries {
             .count();
         let failures = self.failures_in_a_row;
         let only_fails = failures >= FAILING_STREAK && (stuck > 0 || at.elapsed() < FAILING_TIME);
-        let (consumer, error, since) = (consumer.to_owned(), error.clone(), None);
+        let (consumer, error) = (consumer.to_owned(), error.clone());
         if only_fails {
             return Some(Problem::ConsumerFailing {
                 consumer,
                 error,
-                since,
+                since: self.failing_since,
             });
         }
         let count = stuck as u64;
@@ -168,7 +176,7 @@ impl Retries {
             consumer,
             count,
             error,
-            since,
+            since: None,
         })
     }
 }

@@ -31,7 +31,7 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
-    /// Describes messages that fail again and again, or that go round in a loop. `None` if this process has seen none.
+    /// Describes messages that fail again and again, or an event that causes itself again. `None` if this process has seen none.
     pub failures: Option<Problem>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,

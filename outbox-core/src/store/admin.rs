@@ -114,7 +114,7 @@ pub struct LockWait {
     pub table: Option<String>,
     /// Whether the lock can delay reads of outbox's tables.
     pub blocks_reads: bool,
-    /// Whether a session of the application waits, for a table of the application. A handler may use that session.
+    /// Whether the waiting session belongs to the application, and the lock is not on a table of outbox. A handler may be using that session.
     pub in_application: bool,
     /// How long the session has waited.
     pub waited: Duration,

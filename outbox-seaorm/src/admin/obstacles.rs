@@ -88,7 +88,7 @@ const REACHED_LIMIT: &str = "\
 
 /// Why a role with sessions of outbox cannot write its heartbeats: a missing privilege, or row-level security.
 ///
-/// The own role is left out: an operator's role may only be allowed to read.
+/// A role that may not write the table at all is skipped. It can be that of an operator, or of a service with other tables.
 fn missing_privilege(store: &SeaOrm) -> String {
     format!(
         "SELECT reason FROM (SELECT CASE \
@@ -99,13 +99,14 @@ fn missing_privilege(store: &SeaOrm) -> String {
              THEN concat('row-level security can hide the rows of ', c.relname, ' from role ', r.rolname) END AS reason \
          FROM pg_stat_activity AS a JOIN pg_roles AS r ON r.oid = a.usesysid, pg_class AS c, \
            unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS p(name) \
-         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND r.rolname <> current_user \
+         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND has_table_privilege(r.oid, c.oid, 'INSERT, UPDATE, DELETE') \
            AND c.oid = (SELECT tableoid FROM {} LIMIT 1)) AS reasons WHERE reason IS NOT NULL LIMIT 1",
         store.tables().process
     )
 }
 
-/// The longest wait of outbox's sessions or for its tables, unless only outbox's sessions cause it. Otherwise the longest
+/// Finds the longest wait in a session of outbox, or for a table of outbox. Ignores a wait that only outbox's sessions cause.
+/// If there is no such wait, finds the longest
 /// wait of another session of outbox's role.
 ///
 /// The holder is the end of the chain of waiting sessions. Only a privileged user sees the state of another user's session.
@@ -135,7 +136,7 @@ fn postgres(store: &SeaOrm) -> String {
            FROM waits AS w JOIN chain AS b ON b.waiter = w.pid LEFT JOIN sessions AS h ON h.pid = b.pid \
            WHERE CASE WHEN w.is_own OR w.is_own_table THEN EXISTS (\
                SELECT 1 FROM chain WHERE waiter = w.pid AND pid NOT IN (SELECT pid FROM sessions WHERE is_own)) \
-             ELSE w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
+             ELSE w.locktype <> 'advisory' AND w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
            ORDER BY in_application, cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
          ) AS l ON true",
         tables = store.tables().literals(),

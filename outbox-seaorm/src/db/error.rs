@@ -132,7 +132,7 @@ pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
     if kind == StoreErrorKind::Schema {
         cause
             .message
-            .push_str("; if that is a table of outbox, call `bus.migrate()`");
+            .push_str("; if the table belongs to outbox, call `bus.migrate()`");
     }
     StoreError::new(kind, operation, cause)
 }

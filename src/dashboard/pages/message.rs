@@ -95,7 +95,7 @@ fn page(frame: &Frame, wanted: &str, history: &MessageHistory, blocking: &[DeadL
                         @if let Some(at) = story::created_at(history) { div { dt { "Created" } dd { (ago(at)) } } }
                         @if let Some(letter) = history.dead_letters.first() { div { dt { "Size" } dd { (counted(letter.size as u64, "byte")) } } }
                         @if let Some(trace) = history.dead_letters.iter().find_map(|it| it.trace_id.as_ref()) {
-                            div { dt { "Trace" } dd { (short_id(trace)) } }
+                            div { dt { "Trace" } dd { code { (trace) } } }
                         }
                     }
                 }

@@ -60,7 +60,7 @@ fn trend(count: u64, peak: u64) -> Option<Trend> {
         .or(shrinks.then_some(Trend::Shrinking))
 }
 
-/// Since when a message has been waiting in a backlog that does not shrink, if that is too long.
+/// Returns the time of the oldest message, if it is older than `FALLING_BEHIND` and the backlog does not shrink.
 pub(super) fn falls_behind(
     consumer: &ConsumerOverview,
     processes: &[Process],

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{
     backlog::falls_behind,
-    thresholds::{MANY, is_recent},
+    thresholds::{LATE, MANY, is_recent},
 };
 use crate::{
     admin::{
@@ -20,9 +20,11 @@ use crate::{
 
 /// A consumer whose handlers run is reported after so long without a handled message.
 const STALLED: Duration = Duration::from_secs(10);
+/// A handler that began before an outage can succeed so long after the first failure.
+const IN_FLIGHT: Duration = Duration::from_secs(5);
 
 impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
-    /// `retrying` begins with the latest failure, and `dead` ends with it.
+    /// Finds `ConsumerFailing` or `MessagesRetrying`. `retrying` has the newest failure first, and `dead` has the newest last.
     pub(super) async fn failures(
         &self,
         consumer: &ConsumerOverview,
@@ -110,22 +112,25 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                     Problem::ConsumerFailing {
                         consumer: name,
                         error,
-                        ..
-                    } if *name == consumer.name => Some((&process.description.host, error)),
+                        since,
+                    } if *name == consumer.name => {
+                        Some((&process.description.host, error, (*since)?))
+                    }
                     _ => None,
                 })
         });
         let failing: Vec<_> = failing.collect();
-        let Some((host, error)) = failing
+        let Some((host, error, since)) = failing
             .first()
             .filter(|_| failing.len() < consumer.processes)
         else {
             return Ok(None);
         };
-        // Without a recent success, the other processes may fail as well.
+        // The other processes can fail as well, before they report it. Then nothing succeeds after the failures began.
+        let failing_for = since.elapsed().unwrap_or_default();
         let handled = self.store().last_handled(&consumer.name).await?;
         Ok(handled
-            .is_some_and(|ago| ago < STALLED)
+            .is_some_and(|ago| ago < LATE && ago + IN_FLIGHT < failing_for)
             .then(|| Problem::ProcessesFailing {
                 consumer: consumer.name.clone(),
                 count: failing.len() as u64,

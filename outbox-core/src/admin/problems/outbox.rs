@@ -78,7 +78,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         Ok(problems)
     }
 
-    /// Those that block their keys come first.
+    /// Returns up to `limit` held rows. Rows that block their keys come first.
     async fn first_held_rows(
         &self,
         reason: HeldReason,

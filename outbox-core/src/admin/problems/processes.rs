@@ -10,7 +10,7 @@ const SILENT: Duration = Duration::from_secs(28);
 /// So many processes that have not stopped gracefully are a crash loop.
 const CRASHES: usize = 3;
 
-/// The problems that only the processes can see, and targets that they have and the store lacks.
+/// Returns the problems that the processes report. Also reports repeated crashes, and targets that this store does not know.
 pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for process in processes.iter().filter(|process| process.is_live()) {

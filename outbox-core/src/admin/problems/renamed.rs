@@ -19,7 +19,7 @@ const REGULAR_TIME: Duration = Duration::from_secs(5);
 const ABSENT_INTERVALS: u32 = 10;
 /// The shortest absence that counts as the end of a subject.
 const ENDED: Duration = Duration::from_secs(15);
-/// How long a deploy can take, and how long after its last event a new subject is reported.
+/// The longest gap between the old subject and the new one. The report also ends this long after the last new event.
 const RECENT: Duration = Duration::from_secs(600);
 /// How long a new subject is reported if the old one was rare. A rare subject may only be pausing.
 const AFTER_RARE: Duration = Duration::from_secs(3600);
@@ -94,7 +94,7 @@ fn are_similar(old: &str, new: &str) -> bool {
         .take_while(same)
         .count();
     let tokens = old.split('.').count().max(new.split('.').count());
-    old != new && front + back + 1 >= tokens
+    old != new && tokens > 1 && front + back + 1 >= tokens
 }
 
 /// The mean time between two events. `None` if the traffic is not regular.
