@@ -42,11 +42,11 @@ async fn call_carrier(job: Job, carrier: State<Arc<Carrier>>) -> Result<(), Hand
     }
 }
 
-/// Each UPDATE of `table` that contains `text` takes 200 ms longer.
+/// Each UPDATE of `table` that contains `text` takes 600 ms longer.
 async fn delay_updates(world: &World, table: &str, text: &str) {
     let sql = format!(
         "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-           IF current_query() LIKE '%{text}%' THEN PERFORM pg_sleep(0.2); END IF; RETURN NULL; \
+           IF current_query() LIKE '%{text}%' THEN PERFORM pg_sleep(0.6); END IF; RETURN NULL; \
          END $$; \
          CREATE TRIGGER delay AFTER UPDATE ON {table} EXECUTE FUNCTION delay()"
     );
