@@ -100,5 +100,6 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
         "busy",
         "full",
     ];
-    scene.watch(&[&["pool"], &empty], Course::Lags).await;
+    // The handlers fail in waves, and a few succeed after each. That ends the problem until the backlog is 20 s old.
+    scene.watch(&[&["pool"], &empty], Course::MayHeal).await;
 }
