@@ -10,7 +10,8 @@ ATTRIBUTE = re.compile(r'((?:src|srcset|href)=")docs/')
 
 def rewrite(chapter, pages):
     # The introduction is the repository's README.
-    folder = "." if chapter["path"] == "introduction.md" else "docs"
+    here = posixpath.dirname(chapter["path"]) or "."
+    folder = "." if chapter["path"] == "introduction.md" else posixpath.join("docs", here)
 
     def target(match):
         path = posixpath.normpath(posixpath.join(folder, match["path"]))
@@ -18,7 +19,7 @@ def rewrite(chapter, pages):
         if path in ("README.md", "docs/introduction.md"):
             path, inside = "docs/introduction.md", "introduction.md"
         if path.startswith("docs/") and (inside in pages or not inside.endswith(".md")):
-            return f"[{match['text']}]({inside}{match['anchor'] or ''})"
+            return f"[{match['text']}]({posixpath.relpath(inside, here)}{match['anchor'] or ''})"
         if match["text"].strip("`") in (path, posixpath.basename(path)):
             return f"`{path}`"
         return f"{match['text']} (`{path}`)"
@@ -26,12 +27,18 @@ def rewrite(chapter, pages):
     chapter["content"] = ATTRIBUTE.sub(r"\1", LINK.sub(target, chapter["content"]))
 
 
+def flatten(items):
+    for item in items:
+        if isinstance(item, dict) and "Chapter" in item:
+            yield item["Chapter"]
+            yield from flatten(item["Chapter"]["sub_items"])
+
+
 if len(sys.argv) > 1:
     # mdBook asks whether this supports a renderer.
     sys.exit(0)
 _, book = json.load(sys.stdin)
-items = book.get("items") or book["sections"]
-chapters = [item["Chapter"] for item in items if isinstance(item, dict) and "Chapter" in item]
+chapters = list(flatten(book.get("items") or book["sections"]))
 for chapter in chapters:
     rewrite(chapter, [other["path"] for other in chapters])
 json.dump(book, sys.stdout)

@@ -1,4 +1,4 @@
-//! Procedures of `docs/guide.md` and `docs/operating.md`, step by step. The first modules contain the code of the guide.
+//! Procedures of `docs/guide` and `docs/operating.md`, step by step. The first modules contain the code of the guide.
 
 use std::{fs, ops::Range};
 
@@ -42,11 +42,12 @@ mod to_the_database {
 
 #[test]
 fn the_guide_shows_the_tested_code() {
-    let (_, rest) = include_str!("../../docs/guide.md")
-        .split_once("### Several brokers")
+    let (_, brokers) = include_str!("../../docs/guide/run.md")
+        .split_once("## Several brokers")
         .unwrap();
-    let (sections, _) = rest.split_once("\n## Upgrade").unwrap();
-    assert_eq!(not_quoted(sections, include_str!("procedures.rs")), [""; 0]);
+    for text in [brokers, include_str!("../../docs/guide/services.md")] {
+        assert_eq!(not_quoted(text, include_str!("procedures.rs")), [""; 0]);
+    }
 }
 
 async fn write_effect(tx: &DatabaseTransaction, number: i64) -> Result<(), HandlerError> {
