@@ -1,11 +1,11 @@
 //! The streams that operators of a service see.
 
-use outbox_core::broker::BrokerError;
+use outbox_core::{broker::BrokerError, subject::covers};
 
 use crate::{
     api::{Api, ApiError, StreamInfo},
     scope::{Scope, holds_dead_letters},
-    topology::{consumer_settings::filters, filter::covers},
+    topology::consumer_settings::filters,
 };
 
 /// The streams of the scope's namespace, without dead-letter streams. `letters` is the scope's own one.

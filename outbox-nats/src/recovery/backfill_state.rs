@@ -1,12 +1,11 @@
 //! A pending backfill, as the durable's metadata records it.
 
+use outbox_core::subject::{covers, overlaps, union};
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{
-    api::{Settings, metadata},
-    topology::filter::{covers, overlap, union},
-};
+use crate::api::{Settings, metadata};
 
 const KEY: &str = "outbox.backfill";
 
@@ -62,7 +61,7 @@ impl BackfillState {
             let pending = self
                 .filters
                 .iter()
-                .filter(|pending| overlap(filter, pending));
+                .filter(|pending| overlaps(filter, pending));
             filters.extend(pending.map(|pending| {
                 if covers(filter, pending) {
                     pending.as_str()

@@ -3,14 +3,14 @@
 //! A consumer reads one stream, and its durable stays where it is. So the durable in the old stream is read to its
 //! end first; then one in the new stream takes its place.
 
-use outbox_core::broker::BrokerError;
+use outbox_core::{broker::BrokerError, subject::overlaps};
 use time::OffsetDateTime;
 
 use super::{backfill_state::BackfillState, position::floor, transform::stored_filter};
 use crate::{
     api::{Api, ApiError, ConsumerInfo, StreamInfo},
     scope::Scope,
-    topology::{consumer_settings::filters, ensure::subjects, filter::overlap},
+    topology::{consumer_settings::filters, ensure::subjects},
 };
 
 /// The stream that carried a consumer's subjects before.
@@ -117,7 +117,7 @@ fn left_behind(on: &StreamInfo, info: &ConsumerInfo, wanted: &[String]) -> Optio
         .iter()
         .any(|field| on.config.get(*field).is_some_and(|value| !value.is_null()));
     let carried = subjects(&on.config);
-    let carries = |wanted: &String| carried.iter().any(|subject| overlap(subject, wanted));
+    let carries = |wanted: &String| carried.iter().any(|subject| overlaps(subject, wanted));
     if copies || wanted.iter().any(carries) {
         return None;
     }
@@ -125,7 +125,7 @@ fn left_behind(on: &StreamInfo, info: &ConsumerInfo, wanted: &[String]) -> Optio
     let stored: Vec<String> = wanted
         .iter()
         .filter_map(|subject| stored_filter(&on.config, subject).ok())
-        .filter(|subject| theirs.iter().any(|filter| overlap(filter, subject)))
+        .filter(|subject| theirs.iter().any(|filter| overlaps(filter, subject)))
         .collect();
     (!stored.is_empty()).then_some(stored)
 }

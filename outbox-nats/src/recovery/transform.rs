@@ -1,11 +1,10 @@
 //! Streams that store messages under other subjects than those they were published to.
 
+use outbox_core::subject::{covers, overlaps};
+
 use serde_json::Value;
 
-use crate::{
-    api::Settings,
-    topology::filter::{covers, overlap},
-};
+use crate::api::Settings;
 
 /// The filter that matches, in a stream with these settings, what was published to `filter`.
 ///
@@ -21,7 +20,7 @@ pub(crate) fn stored_filter(settings: &Settings, filter: &str) -> Result<String,
         text.filter(|text| !text.is_empty()).unwrap_or(">")
     };
     let (source, destination) = (text("src"), text("dest"));
-    if !overlap(source, filter) {
+    if !overlaps(source, filter) {
         return Ok(filter.to_owned());
     }
     let refused = || {

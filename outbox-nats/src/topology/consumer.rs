@@ -2,7 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind, History, StartAt};
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind, History, StartAt},
+    subject::{covers, overlaps, union},
+};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -10,7 +13,6 @@ use super::{
     Topology,
     consumer_settings::{filters, mark},
     diff::{self, Difference, differences},
-    filter::{covers, overlap, union},
     start::Start,
     stream::nanos,
 };
@@ -143,7 +145,7 @@ impl Durable {
         let info = self.info(api).await?;
         let theirs = filters(&info.config);
         let shared = theirs.iter().flat_map(|filter| {
-            let ours = self.filters.iter().filter(|own| overlap(own, filter));
+            let ours = self.filters.iter().filter(|own| overlaps(own, filter));
             ours.map(move |own| {
                 if covers(filter, own) {
                     own.as_str()

@@ -1,12 +1,14 @@
 //! Streams that are created, compared and changed.
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    subject::{covers, union},
+};
 use serde_json::{Value, json};
 
 use super::{
     Topology,
     diff::{self, Difference, differences},
-    filter::{covers, union},
     stream::StreamSpec,
 };
 use crate::api::{Api, ApiError, Settings, code, metadata};

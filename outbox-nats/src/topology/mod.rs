@@ -4,7 +4,6 @@ pub(crate) mod consumer;
 pub(crate) mod consumer_settings;
 pub(crate) mod diff;
 pub(crate) mod ensure;
-pub(crate) mod filter;
 pub(crate) mod locate;
 pub(crate) mod ownership;
 pub(crate) mod start;

@@ -1,10 +1,11 @@
 //! Settings of a stream.
 
+use outbox_core::subject::covers;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::filter::covers;
 use crate::{
     api::{Settings, metadata},
     namespace::Namespace,
