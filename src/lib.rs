@@ -28,10 +28,10 @@ static ENGINE_OVER_JETSTREAM: fn(Runtime<JetStream>) = |runtime| drop(runtime.st
 
 // Publishing.
 pub use outbox_core::{
-    __private::IntegrationEvent, OrderingKey, PublishOptions, Publishing, TraceContext,
+    __private::IntegrationEvent, OpenTx, OrderingKey, PublishOptions, Publishing, TraceContext,
 };
 pub use outbox_macros::IntegrationEvent;
-pub use outbox_seaorm::{SeaOrm, Transaction, migration_sql};
+pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 
 // Handling.
 pub use outbox_core::{

@@ -1,6 +1,6 @@
 //! Errors of events, publishing and storage.
 
-use std::{error::Error, fmt};
+use std::{any::Any, error::Error, fmt};
 
 /// Any error, boxed.
 pub type BoxError = Box<dyn Error + Send + Sync + 'static>;
@@ -162,12 +162,14 @@ impl Error for DecodeError {}
 
 /// An error of the database, or of the connection to it.
 ///
-/// Its text names the operation. Its [`source`](Error::source) is the cause.
+/// Its text names the operation. Its [`source`](Error::source) is the cause. With SeaORM, `?` converts it to `DbErr`.
 #[derive(Debug)]
 pub struct StoreError {
     kind: StoreErrorKind,
     operation: &'static str,
     source: BoxError,
+    /// The error of the database library. It can quote data, so it is neither printed nor a source.
+    original: Option<Box<dyn Any + Send + Sync>>,
 }
 
 /// What kind of database error it is.
@@ -199,7 +201,21 @@ impl StoreError {
             kind,
             operation,
             source: source.into(),
+            original: None,
         }
+    }
+
+    /// Keeps the error of the database library, for the conversion back into that library's type.
+    #[must_use]
+    pub fn with_original(mut self, original: impl Any + Send + Sync) -> Self {
+        self.original = Some(Box::new(original));
+        self
+    }
+
+    /// The error of [`with_original`](Self::with_original), if its type is `T`. It can quote data.
+    #[must_use]
+    pub fn original<T: Any>(&self) -> Option<&T> {
+        self.original.as_ref()?.downcast_ref()
     }
 
     /// What kind of error it is.
@@ -244,11 +260,13 @@ impl Error for StoreError {
 }
 
 /// An event could not be published. Nothing was written.
+///
+/// With SeaORM, `?` converts it to `DbErr`.
 #[derive(Debug)]
 pub struct PublishError {
     kind: PublishErrorKind,
     message: String,
-    source: Option<BoxError>,
+    pub(crate) source: Option<StoreError>,
 }
 
 /// Why an event could not be published.
@@ -282,7 +300,7 @@ impl PublishError {
         Self {
             kind: PublishErrorKind::Store,
             message: format!("could not write event `{event_type}` to the outbox"),
-            source: Some(source.into()),
+            source: Some(source),
         }
     }
 
@@ -301,7 +319,7 @@ impl fmt::Display for PublishError {
 
 impl Error for PublishError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.source.as_deref().map(|source| source as _)
+        self.source.as_ref().map(|source| source as _)
     }
 }
 

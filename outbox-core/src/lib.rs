@@ -22,6 +22,8 @@ pub mod failpoint;
 
 mod bus;
 mod consumer;
+#[cfg(feature = "sea-orm")]
+mod db_err;
 mod envelope;
 mod event;
 mod expiry;

@@ -35,6 +35,7 @@ pub use builder::SeaOrmBuilder;
 pub use db::{
     clock::{Clock, ManualClock},
     error::DatabaseError,
+    in_transaction::InTransaction,
     transaction::Transaction,
 };
 pub use ingest::{OrderedBroker, OrderedDelivery, OrderedSubscription};

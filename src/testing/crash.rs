@@ -273,7 +273,7 @@ async fn run(
         failpoint::observe(passed);
     }
     let now = SystemTime::now() + later.unwrap_or_default();
-    let test = Test::starting_at(db.clone(), now).await?;
+    let test = Test::starting_at(db.clone(), now, |bus| bus).await?;
     let running = scenario.service(test.bus()).start().await?;
     if later.is_none() {
         scenario.act(test.bus()).await?;

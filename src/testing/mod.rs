@@ -56,7 +56,7 @@ pub use self::{
     golden::{golden, golden_as},
 };
 use crate::{
-    Bus, IntegrationEvent, SeaOrm,
+    Bus, BusBuilder, IntegrationEvent, SeaOrm,
     admin::{AdminError, DeadLetterSummary, MessageFilter},
     error::StoreError,
     store::{Clock, ManualClock},
@@ -92,13 +92,29 @@ impl Test {
     ///
     /// [`StoreError`].
     pub async fn new(db: DatabaseConnection) -> Result<Self, StoreError> {
-        Self::starting_at(db, SystemTime::now()).await
+        Self::with_bus(db, |bus| bus).await
     }
 
-    async fn starting_at(db: DatabaseConnection, now: SystemTime) -> Result<Self, StoreError> {
+    /// The same with the settings of your service's bus: `Test::with_bus(db, |bus| bus.forward_header("tenant"))`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`].
+    pub async fn with_bus(
+        db: DatabaseConnection,
+        configure: impl FnOnce(BusBuilder) -> BusBuilder,
+    ) -> Result<Self, StoreError> {
+        Self::starting_at(db, SystemTime::now(), configure).await
+    }
+
+    async fn starting_at(
+        db: DatabaseConnection,
+        now: SystemTime,
+        configure: impl FnOnce(BusBuilder) -> BusBuilder,
+    ) -> Result<Self, StoreError> {
         let clock = ManualClock::new(now);
         let store = SeaOrm::builder(db).clock(Clock::Manual(clock.clone()));
-        let bus = Bus::new("test", store.build()?);
+        let bus = configure(Bus::builder("test", store.build()?)).build();
         bus.migrate().await?;
         Ok(Self { bus, clock })
     }

@@ -41,6 +41,7 @@ mod recorder;
 mod relaying;
 mod replays;
 mod replication;
+mod repositories;
 mod resending;
 mod rolling_deploy;
 pub(crate) mod server;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     envelope::TraceContext,
-    name,
+    headers, name,
     store::{DEFAULT_TARGET, Store},
 };
 
@@ -46,6 +46,7 @@ pub struct BusBuilder<S: Store> {
     limit: usize,
     verify: bool,
     trace: Option<TraceSource>,
+    forwarded: Vec<String>,
 }
 
 impl<S: Store> BusBuilder<S> {
@@ -61,6 +62,7 @@ impl<S: Store> BusBuilder<S> {
             limit: DEFAULT_MAX_MESSAGE_BYTES,
             verify: true,
             trace: None,
+            forwarded: Vec::new(),
         }
     }
 
@@ -137,15 +139,36 @@ impl<S: Store> BusBuilder<S> {
         self
     }
 
+    /// Copies this header from a handled message to each event that its handler publishes. Default: no header is copied.
+    ///
+    /// Names are compared without case, and the event gets the spelling of `name`. A header of
+    /// [`PublishOptions`](crate::PublishOptions::header) with this name replaces the copy.
+    ///
+    /// If the header differs between the messages of a batch, `publish` returns an error, unless you call it on the
+    /// context of [one message](crate::Context::for_message).
+    ///
+    /// `Content-Type` and names that begin with `Nats-`, `ce-` or `outbox-` are reserved. With such a name, `migrate`, `publish`
+    /// and the start of a runtime return an error.
+    pub fn forward_header(mut self, name: impl Into<String>) -> Self {
+        let name = name.into();
+        self.forwarded.retain(|it| !it.eq_ignore_ascii_case(&name));
+        self.forwarded.push(name);
+        self
+    }
+
     /// Builds the bus.
     pub fn build(self) -> Bus<S> {
-        let prepare = Prepare::new(&self.source, self.limit, self.verify, self.trace);
+        let name_error = name::check(&self.service)
+            .map_err(|why| format!("the service {why}"))
+            .and_then(|()| self.forwarded.iter().try_for_each(|it| check_forwarded(it)));
+        let prepare = Prepare::new(&self.source, self.limit, self.verify, self.trace)
+            .forwarding(self.forwarded);
         let signals = Signals::default();
         Bus {
             own: signals.outlet(self.target),
             routes: Arc::new(Routes::new(self.routes, &signals, &self.store.targets())),
             inner: Arc::new(Inner {
-                name_error: name::check(&self.service).err(),
+                name_error: name_error.err(),
                 service: self.service.into(),
                 version: self.version,
                 environment: self.environment,
@@ -157,6 +180,15 @@ impl<S: Store> BusBuilder<S> {
             }),
         }
     }
+}
+
+fn check_forwarded(name: &str) -> Result<(), String> {
+    if name.eq_ignore_ascii_case("content-type") {
+        return Err(format!(
+            "`forward_header`: header name `{name}` is reserved: it describes the payload of one message"
+        ));
+    }
+    headers::check(name, "").map_err(|error| format!("`forward_header`: {error}"))
 }
 
 impl<S: Store> fmt::Debug for BusBuilder<S> {

@@ -3,6 +3,7 @@
 mod builder;
 mod options;
 mod prepare;
+mod provenance;
 mod publishing;
 mod routes;
 mod wake_relay;
@@ -16,7 +17,8 @@ use uuid::Uuid;
 
 pub use builder::BusBuilder;
 pub use options::PublishOptions;
-pub(crate) use prepare::{MAX_KEY, Prepare, Provenance};
+pub(crate) use prepare::{MAX_KEY, Prepare};
+pub(crate) use provenance::Provenance;
 pub use publishing::Publishing;
 use routes::Routes;
 use wake_relay::{Outlet, Signals};
@@ -60,7 +62,7 @@ pub struct Bus<S: Store> {
 
 struct Inner<S> {
     service: Arc<str>,
-    /// Why the name of the service is not allowed.
+    /// Why the name of the service, or that of a forwarded header, is not allowed.
     name_error: Option<String>,
     version: Option<String>,
     environment: Option<String>,
@@ -114,7 +116,7 @@ impl<S: Store> Bus<S> {
             Some(why) => Err(StoreError::new(
                 StoreErrorKind::Configuration,
                 "use the bus",
-                format!("the service {why}"),
+                why.clone(),
             )),
             None => Ok(()),
         }
@@ -191,6 +193,8 @@ impl<S: Store> Bus<S> {
     ///
     /// Returns the message's id.
     ///
+    /// In a handler, and in the functions that it calls, this works like [`Context::publish`](crate::Context::publish).
+    ///
     /// # Errors
     ///
     /// [`PublishError`] if the event is not valid, or if the INSERT failed. In both cases nothing was written. After a
@@ -226,7 +230,9 @@ impl<S: Store> Bus<S> {
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
-        let record = self.prepare().record(event, options, &Provenance::none());
+        let record = self
+            .prepare()
+            .record(event, options, &Provenance::current());
         self.write(tx, record)
     }
 
@@ -240,9 +246,10 @@ impl<S: Store> Bus<S> {
         tx: &'a impl OpenTx<S>,
         events: impl IntoIterator<Item = &'e E>,
     ) -> Publishing<'a, Vec<Uuid>> {
+        let provenance = Provenance::current();
         let records = events.into_iter().map(|event| {
             let options = PublishOptions::new();
-            self.prepare().record(event, options, &Provenance::none())
+            self.prepare().record(event, options, &provenance)
         });
         let records: Result<Vec<_>, _> = records.collect();
         let open = tx.open_tx();
@@ -311,7 +318,7 @@ impl<S: Store> Bus<S> {
     ///
     /// # Errors
     ///
-    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`.
+    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`. `E` can be SeaORM's `DbErr`.
     pub async fn transaction<T, E, F>(&self, work: F) -> Result<T, E>
     where
         F: AsyncFnOnce(&S::Transaction) -> Result<T, E>,

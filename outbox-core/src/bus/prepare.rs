@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::options::PublishOptions;
+use super::{options::PublishOptions, provenance::Provenance};
 use crate::{
     envelope::TraceContext,
     error::{PublishError, PublishErrorKind},
@@ -35,24 +35,8 @@ pub(crate) struct Prepare {
     limit: usize,
     verify: bool,
     trace: Option<TraceSource>,
-}
-
-/// Where an event comes from: the handled message, if it is published by a handler.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Provenance {
-    pub(crate) correlation_id: Option<String>,
-    pub(crate) causation_id: Option<Uuid>,
-    pub(crate) trace: TraceContext,
-}
-
-impl Provenance {
-    pub(crate) const fn none() -> Self {
-        Self {
-            correlation_id: None,
-            causation_id: None,
-            trace: TraceContext::new(None, None),
-        }
-    }
+    /// The names of the headers that are copied from the handled message.
+    forwarded: Vec<String>,
 }
 
 impl Prepare {
@@ -72,7 +56,12 @@ impl Prepare {
             limit,
             verify,
             trace,
+            forwarded: Vec::new(),
         }
+    }
+
+    pub(super) fn forwarding(self, forwarded: Vec<String>) -> Self {
+        Self { forwarded, ..self }
     }
 
     /// For handlers that are called by unit tests.
@@ -140,6 +129,7 @@ impl Prepare {
                 ),
             ));
         }
+        provenance.note_publish();
         Ok(OutboxRecord {
             id,
             event_type: E::TYPE.to_owned(),
@@ -162,11 +152,12 @@ impl Prepare {
     ) -> Result<String, PublishError> {
         let mut lines = String::with_capacity(self.source_line.len() + 32 * own.len());
         lines.push_str(&self.source_line);
-        if let Some(correlation) = correlation_id.or(provenance.correlation_id.as_deref()) {
+        let cause = provenance.cause();
+        if let Some(correlation) = correlation_id.or(cause.map(|it| it.correlation_id.as_str())) {
             headers::push_line(&mut lines, wire::CORRELATION_ID, &wire::encode(correlation));
         }
-        if let Some(cause) = provenance.causation_id {
-            headers::push_line(&mut lines, wire::CAUSATION_ID, &cause.to_string());
+        if let Some(cause) = cause {
+            headers::push_line(&mut lines, wire::CAUSATION_ID, &cause.id.to_string());
         }
         let trace = trace
             .or_else(|| {
@@ -176,12 +167,22 @@ impl Prepare {
                     .filter(|trace| !trace.is_empty())
             })
             .or_else(|| Some(published()).filter(|trace| !trace.is_empty()))
-            .unwrap_or_else(|| provenance.trace.clone());
+            .or_else(|| cause.map(|cause| cause.trace.clone()))
+            .unwrap_or_default();
         if let Some(parent) = &trace.traceparent {
             headers::push_line(&mut lines, wire::TRACEPARENT, &wire::encode(parent));
         }
         if let Some(state) = &trace.tracestate {
             headers::push_line(&mut lines, wire::TRACESTATE, &wire::encode(state));
+        }
+        for name in &self.forwarded {
+            if own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name)) {
+                continue;
+            }
+            for value in provenance.header(name)? {
+                headers::check(name, value)?;
+                headers::push_line(&mut lines, name, value);
+            }
         }
         for (name, value) in own {
             headers::check(&name, &value)?;
@@ -223,7 +224,7 @@ mod tests {
     use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
     use super::*;
-    use crate::error::numbers_are_buffered_as_maps;
+    use crate::{envelope::Envelope, error::numbers_are_buffered_as_maps};
 
     #[derive(Serialize, Deserialize)]
     struct Event {
@@ -415,12 +416,13 @@ mod tests {
 
     #[test]
     fn provenance_is_carried_over_and_can_be_overridden() {
-        let cause = Uuid::now_v7();
-        let provenance = Provenance {
-            correlation_id: Some("root".into()),
-            causation_id: Some(cause),
+        let message = Envelope {
+            correlation_id: "root".into(),
             trace: TraceContext::new(Some("00-a-b-01".into()), None),
+            ..Envelope::for_tests(Bytes::new())
         };
+        let cause = message.id;
+        let provenance = Provenance::new(vec![Arc::new(message)], None);
         let record = prepare()
             .record(&event(), PublishOptions::new(), &provenance)
             .unwrap();

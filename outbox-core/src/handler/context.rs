@@ -51,6 +51,8 @@ pub struct Context {
 #[derive(Clone)]
 struct Inner {
     message: Arc<Envelope<Bytes>>,
+    /// The other messages of a batch.
+    others: Arc<[Arc<Envelope<Bytes>>]>,
     consumer: Arc<str>,
     origin: Option<Arc<StreamPosition>>,
     attempt: u32,
@@ -101,6 +103,7 @@ impl Clone for Context {
 impl Context {
     pub(crate) fn new(
         message: &Message,
+        others: &[Message],
         consumer: &Arc<str>,
         timer: &Timer,
         publisher: Publisher,
@@ -108,6 +111,7 @@ impl Context {
     ) -> Self {
         Self::of(Inner {
             message: Arc::clone(&message.envelope),
+            others: others.iter().map(|it| Arc::clone(&it.envelope)).collect(),
             consumer: Arc::clone(consumer),
             origin: Some(Arc::clone(&message.origin)),
             attempt: message.attempt,
@@ -133,6 +137,7 @@ impl Context {
         let slot = Arc::default();
         Self::of(Inner {
             message: Arc::new(Envelope::for_tests(Bytes::new())),
+            others: Arc::default(),
             consumer: Arc::from("test"),
             origin: None,
             attempt: 1,
@@ -193,7 +198,7 @@ impl Context {
     }
 
     /// The context of one message of a batch. Events that are published with it have this message as their cause, and
-    /// take over its correlation id and trace context.
+    /// take over its correlation id, its trace context and its forwarded headers.
     ///
     /// ```
     /// # use outbox_core::{Context, Envelope, HandlerError, IntegrationEvent, OpenTx, Store};
@@ -221,6 +226,7 @@ impl Context {
             .filter(|_| message.id == self.inner.message.id);
         Self::of(Inner {
             message: Arc::new(message.with_payload(Bytes::new())),
+            others: Arc::default(),
             origin,
             ..(*self.inner).clone()
         })
@@ -363,10 +369,19 @@ impl Context {
         }
     }
 
+    pub(crate) fn provenance(&self) -> Provenance {
+        let messages = std::iter::once(&self.inner.message).chain(&*self.inner.others);
+        let used = match &self.inner.publisher {
+            Publisher::Bus { used, .. } => Some(Arc::clone(used)),
+            Publisher::Test(_) => None,
+        };
+        Provenance::new(messages.cloned().collect(), used)
+    }
+
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
     ///
-    /// This works like [`Bus::publish`]. The event also gets the correlation id and the trace context of the handled
-    /// message.
+    /// The event gets the correlation id, the trace context and the [forwarded headers](crate::BusBuilder::forward_header)
+    /// of the handled message. Unlike with [`Bus::publish`], this is also true in a task that the handler has spawned.
     ///
     /// # Errors
     ///
@@ -390,17 +405,10 @@ impl Context {
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
-        let provenance = Provenance {
-            correlation_id: Some(self.inner.message.correlation_id.clone()),
-            causation_id: Some(self.inner.message.id),
-            trace: self.inner.message.trace.clone(),
-        };
+        let provenance = self.provenance();
         match &self.inner.publisher {
-            Publisher::Bus {
-                bus, prepare, used, ..
-            } => {
+            Publisher::Bus { bus, prepare, .. } => {
                 let record = prepare.record(event, options, &provenance);
-                used.store(true, Ordering::Relaxed);
                 match bus.downcast_ref::<Bus<S>>() {
                     Some(bus) => bus.write(tx, record),
                     None => Publishing::new(async {

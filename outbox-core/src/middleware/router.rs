@@ -39,7 +39,8 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
         progress.timer.start();
         progress.state().phase = Phase::Running;
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });
-        let result = handling.catch_unwind().await;
+        let provenance = request.context.provenance();
+        let result = provenance.scope(handling.catch_unwind()).await;
         progress.state().phase = Phase::Returned;
         result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))??;
         Ok(HandledDelivery(request))

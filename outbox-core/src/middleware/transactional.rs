@@ -31,8 +31,9 @@ impl TransactionalDelivery {
         transaction: Arc<TransactionSlot>,
     ) -> Self {
         let (consumer, timer) = (&delivery.consumer, &delivery.progress.timer);
+        let (first, others) = (delivery.first(), &delivery.messages[1..]);
         Self {
-            context: Context::new(delivery.first(), consumer, timer, publisher, &transaction),
+            context: Context::new(first, others, consumer, timer, publisher, &transaction),
             delivery,
             transaction,
         }

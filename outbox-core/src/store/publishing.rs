@@ -151,12 +151,14 @@ pub enum Pool {
 
 /// Proof that a value is an open transaction of the store `S`.
 ///
-/// `bus.publish` asks for it, so that an event cannot be written outside a transaction.
+/// `bus.publish` asks for it, so that an event cannot be written outside a transaction. With SeaORM, the bound
+/// `outbox::InTransaction` includes this trait, and also allows queries.
 #[diagnostic::on_unimplemented(
     message = "publishing needs an open transaction, but `{Self}` is not one",
     label = "not an open transaction",
     note = "in a handler, take `tx: &DatabaseTransaction` and write `cx.publish(tx, &event)`",
-    note = "elsewhere begin one: `let tx = bus.begin().await?; bus.publish(&tx, &event).await?; tx.commit().await?;`"
+    note = "elsewhere begin one: `let tx = bus.begin().await?; bus.publish(&tx, &event).await?; tx.commit().await?;`",
+    note = "in generic code, use the bound `outbox::InTransaction` instead of `ConnectionTrait`"
 )]
 pub trait OpenTx<S: Store> {
     /// The transaction.

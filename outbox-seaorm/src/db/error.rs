@@ -134,7 +134,7 @@ pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
             .message
             .push_str("; if the table belongs to outbox, call `bus.migrate()`");
     }
-    StoreError::new(kind, operation, cause)
+    StoreError::new(kind, operation, cause).with_original(error.clone())
 }
 
 /// An error without a database error behind it.

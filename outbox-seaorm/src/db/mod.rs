@@ -8,6 +8,7 @@ pub(crate) mod connection_limit;
 pub(crate) mod dialect;
 pub(crate) mod error;
 pub(crate) mod guard;
+pub(crate) mod in_transaction;
 pub(crate) mod monitor;
 pub(crate) mod notify;
 pub(crate) mod packet;

@@ -6,5 +6,6 @@ mod crashes;
 mod deploys;
 mod effects;
 mod failures;
+mod headers;
 mod operators;
 mod options;
