@@ -35,8 +35,8 @@ pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 
 // Handling.
 pub use outbox_core::{
-    Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
-    InboxLayer, State, broker::StartAt, handlers, middleware,
+    Backoff, BoxError, Bytes, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
+    InboxLayer, Json, State, broker::StartAt, handlers, middleware,
 };
 pub use outbox_macros::handler;
 
@@ -67,7 +67,7 @@ pub mod error {
 
 /// Your own types as arguments of handlers.
 pub mod extract {
-    pub use outbox_core::{FromDelivery, HandlerCall, Rejection, Requirements};
+    pub use outbox_core::{FromDelivery, HandlerCall, Payload, Rejection, Requirements};
 }
 
 /// The state of a runtime in this process.

@@ -17,15 +17,16 @@ pub struct Envelope<T> {
     /// The message's id. Usually a UUIDv7. If another program published the message with an id that is not a UUID, this
     /// is a UUIDv5 of its source and id.
     pub id: Uuid,
-    /// The event's stable name.
+    /// The event's stable name. Empty if the message is not a CloudEvent.
     pub event_type: String,
     /// The version of the payload's shape.
     pub version: u16,
     /// The subject that the message was published on.
     pub subject: String,
-    /// The name of the program that published the message (the CloudEvents `source`).
+    /// The name of the program that published the message (the CloudEvents `source`). If the message is not a
+    /// CloudEvent, its subject.
     pub source: String,
-    /// The ordering key.
+    /// The ordering key. If the message is not a CloudEvent, its subject.
     pub key: Option<String>,
     /// When the event's row was written, or when a delayed event was due, by the database's clock. For messages of
     /// other programs: their `ce-time`, or when the stream stored them.

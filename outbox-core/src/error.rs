@@ -86,6 +86,11 @@ impl DecodeError {
     /// The text of a custom error is dropped, unless it begins as one of serde's own messages.
     #[must_use]
     pub fn payload(event: &str, version: u16, error: &serde_json::Error) -> Self {
+        Self::json(&format!("event `{event}` version {version}"), error)
+    }
+
+    /// The same for the payload of `what`.
+    pub(crate) fn json(what: &str, error: &serde_json::Error) -> Self {
         let category = match error.classify() {
             serde_json::error::Category::Io => "unreadable bytes",
             serde_json::error::Category::Syntax => "not well-formed JSON",
@@ -101,7 +106,7 @@ impl DecodeError {
         Self {
             kind: DecodeErrorKind::Payload,
             message: format!(
-                "the payload of event `{event}` version {version} is {category}{mismatch} (line {}, column {})",
+                "the payload of {what} is {category}{mismatch} (line {}, column {})",
                 error.line(),
                 error.column()
             ),

@@ -11,6 +11,7 @@ pub mod broker;
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 pub mod error;
+pub mod foreign;
 pub mod middleware;
 pub mod store;
 pub mod subject;
@@ -34,6 +35,7 @@ mod pauses;
 mod policy;
 mod problem;
 mod relay;
+mod route;
 mod runtime;
 mod serde_time;
 mod telemetry;
@@ -41,13 +43,14 @@ mod text;
 
 pub use broker::Broker;
 pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
+pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};
 pub use envelope::{Envelope, TraceContext};
 pub use error::BoxError;
 pub use event::{IntegrationEvent, OrderingKey};
 pub use handler::{
-    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions,
-    MissingVersions, Rejection, Requirements, State, Unavailable, VersionError,
+    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, Json,
+    MissingVersions, Payload, Rejection, Requirements, State, Unavailable, VersionError,
 };
 pub use headers::Headers;
 pub use middleware::{
@@ -86,7 +89,7 @@ pub mod __private {
         handler::{
             AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
             HandlerCall, HandlerError, HandlerFuture, HandlerInfo, HandlerOptions, HandlerReturn,
-            Requirements, check,
+            IdFunction, Requirements, check, user_id,
         },
         middleware::{
             DeliveryError, HandledDelivery, ServiceFuture, TransactionalDelivery, call_handler,

@@ -38,6 +38,11 @@ use crate::{
 
 pub(crate) const JSON: &str = "application/json";
 
+pub(crate) const SPEC_VERSION: &str = "ce-specversion";
+pub(crate) const CONTENT_TYPE: &str = "content-type";
+/// The only header of a message whose own headers a broker could not read. Its value has them in base64.
+pub const RAW_HEADERS: &str = "outbox-raw-headers";
+
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
 pub(crate) const CAUSATION_ID: &str = "ce-causationid";
 pub(crate) const TRACEPARENT: &str = "ce-traceparent";
@@ -78,7 +83,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         )));
     }
     let mut out = Headers::with_capacity(12);
-    out.append("ce-specversion", "1.0");
+    out.append(SPEC_VERSION, "1.0");
     out.append("ce-id", row.id.to_string());
     out.append("ce-type", encode(&row.event_type).into_owned());
     let time = utc(row.occurred_at)
@@ -133,7 +138,7 @@ fn utc(time: SystemTime) -> Option<OffsetDateTime> {
     }
 }
 
-/// Reads the envelope of a delivered message.
+/// Reads the envelope of a message. A message of another program must have passed [`normalize`](crate::foreign::normalize).
 ///
 /// # Errors
 ///
@@ -143,14 +148,8 @@ pub fn incoming(
     message: &WireMessage,
     stored_at: SystemTime,
 ) -> Result<Envelope<Bytes>, DecodeError> {
-    if find(message, "content-type")?.is_some_and(|value| {
-        value
-            .to_ascii_lowercase()
-            .starts_with("application/cloudevents")
-    }) {
-        return Err(DecodeError::headers(
-            "the message is a CloudEvent in structured mode; only binary mode (`ce-` headers) is read",
-        ));
+    if header(message, SPEC_VERSION).is_none() {
+        return plain(message, stored_at);
     }
     let required = |name: &str| {
         attribute(message, name)?.ok_or_else(|| {
@@ -159,7 +158,7 @@ pub fn incoming(
             ))
         })
     };
-    let spec = required("ce-specversion")?;
+    let spec = required(SPEC_VERSION)?;
     if !spec.starts_with("1.") {
         return Err(DecodeError::headers(
             "the message's `ce-specversion` is not 1.x",
@@ -190,10 +189,6 @@ pub fn incoming(
             .map(SystemTime::from)
             .map_err(|_| DecodeError::headers("the message's `ce-time` is not an RFC 3339 time"))?,
     };
-    let own = |name: &str| {
-        let lower = name.to_ascii_lowercase();
-        !(lower.starts_with("ce-") || lower.starts_with("nats-"))
-    };
     Ok(Envelope {
         id,
         event_type,
@@ -203,20 +198,80 @@ pub fn incoming(
         occurred_at,
         correlation_id: attribute(message, CORRELATION_ID)?.unwrap_or_else(|| id.to_string()),
         causation_id: attribute(message, CAUSATION_ID)?,
-        trace: TraceContext::new(
-            attribute(message, TRACEPARENT)?,
-            attribute(message, TRACESTATE)?,
-        ),
-        content_type: attribute(message, "ce-datacontenttype")?.unwrap_or_else(|| JSON.to_owned()),
-        headers: message
-            .headers
-            .iter()
-            .filter(|(name, _)| own(name))
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect(),
+        trace: trace(message)?,
+        content_type: attribute(message, "ce-datacontenttype")?
+            .unwrap_or_else(|| header(message, CONTENT_TYPE).unwrap_or(JSON).to_owned()),
+        headers: own_headers(message),
         source,
         payload: message.payload.clone(),
     })
+}
+
+/// The envelope of a message that is not a CloudEvent. Its id is unique within its subject, so that is its source.
+fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>, DecodeError> {
+    if header(message, RAW_HEADERS).is_some() {
+        return Err(DecodeError::headers(
+            "the message's subject or headers are not valid UTF-8",
+        ));
+    }
+    let content_type = header(message, CONTENT_TYPE).unwrap_or("application/octet-stream");
+    if essence(content_type) == "application/cloudevents+json" {
+        return Err(DecodeError::headers(
+            "the message is not a valid CloudEvent in structured mode: its body must be a JSON object with the strings \
+             `specversion`, `id`, `source` and `type`, and `data_base64` must be base64",
+        ));
+    }
+    let id = message
+        .id
+        .ok_or_else(|| DecodeError::headers("the message is not a CloudEvent, and has no id"))?;
+    Ok(Envelope {
+        id,
+        event_type: String::new(),
+        version: 1,
+        subject: message.subject.clone(),
+        source: message.subject.clone(),
+        key: attribute(message, ORDERING_KEY)?,
+        occurred_at: stored_at,
+        correlation_id: id.to_string(),
+        causation_id: None,
+        trace: trace(message)?,
+        content_type: content_type.to_owned(),
+        headers: own_headers(message),
+        payload: message.payload.clone(),
+    })
+}
+
+/// The attributes of CloudEvents, or else the W3C headers that OpenTelemetry's libraries add.
+fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
+    let w3c = |name| header(message, name).map(str::to_owned);
+    Ok(match attribute(message, TRACEPARENT)? {
+        Some(parent) => TraceContext::new(Some(parent), attribute(message, TRACESTATE)?),
+        None => TraceContext::new(w3c("traceparent"), w3c("tracestate")),
+    })
+}
+
+/// The headers that belong neither to CloudEvents nor to NATS.
+fn own_headers(message: &WireMessage) -> Headers {
+    let is_own = |name: &str| {
+        let lower = name.to_ascii_lowercase();
+        !(lower.starts_with("ce-") || lower.starts_with("nats-"))
+    };
+    let own = message.headers.iter().filter(|(name, _)| is_own(name));
+    own.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// The first value of a header whose name is compared without case.
+pub(crate) fn header<'a>(message: &'a WireMessage, name: &str) -> Option<&'a str> {
+    let mut headers = message.headers.iter();
+    let found = headers.find(|(other, _)| other.eq_ignore_ascii_case(name));
+    found.map(|(_, value)| value)
+}
+
+/// A media type without its parameters, in lower case.
+pub(crate) fn essence(media_type: &str) -> String {
+    let (essence, _) = media_type.split_once(';').unwrap_or((media_type, ""));
+    essence.trim().to_ascii_lowercase()
 }
 
 /// Our id of a CloudEvent: its own if that is a UUID, otherwise UUIDv5 of source and id, since only

@@ -21,6 +21,7 @@ pub(crate) const EVENT_OPTIONS: &[&str] = &[SUBJECT, TYPE, VERSION, KEY, UPCAST_
 pub(crate) const HANDLER: &str = "handler";
 
 pub(crate) const CONSUMER: &str = "consumer";
+pub(crate) const ID: &str = "id";
 pub(crate) const MAX_ATTEMPTS: &str = "max_attempts";
 pub(crate) const MAX_CRASHES: &str = "max_crashes";
 pub(crate) const MAX_WAIT: &str = "max_wait";
@@ -30,6 +31,8 @@ pub(crate) const TIMEOUT: &str = "timeout";
 /// All options of `#[handler(..)]`.
 pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     CONSUMER,
+    SUBJECT,
+    ID,
     MAX_ATTEMPTS,
     MAX_CRASHES,
     MAX_WAIT,

@@ -5,15 +5,12 @@ use std::{borrow::Cow, str::FromStr};
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use outbox_core::{Headers, broker::WireMessage};
+use outbox_core::{Headers, broker::WireMessage, wire::RAW_HEADERS};
 
 use crate::{
     api::{Stored, readable},
     namespace::{self, Namespace},
 };
-
-/// The header of a message whose own headers cannot be read: they are its value, in base64.
-pub(crate) const RAW_HEADERS: &str = "outbox-raw-headers";
 
 /// At most so much of an unreadable header block is kept.
 const MAX_RAW: usize = 16 * 1024;

@@ -76,7 +76,7 @@ pub(crate) async fn show(session: &Session<'_, impl Broker>, name: &str) -> Resu
             ["HANDLER", "MAX ATTEMPTS", "TIME-OUT"],
             handlers.map(|it| {
                 [
-                    plain(&it.event_type),
+                    plain(it.takes()),
                     plain(it.max_attempts),
                     plain(format::duration(it.timeout)),
                 ]

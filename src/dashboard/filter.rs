@@ -81,7 +81,7 @@ impl Filter {
         let described = overview.consumers.iter().flat_map(|it| &it.description);
         let handled = described
             .flat_map(|it| &it.handlers)
-            .map(|it| &*it.event_type);
+            .filter_map(|it| it.event_type.as_deref());
         html! {
             form.filter role="search" aria-label="Filter the messages" {
                 @if let Some((name, value)) = fixed { input type="hidden" name=(name) value=(value); }

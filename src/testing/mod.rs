@@ -47,8 +47,17 @@ mod crash;
 mod golden;
 mod settle;
 
-use std::{collections::HashSet, sync::atomic::Ordering, time::SystemTime};
+use std::{
+    collections::HashSet,
+    fmt::Display,
+    sync::atomic::{AtomicU64, Ordering},
+    time::SystemTime,
+};
 
+use outbox_core::{
+    Bytes, Headers,
+    broker::{Publisher, PublishingBroker, StreamPosition, WireMessage},
+};
 use sea_orm::DatabaseConnection;
 
 pub use self::{
@@ -72,6 +81,9 @@ pub enum TestError {
     /// A published event cannot be decoded.
     #[error("a published event cannot be read")]
     Decode(#[from] outbox_core::error::DecodeError),
+    /// The broker did not store a message.
+    #[error("the message could not be sent: {0}")]
+    Send(String),
     /// Some events or messages still wait.
     #[error("{0}")]
     Unsettled(String),
@@ -140,7 +152,10 @@ impl Test {
         let mut ids = HashSet::new();
         let mut events = Vec::new();
         for message in self.bus.store().published().await? {
-            let envelope = outbox_core::wire::incoming(&message, SystemTime::now())?;
+            // A test can send invalid messages on purpose.
+            let Ok(envelope) = outbox_core::wire::incoming(&message, SystemTime::now()) else {
+                continue;
+            };
             // The relay can publish an event twice.
             if envelope.event_type == E::TYPE && ids.insert(envelope.id) {
                 let event = outbox_core::wire::decode_payload(envelope.version, &envelope.payload)?;
@@ -148,6 +163,45 @@ impl Test {
             }
         }
         Ok(events)
+    }
+
+    /// Stores a message in the broker, as a program without outbox would publish it. The header `Nats-Msg-Id` gives it an id.
+    ///
+    /// # Errors
+    ///
+    /// The subject is invalid, or the database returned an error.
+    pub async fn send(
+        &self,
+        subject: &str,
+        headers: Headers,
+        payload: impl Into<Bytes>,
+    ) -> Result<(), TestError> {
+        let failed = |error: &dyn Display| TestError::Send(error.to_string());
+        outbox_core::subject::validate(subject).map_err(|error| failed(&error))?;
+        let mut message = WireMessage {
+            id: None,
+            subject: subject.to_owned(),
+            headers,
+            payload: payload.into(),
+        };
+        static SEQUENCE: AtomicU64 = AtomicU64::new(1);
+        let origin = StreamPosition {
+            stream: "test".to_owned(),
+            sequence: SEQUENCE.fetch_add(1, Ordering::Relaxed),
+            stored_at: SystemTime::now(),
+        };
+        outbox_core::foreign::normalize(&mut message, &origin);
+        let publisher = self
+            .bus
+            .broker()
+            .publisher()
+            .await
+            .map_err(|error| failed(&error))?;
+        publisher
+            .publish(message)
+            .await
+            .map_err(|error| failed(&error))?;
+        Ok(())
     }
 
     /// Events that could not be published, and messages that could not be handled.

@@ -3,6 +3,7 @@
 mod cell;
 mod clock;
 mod connections;
+mod foreign;
 mod matrix;
 mod missing_rows;
 mod procedures;

@@ -5,11 +5,12 @@ use std::{sync::Arc, time::Duration};
 use async_nats::{HeaderMap, jetstream};
 use outbox::admin::Action;
 use outbox::{
-    Bus, Consumer, IntegrationEvent, JetStream, PublishOptions, Running, Runtime, SeaOrm,
+    Bus, Bytes, Consumer, IntegrationEvent, JetStream, PublishOptions, Running, Runtime, SeaOrm,
     admin::{AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
     relay::Relay,
     store::{Clock, ManualClock},
 };
+use outbox_core::broker::{Publisher, PublishingBroker, WireMessage};
 use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
 use outbox_tests::{Operate, sentences};
 use sea_orm::ConnectionTrait;
@@ -129,6 +130,39 @@ impl World {
                     .publish_with_headers(E::SUBJECT, headers, payload(event).into());
             sent.await.unwrap().await.unwrap();
         }
+    }
+
+    /// Stores a message as a program without outbox would.
+    pub(super) async fn send(
+        &self,
+        subject: &str,
+        headers: &[(&'static str, &str)],
+        payload: impl Into<Bytes>,
+    ) {
+        let Some(nats) = &self.nats else {
+            let headers = headers
+                .iter()
+                .map(|(name, value)| (*name, (*value).to_owned()));
+            let (subject, headers, payload) =
+                (subject.to_owned(), headers.collect(), payload.into());
+            let message = WireMessage {
+                id: None,
+                subject,
+                headers,
+                payload,
+            };
+            let publisher = self.bus.broker().publisher().await.unwrap();
+            publisher.publish(message).await.unwrap();
+            return;
+        };
+        let mut map = HeaderMap::new();
+        for (name, value) in headers {
+            map.insert(*name, *value);
+        }
+        let sent = nats
+            .jetstream
+            .publish_with_headers(subject.to_owned(), map, payload.into());
+        sent.await.unwrap().await.unwrap();
     }
 
     /// Starts the cell's consumer.

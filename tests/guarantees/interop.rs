@@ -1,4 +1,4 @@
-//! A foreign client, in Python with nats-py, reads what we publish and publishes what we handle.
+//! A foreign client, in Python with nats-py and the CloudEvents SDK, reads what we publish and publishes what we handle.
 
 use std::{path::Path, process::Stdio};
 
@@ -26,7 +26,7 @@ on_every_database! {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{errors}");
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "read 1");
-        shop.await_effects([1, 4711]).await;
+        shop.await_effects([1, 4711, 4712, 4713]).await;
         assert!(shop.dead_letters().await.is_empty());
         consumer.stop().await;
         relay.stop().await;

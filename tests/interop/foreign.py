@@ -1,40 +1,44 @@
-"""A service in another language: reads an event that we published, and publishes one for us.
+"""A service in another language, with the CloudEvents SDK: reads an event that we published, and publishes events for us.
 
-Usage: foreign.py NATS_URL. Prints the order that it read, and answers with order 4711.
+Usage: foreign.py NATS_URL. Prints the order that it read, and answers with orders 4711 to 4713.
 """
 
 import asyncio
-import json
 import sys
-import uuid
 
 import nats
+from cloudevents.core.bindings import http
+from cloudevents.core.v1.event import CloudEvent
+
+SUBJECT = "shop.orders.placed"
+
+
+def order(number: int) -> CloudEvent:
+    attributes = {
+        "id": f"order-{number}",  # no UUID: source and id together identify it
+        "source": "https://example.com/python shop",
+        "type": SUBJECT,
+        "datacontenttype": "application/json",
+    }
+    return CloudEvent(attributes, {"number": number, "customer": None})
 
 
 async def main(url: str) -> None:
     client = await nats.connect(url)
     js = client.jetstream()
-    subscription = await js.pull_subscribe("shop.orders.placed", durable="foreign")
+    subscription = await js.pull_subscribe(SUBJECT, durable="foreign")
     (message,) = await subscription.fetch(1, timeout=20)
-    headers = message.headers
-    assert headers["ce-specversion"] == "1.0", headers
-    assert headers["ce-type"] == "shop.orders.placed", headers
-    assert headers["Nats-Msg-Id"] == "/".join(headers[name] for name in ("ce-source", "ce-type", "ce-id")), headers
-    uuid.UUID(headers["ce-id"])
-    print("read", json.loads(message.data)["number"], flush=True)
+    # The SDK has no binding for NATS. That for HTTP has the same headers.
+    event = http.from_http_event(http.HTTPMessage(message.headers, message.data))
+    assert event.get_type() == SUBJECT and event.get_time().tzinfo, message.headers
+    assert message.headers["Nats-Msg-Id"] == f"{event.get_source()}/{SUBJECT}/{event.get_id()}", message.headers
+    print("read", event.get_data()["number"], flush=True)
     await message.ack()
 
-    body = json.dumps({"number": 4711, "customer": None}).encode()
-    await js.publish(
-        "shop.orders.placed",
-        body,
-        headers={
-            "ce-specversion": "1.0",
-            "ce-id": "order-4711",  # no UUID: source and id together identify it
-            "ce-source": "https://example.com/python%20shop",
-            "ce-type": "shop.orders.placed",
-        },
-    )
+    # The same event in both modes is one event.
+    for written in http.to_binary_event(order(4711)), http.to_structured_event(order(4711)), http.to_structured_event(order(4712)):
+        await js.publish(SUBJECT, written.body, headers=written.headers)
+    await js.publish(SUBJECT, http.to_structured_event(order(4713)).body)
     await client.close()
 
 

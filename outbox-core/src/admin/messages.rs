@@ -333,7 +333,12 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                 .rev()
                 .find_map(|process| process.consumer(name));
             let mut handlers = described.into_iter().flat_map(|it| &it.handlers);
-            let handler = handlers.find(|handler| handler.event_type == message.event_type);
+            // The attempt log has no subjects, so this is the first handler that can have got the message.
+            let handler = handlers.find(|it| {
+                it.event_type
+                    .as_ref()
+                    .is_none_or(|own| *own == message.event_type)
+            });
             message.max_attempts = handler.map(|handler| handler.max_attempts);
         }
         Ok(messages)

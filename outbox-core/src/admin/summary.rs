@@ -158,7 +158,8 @@ pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
             .map(|envelope| in_source(&envelope.source, envelope.id)),
         event_type: envelope
             .as_ref()
-            .map(|envelope| one_line(&envelope.event_type, 200)),
+            .map(|envelope| one_line(&envelope.event_type, 200))
+            .filter(|event_type| !event_type.is_empty()),
         subject: one_line(&letter.message.subject, 200),
         trace_id: envelope
             .as_ref()

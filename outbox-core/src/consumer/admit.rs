@@ -1,7 +1,11 @@
 //! The steps before a handler runs: group the messages, read the attempt log, and record the start.
 
-use std::time::Duration;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
@@ -13,6 +17,7 @@ use super::{
 };
 use crate::{
     broker::{DeadLetterBroker, DeadReason, DeliveryHandle},
+    envelope::Envelope,
     error::DecodeError,
     handler::Message,
     middleware::InboxMode,
@@ -25,9 +30,17 @@ use crate::{
 pub(super) const BLOCKED: Backoff =
     Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
 
-pub(super) fn decode<H>(flight: &InFlight<H>) -> Result<Attempt<'_, H>, DecodeError> {
+pub(super) fn decode<'a, H>(
+    settings: &Settings,
+    flight: &'a InFlight<H>,
+) -> Result<Attempt<'a, H>, DecodeError> {
     let delivered = &flight.delivered;
-    let envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    if envelope.event_type.is_empty()
+        && let Some(handler) = settings.handler(&envelope)
+    {
+        apply_user_id(handler, &mut envelope)?;
+    }
     Ok(Attempt {
         flight,
         message: Message {
@@ -39,21 +52,52 @@ pub(super) fn decode<H>(flight: &InFlight<H>) -> Result<Attempt<'_, H>, DecodeEr
     })
 }
 
+/// Gives a message the id that the handler's `id` function returns. A payload that cannot be decoded keeps its id, and fails in
+/// the handler.
+fn apply_user_id(
+    handler: &HandlerSettings,
+    envelope: &mut Envelope<Bytes>,
+) -> Result<(), DecodeError> {
+    let Some(function) = handler.id else {
+        return Ok(());
+    };
+    let failed = |why| {
+        DecodeError::headers(format!(
+            "the `id` function of handler `{}` {why}",
+            handler.name
+        ))
+    };
+    match catch_unwind(AssertUnwindSafe(|| function(envelope))) {
+        Err(_) => return Err(failed("panicked")),
+        // All such messages would be copies of each other.
+        Ok(Some(id)) if id.is_empty() => return Err(failed("returned an empty id")),
+        Ok(Some(id)) => {
+            envelope.id = wire::message_id(&envelope.source, &id);
+            envelope.correlation_id = envelope.id.to_string();
+        }
+        Ok(None) => {}
+    }
+    Ok(())
+}
+
 /// Adds a message to the group that it can run with, or to a new one.
 pub(super) fn join_group<'a, H>(
     settings: &Settings,
     groups: &mut Vec<Vec<Attempt<'a, H>>>,
     attempt: Attempt<'a, H>,
 ) {
-    let event_type = &attempt.message.envelope.event_type;
-    let handler = settings.handler(event_type);
-    let can_join = attempt.is_first() && handler.is_some_and(|handler| handler.takes_groups);
-    let fits = |other: &Attempt<'_, H>| {
-        other.is_first() && other.message.envelope.event_type == *event_type
+    let handler = |it: &Attempt<'_, H>| {
+        settings
+            .handler(&it.message.envelope)
+            .filter(|_| it.is_first())
     };
+    let own = handler(&attempt)
+        .filter(|handler| handler.takes_groups)
+        .map(|handler| handler.route);
+    let fits = |other: &Attempt<'_, H>| handler(other).map(|handler| handler.route) == own;
     match groups
         .iter_mut()
-        .find(|group| can_join && group.first().is_some_and(fits))
+        .find(|group| own.is_some() && group.first().is_some_and(fits))
     {
         Some(group) => group.push(attempt),
         None => groups.push(vec![attempt]),
@@ -86,8 +130,10 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         }
         attempt.message.attempt = log.attempts + 1;
         attempt.log = log;
-        let (log, event_type) = (&attempt.log, &attempt.message.envelope.event_type);
-        let handler = self.settings.handler(event_type);
+        let (log, handler) = (
+            &attempt.log,
+            self.settings.handler(&attempt.message.envelope),
+        );
         let ended = handler.and_then(|handler| exhausted(log, &handler.options));
         let requested = log.request == Some(OperatorRequest::DeadLetter);
         let Some(reason) = ended.or(requested.then_some(DeadReason::Operator)) else {

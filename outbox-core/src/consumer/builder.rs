@@ -16,6 +16,7 @@ use crate::{
     name,
     policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
+    subject,
 };
 
 /// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.
@@ -347,7 +348,7 @@ impl Consumer {
     }
 
     fn router(&self) -> Router {
-        let route = |mounted: &Mounted| (mounted.info.event_type, mounted.service.clone());
+        let route = |mounted: &Mounted| (mounted.info.route, mounted.service.clone());
         Router::new(self.handlers.iter().map(route).collect())
     }
 
@@ -406,16 +407,13 @@ impl Consumer {
         }
         let handlers = self.handlers.iter().map(|Mounted { info, options, .. }| {
             (
-                info.event_type,
+                info.route,
                 HandlerSettings::new(info, *options, shares_transactions),
             )
         });
-        let mut subjects: Vec<_> = self.handlers.iter().map(|h| h.info.subject).collect();
-        subjects.sort_unstable();
-        subjects.dedup();
         Settings {
             name: Arc::from(self.name()),
-            subjects: subjects.into_iter().map(str::to_owned).collect(),
+            subjects: subject::union(self.handlers.iter().map(|it| it.info.subject)),
             handlers: handlers.collect(),
             concurrency: self
                 .concurrency
@@ -455,6 +453,20 @@ impl Consumer {
                     std::any::type_name::<S::Tx>()
                 ));
             }
+        }
+        let own = mounted.info.subject;
+        let crosses = |other: &str| {
+            subject::overlaps(own, other)
+                && !subject::covers(own, other)
+                && !subject::covers(other, own)
+        };
+        if let Some(Mounted { info, .. }) = self.handlers.iter().find(|it| crosses(it.info.subject))
+        {
+            return Err(format!(
+                "the subjects `{own}` of handler `{handler}` and `{}` of handler `{}` overlap, and neither includes the other: \
+                 change one, or give the handlers different consumers",
+                info.subject, info.name
+            ));
         }
         if mounted.options.timeout.is_zero() {
             return Err(format!(

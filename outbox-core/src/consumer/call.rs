@@ -46,7 +46,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         self.start(attempts, handler).await;
         drop(paused);
         let first = &attempts.first().ok_or(Failure::CANCELLED)?.message;
-        let (consumer, event_type) = (&self.settings.name, &first.envelope.event_type);
+        let (consumer, event_type) = (&self.settings.name, handler.route.label());
         let delivery = Delivery {
             messages: attempts
                 .iter()

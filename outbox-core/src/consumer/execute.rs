@@ -71,7 +71,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     ) {
         let mut groups = Vec::new();
         for flight in flights {
-            match decode(flight) {
+            match decode(&self.settings, flight) {
                 Ok(attempt) => join_group(&self.settings, &mut groups, attempt),
                 Err(error) => {
                     let (reason, log) = (DeadReason::Undecodable, AttemptLog::default());
@@ -222,7 +222,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         let decision = decide(
             failure.class,
             &first.log,
-            &self.settings.limits(event_type),
+            &self.settings.limits(&first.message.envelope),
             1,
             size,
         );

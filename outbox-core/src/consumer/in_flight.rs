@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::{
     broker::Delivered,
+    foreign,
     handler::Message,
     store::{AttemptLog, AttemptStart},
 };
@@ -21,7 +22,8 @@ pub(super) struct InFlight<H> {
 }
 
 impl<H> InFlight<H> {
-    pub(super) fn new(delivered: Delivered<H>) -> Self {
+    pub(super) fn new(mut delivered: Delivered<H>) -> Self {
+        foreign::normalize(&mut delivered.message, &delivered.origin);
         Self {
             delivered,
             settled: Mutex::new(false),

@@ -1,13 +1,15 @@
 //! A consumer's settings.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use super::decide::Limits;
 use crate::{
     broker::{ConsumerSpec, History, StartAt},
-    handler::{HandlerInfo, HandlerOptions},
+    envelope::Envelope,
+    handler::{HandlerInfo, HandlerOptions, IdFunction},
     middleware::InboxMode,
     policy::DeadKeyPolicy,
+    route::{Route, Routes},
     store::{ConsumerDescription, HandlerDescription},
 };
 
@@ -51,8 +53,7 @@ pub(crate) struct Grouping {
 pub(crate) struct Settings {
     pub(crate) name: Arc<str>,
     pub(crate) subjects: Vec<String>,
-    /// By the type of their events.
-    pub(crate) handlers: HashMap<&'static str, HandlerSettings>,
+    pub(crate) handlers: Routes<HandlerSettings>,
     /// For handlers of batches, how many batches.
     pub(crate) concurrency: usize,
     pub(crate) ack_wait: Duration,
@@ -69,6 +70,8 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandlerSettings {
     pub(crate) name: &'static str,
+    pub(crate) route: Route<'static>,
+    pub(crate) id: Option<IdFunction>,
     pub(crate) options: HandlerOptions,
     pub(crate) mode: InboxMode,
     /// A delivery can have several messages.
@@ -88,6 +91,8 @@ impl HandlerSettings {
         };
         Self {
             name: info.name,
+            route: info.route,
+            id: info.id,
             options: options
                 .max_attempts(options.max_attempts.max(1))
                 .max_crashes(options.max_crashes.max(1))
@@ -99,14 +104,14 @@ impl HandlerSettings {
 }
 
 impl Settings {
-    /// The settings of the handler that takes events of this type.
-    pub(crate) fn handler(&self, event_type: &str) -> Option<&HandlerSettings> {
-        self.handlers.get(event_type)
+    /// The settings of the handler that takes this message.
+    pub(crate) fn handler<T>(&self, message: &Envelope<T>) -> Option<&HandlerSettings> {
+        self.handlers.find(&message.event_type, &message.subject)
     }
 
-    /// The limits for events of this type. An unknown type has the defaults.
-    pub(super) fn limits(&self, event_type: &str) -> Limits {
-        let options = self.handler(event_type).map(|handler| handler.options);
+    /// The limits for this message. Without a handler, it has the defaults.
+    pub(super) fn limits<T>(&self, message: &Envelope<T>) -> Limits {
+        let options = self.handler(message).map(|handler| handler.options);
         Limits {
             options: options.unwrap_or_default(),
             unsupported_retry_delay: self.unsupported_retry_delay,
@@ -123,18 +128,17 @@ impl Settings {
     }
 
     pub(crate) fn describe(&self) -> ConsumerDescription {
-        let handler = |(event_type, handler): (&&str, &HandlerSettings)| HandlerDescription {
+        let handler = |handler: &HandlerSettings| HandlerDescription {
             name: handler.name.to_owned(),
-            event_type: (*event_type).to_owned(),
+            event_type: handler.route.event_type.map(str::to_owned),
+            subject: handler.route.filter.map(str::to_owned),
             max_attempts: handler.options.max_attempts,
             timeout: handler.options.timeout,
         };
-        let mut handlers: Vec<_> = self.handlers.iter().map(handler).collect();
-        handlers.sort_by(|a, b| a.event_type.cmp(&b.event_type));
         ConsumerDescription {
             name: self.name.to_string(),
             subjects: self.subjects.clone(),
-            handlers,
+            handlers: self.handlers.values().map(handler).collect(),
             ordered: self.order.is_some(),
             concurrency: self.concurrency,
             ack_wait: self.ack_wait,

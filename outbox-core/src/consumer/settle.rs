@@ -54,7 +54,8 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
 
     pub(super) fn report_success<H>(&self, attempt: &Attempt<'_, H>, outcome: MessageOutcome) {
         let (consumer, envelope) = (&self.settings.name, &attempt.message.envelope);
-        let event_type = &envelope.event_type;
+        let handler = self.settings.handler(envelope);
+        let event_type = handler.map_or("", |handler| handler.route.label());
         if outcome == MessageOutcome::Duplicate {
             self.retries().remove(attempt.log_id());
             telemetry::handled(consumer, event_type, "duplicate", 1);
@@ -105,7 +106,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             let Some(log) = log.filter(|_| class != FailureClass::Cancelled) else {
                 return self.nak(flight, Duration::ZERO).await;
             };
-            let limits = self.settings.limits(&attempt.message.envelope.event_type);
+            let limits = self.settings.limits(&attempt.message.envelope);
             let delay = match decide(class, &log, &limits, flight.deliveries(), 1) {
                 Decision::DeadLetter(reason) => {
                     self.report_failure(attempt, failure, "no further attempt");
@@ -223,9 +224,8 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         };
         let (consumer, message) = (&self.settings.name, &attempt.message);
         let event_type = &message.envelope.event_type;
-        // Publishers choose the types, so an unknown one must not become a label.
-        if self.settings.handler(event_type).is_some() {
-            telemetry::handled(consumer, event_type, result, 1);
+        if let Some(handler) = self.settings.handler(&message.envelope) {
+            telemetry::handled(consumer, handler.route.label(), result, 1);
         }
         if failure.class != F::Outage {
             self.retries().failed(&failure.text);
@@ -233,7 +233,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         tracing::warn!(
             %consumer, message_id = %message.envelope.id, event_type = one_line(event_type, 200),
             subject = short(&message.envelope.subject), attempt = message.attempt,
-            max_attempts = self.settings.limits(event_type).options.max_attempts, deliveries = message.deliveries,
+            max_attempts = self.settings.limits(&message.envelope).options.max_attempts, deliveries = message.deliveries,
             error = failure.text, "{what}; {next}"
         );
     }
@@ -275,10 +275,13 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                     None => return self.nak(flight, Duration::ZERO).await,
                 }
             }
+            let mut message = delivered.message.clone();
+            // The operators' tools do not have a handler's `id` function.
+            message.id = key.map(|key| key.id()).or(message.id);
             let letter = DeadLetter {
                 consumer: consumer.to_string(),
                 origin,
-                message: delivered.message.clone(),
+                message,
                 reason,
                 first_error: log.first_error.filter(|first| *first != error),
                 error,

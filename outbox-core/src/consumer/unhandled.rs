@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
     broker::{BrokerErrorKind, DeadLetterBroker, DeadReason, DeliveryHandle},
+    envelope::Envelope,
     policy::Backoff,
     store::{InboxStore, Process},
     telemetry::{Chain, one_line},
@@ -17,13 +18,17 @@ const REDELIVERY: Backoff =
 const NEWER_BUILD: Duration = Duration::from_mins(10);
 
 impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
-    /// Settles a message whose type has no handler here.
+    /// Settles a message that has no handler here.
     ///
     /// Each message reads the processes and unsubscribes again. So a build that adds the handler again is either seen
     /// here, or finds the subject missing, and gets the message by a backfill.
     pub(super) async fn settle_unhandled<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>) {
         let (name, flight) = (&*self.settings.name, attempt.flight);
-        let event_type = &attempt.message.envelope.event_type;
+        let Envelope {
+            event_type,
+            subject,
+            ..
+        } = &*attempt.message.envelope;
         let delay = REDELIVERY.delay(flight.deliveries());
         let Some(processes) = self.until_database_works(|| self.store.processes()).await else {
             return self.nak(flight, Duration::ZERO).await;
@@ -36,7 +41,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 .consumer(name)
                 .into_iter()
                 .flat_map(|it| &it.handlers);
-            handlers.any(|handler| handler.event_type == *event_type)
+            handlers.any(|handler| handler.route().takes(event_type, subject))
         };
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
@@ -55,7 +60,6 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 }
                 is_newer |= process.id == self.process;
             }
-            let subject = &flight.delivered.message.subject;
             match self.broker.unsubscribe(&spec, subject).await {
                 Ok(true) => {
                     self.retries().remove(attempt.log_id());
@@ -71,13 +75,28 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 }
             }
         }
-        let failure = Failure {
-            class: FailureClass::Unsupported(DeadReason::UnknownType),
-            text: format!(
-                "no handler of consumer `{name}` takes events of type `{}`; it takes {:?}",
-                one_line(event_type, 200),
-                self.settings.handlers.keys().collect::<Vec<_>>()
-            ),
+        let routes: Vec<_> = self
+            .settings
+            .handlers
+            .values()
+            .map(|it| it.route.to_string())
+            .collect();
+        let failure = if event_type.is_empty() {
+            Failure {
+                class: FailureClass::Fatal(DeadReason::Undecodable),
+                text: format!(
+                    "the message has no `ce-specversion` header, so it is not a CloudEvent; to handle such messages, give \
+                     consumer `{name}` a handler that takes `Json` or `Bytes` and names their `subject`"
+                ),
+            }
+        } else {
+            Failure {
+                class: FailureClass::Unsupported(DeadReason::UnknownType),
+                text: format!(
+                    "no handler of consumer `{name}` takes events of type `{}`; it takes {routes:?}",
+                    one_line(event_type, 200)
+                ),
+            }
         };
         self.fail(attempt, &failure, Duration::ZERO).await;
     }

@@ -4,8 +4,8 @@ use std::{any::Any, fmt};
 
 use bytes::Bytes;
 
-use super::{Context, HandlerError, Message, StateMap};
-use crate::{envelope::Envelope, event::IntegrationEvent, wire};
+use super::{Context, HandlerError, Message, Payload, StateMap};
+use crate::envelope::Envelope;
 
 /// The call of a handler. [`FromDelivery`](crate::FromDelivery) creates the handler's arguments from it.
 pub struct HandlerCall<'a> {
@@ -59,7 +59,7 @@ impl<'a> HandlerCall<'a> {
     /// [`HandlerErrorKind::Undecodable`](crate::HandlerErrorKind::Undecodable), or
     /// [`NewerVersion`](crate::HandlerErrorKind::NewerVersion), with the
     /// [`DecodeError`](crate::error::DecodeError) as its cause.
-    pub fn event<E: IntegrationEvent>(&self) -> Result<E, HandlerError> {
+    pub fn event<E: Payload>(&self) -> Result<E, HandlerError> {
         decode(self.envelope())
     }
 
@@ -68,7 +68,7 @@ impl<'a> HandlerCall<'a> {
     /// # Errors
     ///
     /// As [`event`](Self::event).
-    pub fn envelope_of<E: IntegrationEvent>(&self) -> Result<Envelope<E>, HandlerError> {
+    pub fn envelope_of<E: Payload>(&self) -> Result<Envelope<E>, HandlerError> {
         enveloped(self.envelope())
     }
 
@@ -77,7 +77,7 @@ impl<'a> HandlerCall<'a> {
     /// # Errors
     ///
     /// As [`event`](Self::event), for the first payload that cannot be decoded.
-    pub fn events<E: IntegrationEvent>(&self) -> Result<Vec<E>, HandlerError> {
+    pub fn events<E: Payload>(&self) -> Result<Vec<E>, HandlerError> {
         self.envelopes().map(decode).collect()
     }
 
@@ -86,7 +86,7 @@ impl<'a> HandlerCall<'a> {
     /// # Errors
     ///
     /// As [`events`](Self::events).
-    pub fn envelopes_of<E: IntegrationEvent>(&self) -> Result<Vec<Envelope<E>>, HandlerError> {
+    pub fn envelopes_of<E: Payload>(&self) -> Result<Vec<Envelope<E>>, HandlerError> {
         self.envelopes().map(enveloped).collect()
     }
 
@@ -102,11 +102,11 @@ impl<'a> HandlerCall<'a> {
     }
 }
 
-fn decode<E: IntegrationEvent>(envelope: &Envelope<Bytes>) -> Result<E, HandlerError> {
-    wire::decode_payload(envelope.version, &envelope.payload).map_err(HandlerError::undecodable)
+fn decode<E: Payload>(envelope: &Envelope<Bytes>) -> Result<E, HandlerError> {
+    E::from_message(envelope).map_err(HandlerError::undecodable)
 }
 
-fn enveloped<E: IntegrationEvent>(envelope: &Envelope<Bytes>) -> Result<Envelope<E>, HandlerError> {
+fn enveloped<E: Payload>(envelope: &Envelope<Bytes>) -> Result<Envelope<E>, HandlerError> {
     let event = decode(envelope)?;
     Ok(envelope.with_payload(event))
 }

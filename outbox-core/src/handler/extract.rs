@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-use super::{Context, HandlerCall, HandlerError, Requirements};
-use crate::{envelope::Envelope, event::IntegrationEvent};
+use super::{Context, HandlerCall, HandlerError, Payload, Requirements};
+use crate::envelope::Envelope;
 
 /// An argument of a handler that is created from the delivery.
 ///
@@ -50,7 +50,7 @@ pub trait FromDelivery<'a>: Sized {
 )]
 pub trait EventArgument: Sized {
     /// The event.
-    type Event: IntegrationEvent;
+    type Event: Payload;
 
     /// Decodes the payload.
     ///
@@ -61,7 +61,7 @@ pub trait EventArgument: Sized {
 }
 
 #[diagnostic::do_not_recommend]
-impl<E: IntegrationEvent> EventArgument for E {
+impl<E: Payload> EventArgument for E {
     type Event = E;
 
     fn take(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
@@ -69,7 +69,7 @@ impl<E: IntegrationEvent> EventArgument for E {
     }
 }
 
-impl<E: IntegrationEvent> EventArgument for Envelope<E> {
+impl<E: Payload> EventArgument for Envelope<E> {
     type Event = E;
 
     fn take(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
@@ -77,7 +77,7 @@ impl<E: IntegrationEvent> EventArgument for Envelope<E> {
     }
 }
 
-impl<E: IntegrationEvent> EventArgument for Vec<E> {
+impl<E: Payload> EventArgument for Vec<E> {
     type Event = E;
 
     fn take(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
@@ -85,7 +85,7 @@ impl<E: IntegrationEvent> EventArgument for Vec<E> {
     }
 }
 
-impl<E: IntegrationEvent> EventArgument for Vec<Envelope<E>> {
+impl<E: Payload> EventArgument for Vec<Envelope<E>> {
     type Event = E;
 
     fn take(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {

@@ -2,8 +2,8 @@
 
 use std::{future::Future, pin::Pin};
 
-use super::{HandlerCall, HandlerError, HandlerOptions, Requirements};
-use crate::event::IntegrationEvent;
+use super::{HandlerCall, HandlerError, HandlerOptions, IdFunction, Payload, Requirements};
+use crate::route::Route;
 
 /// A boxed future that borrows from the call.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send + 'a>>;
@@ -15,8 +15,12 @@ pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError
     note = "write `#[handler(consumer = \"..\")]` above the function"
 )]
 pub trait Handler: Default + Send + Sync + 'static {
-    /// The event that it handles.
-    type Event: IntegrationEvent;
+    /// The event that it handles, or `Json` or `Bytes`.
+    type Event: Payload;
+    /// The `subject` of its attribute.
+    const SUBJECT: Option<&'static str> = None;
+    /// The `id` of its attribute.
+    const ID: Option<IdFunction> = None;
     /// The function's path, for errors and logs.
     const NAME: &'static str;
     /// The consumer that it belongs to.
@@ -29,8 +33,18 @@ pub trait Handler: Default + Send + Sync + 'static {
     const INFO: HandlerInfo = HandlerInfo {
         name: Self::NAME,
         consumer: Self::CONSUMER,
-        event_type: Self::Event::TYPE,
-        subject: Self::Event::SUBJECT,
+        route: Route {
+            event_type: match <Self::Event as Payload>::EVENT {
+                Some((event_type, _)) => Some(event_type),
+                None => None,
+            },
+            filter: Self::SUBJECT,
+        },
+        subject: match (Self::SUBJECT, <Self::Event as Payload>::EVENT) {
+            (Some(subject), _) | (None, Some((_, subject))) => subject,
+            (None, None) => "",
+        },
+        id: Self::ID,
         takes_batches: Self::TAKES_BATCHES,
         takes_transaction: Self::TAKES_TRANSACTION,
     };
@@ -53,8 +67,10 @@ pub trait Handler: Default + Send + Sync + 'static {
 pub struct HandlerInfo {
     pub(crate) name: &'static str,
     pub(crate) consumer: &'static str,
-    pub(crate) event_type: &'static str,
+    pub(crate) route: Route<'static>,
+    /// The filter that its consumer subscribes to.
     pub(crate) subject: &'static str,
+    pub(crate) id: Option<IdFunction>,
     pub(crate) takes_batches: bool,
     pub(crate) takes_transaction: bool,
 }
@@ -72,9 +88,22 @@ pub struct HandlerInfo {
 pub const fn check(handlers: &[HandlerInfo]) {
     let mut this = 0;
     while this < handlers.len() {
+        let a = &handlers[this];
+        if a.subject.is_empty() {
+            panic!(
+                "a function in this `handlers![..]` takes `Json` or `Bytes`, and names no subject: add `subject = \"..\"` to \
+                 its `#[handler(..)]`"
+            );
+        }
+        if a.id.is_some() && a.route.event_type.is_some() {
+            panic!(
+                "a function in this `handlers![..]` has `id = ..`, and takes an event, which has an id already: remove the \
+                 option, or take `Json` or `Bytes`"
+            );
+        }
         let mut other = this + 1;
         while other < handlers.len() {
-            let (a, b) = (&handlers[this], &handlers[other]);
+            let b = &handlers[other];
             if !is_same(a.consumer, b.consumer) {
                 panic!(
                     "the functions in this `handlers![..]` name different consumers in `#[handler(consumer = \"..\")]`: \
@@ -84,9 +113,9 @@ pub const fn check(handlers: &[HandlerInfo]) {
             if is_same(a.name, b.name) {
                 panic!("a function stands twice in this `handlers![..]`: remove one");
             }
-            if is_same(a.event_type, b.event_type) {
+            if is_same_route(a.route, b.route) {
                 panic!(
-                    "two functions in this `handlers![..]` take the same event: give one of them another name in \
+                    "two functions in this `handlers![..]` take the same messages: give one of them another name in \
                      `#[handler(consumer = \"..\")]`, and its own `.consumer(handlers![..])`"
                 );
             }
@@ -100,6 +129,16 @@ pub const fn check(handlers: &[HandlerInfo]) {
         }
         this += 1;
     }
+}
+
+const fn is_same_route(a: Route<'_>, b: Route<'_>) -> bool {
+    const fn is_same_option(a: Option<&str>, b: Option<&str>) -> bool {
+        match (a, b) {
+            (Some(a), Some(b)) => is_same(a, b),
+            (a, b) => a.is_none() && b.is_none(),
+        }
+    }
+    is_same_option(a.event_type, b.event_type) && is_same_option(a.filter, b.filter)
 }
 
 const fn is_same(a: &str, b: &str) -> bool {

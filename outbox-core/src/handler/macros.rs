@@ -28,7 +28,7 @@
 /// ```
 ///
 /// All functions in the list must have the same consumer name in their attribute, and each must handle a different
-/// event. The compiler checks both.
+/// event or subject. The compiler checks both.
 ///
 /// A handler can have its own [layers](crate::middleware::TransactionLayer). They run inside the inbox:
 /// `handlers![create_shipment.layer(audit), cancel_shipment]`.

@@ -1,7 +1,6 @@
-//! Handlers as services, and the service that chooses one by the event type.
+//! Handlers as services, and the service that chooses one by the type and subject of a message.
 
 use std::{
-    collections::HashMap,
     panic::AssertUnwindSafe,
     sync::Arc,
     task::{Context, Poll},
@@ -20,6 +19,7 @@ use super::{
 use crate::{
     error::BoxError,
     handler::{Handler, HandlerCall},
+    route::Routes,
 };
 
 /// The future of a handler's service.
@@ -47,17 +47,17 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
     })
 }
 
-/// The innermost service of a consumer. It calls the handler of a delivery's event type.
+/// The innermost service of a consumer. It calls the handler that takes the delivery's messages.
 ///
 /// [`Consumer::stack`](crate::Consumer::stack) provides it.
 #[derive(Debug, Clone)]
 pub struct Router {
     /// The mutex is there because layers need not be `Sync`.
-    handlers: Arc<Mutex<HashMap<&'static str, TransactionService>>>,
+    handlers: Arc<Mutex<Routes<TransactionService>>>,
 }
 
 impl Router {
-    pub(crate) fn new(handlers: HashMap<&'static str, TransactionService>) -> Self {
+    pub(crate) fn new(handlers: Routes<TransactionService>) -> Self {
         Self {
             handlers: Arc::new(Mutex::new(handlers)),
         }
@@ -75,10 +75,14 @@ impl Service<TransactionalDelivery> for Router {
     }
 
     fn call(&mut self, request: TransactionalDelivery) -> Self::Future {
-        let event_type = request.delivery.envelope().event_type.as_str();
-        let handler = self.handlers.lock().get(event_type).cloned();
+        let message = request.delivery.envelope();
+        let handler = self
+            .handlers
+            .lock()
+            .find(&message.event_type, &message.subject)
+            .cloned();
         Box::pin(async move {
-            let handler = handler.ok_or("no handler of this consumer takes events of this type")?;
+            let handler = handler.ok_or("no handler of this consumer takes this message")?;
             let mut handler = handler.ready_oneshot().await.map_err(NotReady)?;
             handler.call(request).await
         })

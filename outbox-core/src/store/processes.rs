@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Store, process_status::ProcessStatus};
-use crate::{broker::BrokerInfo, error::StoreError, serde_time};
+use crate::{broker::BrokerInfo, error::StoreError, route::Route, serde_time};
 
 /// A runtime that runs, or that ran.
 ///
@@ -113,13 +113,30 @@ pub struct ConsumerDescription {
 pub struct HandlerDescription {
     /// The name of its function.
     pub name: String,
-    /// The type of its events.
-    pub event_type: String,
+    /// The type of its events. `None` if it takes `Json` or `Bytes`.
+    pub event_type: Option<String>,
+    /// The `subject` of its attribute.
+    pub subject: Option<String>,
     /// After how many failed attempts a message becomes a dead letter.
     pub max_attempts: u32,
     /// The time-out of one attempt.
     #[serde(with = "serde_time")]
     pub timeout: Duration,
+}
+
+impl HandlerDescription {
+    /// Describes the messages that it takes: their type, their subject, or both.
+    #[must_use]
+    pub fn takes(&self) -> String {
+        self.route().to_string()
+    }
+
+    pub(crate) fn route(&self) -> Route<'_> {
+        Route {
+            event_type: self.event_type.as_deref(),
+            filter: self.subject.as_deref(),
+        }
+    }
 }
 
 /// Keeps the descriptions of runtimes.

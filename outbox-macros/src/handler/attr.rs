@@ -8,13 +8,14 @@ use syn::{
     spanned::Spanned,
 };
 
+use super::filter;
 use crate::{
     ctxt::Ctxt,
     options::{self, Options},
     root::Root,
     symbol::{
-        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, MAX_ATTEMPTS, MAX_CRASHES,
-        MAX_WAIT, TIMEOUT,
+        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, MAX_ATTEMPTS, MAX_CRASHES,
+        MAX_WAIT, SUBJECT, TIMEOUT,
     },
 };
 
@@ -24,6 +25,8 @@ const LONGEST: usize = 64;
 /// The options, already checked; what was wrong is missing.
 pub(crate) struct HandlerAttr {
     pub(crate) consumer: String,
+    subject: Option<String>,
+    id: Option<Expr>,
     /// Setters of `HandlerOptions` with their values.
     values: Vec<(&'static str, Expr)>,
     pub(crate) root: Root,
@@ -33,6 +36,8 @@ impl HandlerAttr {
     pub(crate) fn read(tokens: TokenStream, root: Root, ctxt: &Ctxt) -> Self {
         let mut this = Self {
             consumer: String::new(),
+            subject: None,
+            id: None,
             values: Vec::new(),
             root,
         };
@@ -57,6 +62,19 @@ impl HandlerAttr {
                 self.consumer = consumer(input)?;
                 return Ok(());
             }
+            SUBJECT => {
+                // After a mistake, any subject keeps `handlers!` from reporting that it is missing.
+                self.subject = Some(">".to_owned());
+                self.subject = Some(filter::parse(input)?);
+                return Ok(());
+            }
+            ID => {
+                self.id = Some(no_literal(
+                    input,
+                    "a function, such as `|message| message.payload.number`",
+                )?);
+                return Ok(());
+            }
             CRATE => return self.root.read_path(input),
             MAX_ATTEMPTS => (MAX_ATTEMPTS, count(input)?),
             MAX_CRASHES => (MAX_CRASHES, count(input)?),
@@ -78,6 +96,17 @@ impl HandlerAttr {
         };
         self.values.push(value);
         Ok(())
+    }
+
+    /// The constants `SUBJECT` and `ID`, if they are set.
+    pub(crate) fn selection(&self) -> TokenStream {
+        let private = self.root.private();
+        let (subject, id) = (self.subject.iter(), self.id.iter());
+        quote! {
+            #(const SUBJECT: #private::Option<&'static #private::str> = #private::Some(#subject);)*
+            #(const ID: #private::Option<#private::IdFunction> =
+                #private::Some(|outbox_message| #private::user_id::<Self::Event, _>(outbox_message, #id));)*
+        }
     }
 
     /// The function `options`. Not a constant, so that a value can come from a function.

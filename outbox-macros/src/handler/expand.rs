@@ -111,10 +111,12 @@ fn constants(
             type Event = <#ty as #private::EventArgument>::Event;
         },
     };
+    let selection = attr.selection();
     let takes_batches = shape.takes_batches;
     let takes_transaction = shape.arguments.iter().any(Argument::may_use_transaction);
     quote! {
         #event
+        #selection
         const NAME: &'static #private::str = ::core::concat!(::core::module_path!(), "::", #name);
         const CONSUMER: &'static #private::str = #consumer;
         const TAKES_BATCHES: #private::bool = #takes_batches;

@@ -4,6 +4,7 @@ mod attr;
 mod body;
 mod check;
 mod expand;
+mod filter;
 mod input;
 mod shape;
 

@@ -4,6 +4,7 @@ use async_nats::HeaderMap;
 use outbox_core::{
     Headers,
     broker::{DeadLetter, DeadReason, WireMessage},
+    wire::RAW_HEADERS,
 };
 use std::time::SystemTime;
 
@@ -11,10 +12,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use uuid::Uuid;
 
 use super::place::Place;
-use crate::{
-    text::one_line,
-    wire::{self, RAW_HEADERS},
-};
+use crate::{text::one_line, wire};
 
 pub(super) const CONSUMER: &str = "outbox-consumer";
 pub(super) const STREAM: &str = "outbox-stream";

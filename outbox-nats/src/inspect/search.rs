@@ -129,7 +129,7 @@ fn matching(
     stored: Stored,
     wanted: &MessageQuery,
 ) -> Option<(String, FoundMessage)> {
-    let message = WireMessage {
+    let mut message = WireMessage {
         id: None,
         headers: stored.headers(),
         subject: stored.subject,
@@ -144,6 +144,10 @@ fn matching(
         return None;
     }
     let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
+    // As its consumer sees it.
+    let subject = message.subject;
+    message.subject = namespace.plain(&subject);
+    outbox_core::foreign::normalize(&mut message, &origin);
     let envelope = wire::incoming(&message, origin.stored_at).ok()?;
     let matches = match wanted {
         MessageQuery::Id(id) => envelope.id == *id,
@@ -158,7 +162,7 @@ fn matching(
             origin,
             waits_for: Vec::new(),
         };
-        (message.subject, found)
+        (subject, found)
     })
 }
 

@@ -7,7 +7,7 @@
 //!
 //! So when a connection breaks while messages are expected, the end of what was delivered is searched
 //! for such messages, by requests whose answers carry headers in base64, and all of it if connections
-//! break again. What is found is handed out as a delivery that has only [`wire::RAW_HEADERS`], so that it
+//! break again. What is found is handed out as a delivery that has only [`outbox_core::wire::RAW_HEADERS`], so that it
 //! ends up in the dead-letter queue before it is delivered a second time.
 
 use std::time::{Duration, Instant};

@@ -150,7 +150,7 @@ impl Worker {
                 error = keep_renewing(&self.store, lease) => break error,
                 () = stop.cancelled() => return Ok(End::Interrupted),
             };
-            let (messages, caught_up) = match received {
+            let (mut messages, caught_up) = match received {
                 Received::Messages {
                     messages,
                     caught_up,
@@ -158,6 +158,10 @@ impl Worker {
                 Received::Stalled => return Ok(End::Stalled),
                 Received::Ended => return Ok(End::Finished),
             };
+            // The queue needs their ids and ordering keys.
+            for (message, origin) in &mut messages {
+                outbox_core::foreign::normalize(message, origin);
+            }
             let stored = match messages.as_slice() {
                 [] => lease::renew(&self.store, lease, caught_up).await,
                 messages => queue::add(&self.store, &self.queue, messages, lease, caught_up).await,

@@ -21,7 +21,8 @@ pub(super) async fn list(
     let mut values: Vec<Value> = consumer.map(Value::from).into_iter().collect();
     values.push(i64::from(limit).into());
     let sql = format!(
-        "SELECT b.consumer, m.subject, m.headers, {} AS stored_micros, f.subject AS first_subject, f.headers AS first_headers, \
+        "SELECT b.consumer, m.message_id, m.subject, m.headers, {} AS stored_micros, \
+         f.message_id AS first_id, f.subject AS first_subject, f.headers AS first_headers, \
          d.number FROM (\
            SELECT q.consumer, c.queue, c.seq, \
              (SELECT MIN(o.seq) FROM {claims} AS o WHERE o.chain = c.chain AND o.queue = c.queue) AS first_seq \
@@ -39,8 +40,9 @@ pub(super) async fn list(
     );
     store
         .fetch(LIST, store.sql(&sql, values), |row| {
-            let message = |subject, lines| {
+            let message = |id, subject, lines| {
                 Ok::<_, sea_orm::DbErr>(WireMessage {
+                    id: row.get(id)?,
                     subject: row.get(subject)?,
                     headers: headers(&row.get::<String>(lines)?),
                     ..WireMessage::default()
@@ -48,9 +50,9 @@ pub(super) async fn list(
             };
             Ok(BlockedMessage {
                 consumer: row.get("consumer")?,
-                message: message("subject", "headers")?,
+                message: message("message_id", "subject", "headers")?,
                 stored_at: row.get("stored_micros")?,
-                first: message("first_subject", "first_headers")?,
+                first: message("first_id", "first_subject", "first_headers")?,
                 dead_letter: row.get("number")?,
             })
         })

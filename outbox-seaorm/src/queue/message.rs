@@ -60,7 +60,7 @@ pub(super) fn content(store: &SeaOrm, messages: &[(&WireMessage, SystemTime)]) -
     let payloads = messages.clone().map(|message| message.payload.to_vec());
     vec![
         Column::with("message_id", id, Items::Ids(ids.collect())),
-        Column::new("subject", text(|message| message.subject.clone())),
+        Column::new("subject", text(|message| message.subject.replace('\0', ""))),
         Column::new("headers", text(|message| lines(&message.headers))),
         Column::new("payload", Items::Bytes(payloads.collect())),
         Column::with(

@@ -247,10 +247,11 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 /// The columns of a message of the broker in the database.
 #[rustfmt::skip]
 fn message(types: &Types) -> String {
-    let Types { id, subject, headers, payload, time, .. } = types;
+    // The subjects of other programs can be longer than ours, and need not be ASCII.
+    let Types { id, headers, payload, time, .. } = types;
     format!(
    "message_id {id},
-    subject {subject} NOT NULL,
+    subject {headers} NOT NULL,
     headers {headers} NOT NULL,
     payload {payload},
     stored_at {time} NOT NULL"

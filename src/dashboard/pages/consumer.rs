@@ -139,7 +139,7 @@ fn handlers(description: &ConsumerDescription) -> Markup {
                 tbody {
                     @for handler in &description.handlers {
                         tr {
-                            th.text scope="row" { code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) } br; small { "takes " code { (handler.event_type) } } }
+                            th.text scope="row" { code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) } br; small { "takes " code { (handler.takes()) } } }
                             td.number { (handler.max_attempts) }
                             td.number {
                                 @if handler.timeout.as_secs() == 0 { (handler.timeout.as_millis()) " ms" } @else { (rough(handler.timeout)) }

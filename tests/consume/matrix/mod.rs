@@ -6,6 +6,7 @@ mod crashes;
 mod deploys;
 mod effects;
 mod failures;
+mod foreign;
 mod headers;
 mod operators;
 mod options;

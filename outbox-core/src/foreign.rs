@@ -1,0 +1,113 @@
+//! Messages of other programs that are not CloudEvents in binary mode.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use serde_json::{Value, value::RawValue};
+use uuid::Uuid;
+
+use crate::{
+    broker::{ORDERING_KEY, StreamPosition, WireMessage},
+    wire::{self, CONTENT_TYPE, SPEC_VERSION, essence, header},
+};
+
+/// The attributes that each CloudEvent has.
+const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
+
+/// The members of a JSON object. Numbers in raw values keep all their digits.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Prepares a message of another program for [`wire::incoming`]. Call it when the message leaves its stream. A second call
+/// changes nothing.
+///
+/// - A CloudEvent in [structured mode](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md) is converted to
+///   binary mode. It is recognised by its four required attributes, because some SDKs send no headers.
+/// - A message that is not a CloudEvent gets an id: from its `Nats-Msg-Id`, or from its sequence and the time at which it was
+///   stored. The time tells a recreated stream from the old one. Its subject becomes its ordering key.
+pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
+    if header(message, SPEC_VERSION).is_some() {
+        return;
+    }
+    if let Some(binary) = to_binary_mode(message) {
+        *message = binary;
+        return;
+    }
+    let given = header(message, "nats-msg-id").filter(|id| !id.is_empty());
+    let given = given.map(|id| wire::message_id(&message.subject, id));
+    message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
+    if message.ordering_key().is_none() {
+        let key = wire::encode(&message.subject).into_owned();
+        message.headers.append(ORDERING_KEY, key);
+    }
+}
+
+/// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. Databases keep microseconds.
+fn position_id(origin: &StreamPosition) -> Uuid {
+    let stored = origin.stored_at.duration_since(SystemTime::UNIX_EPOCH);
+    let (sequence, micros) = (origin.sequence, stored.unwrap_or_default().as_micros());
+    Uuid::new_v5(
+        &Uuid::NAMESPACE_OID,
+        format!("{sequence}@{micros}").as_bytes(),
+    )
+}
+
+fn text(members: &Members<'_>, name: &str) -> Option<String> {
+    serde_json::from_str(members.get(name)?.get()).ok()
+}
+
+/// `None` if the message is not a valid CloudEvent in structured mode.
+fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
+    let members: Members<'_> = serde_json::from_slice(&message.payload).ok()?;
+    if REQUIRED.iter().any(|name| text(&members, name).is_none()) {
+        return None;
+    }
+    let payload = data(&members)?;
+    let describes_body = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        name == CONTENT_TYPE || name.starts_with("ce-")
+    };
+    let others = message
+        .headers
+        .iter()
+        .filter(|(name, _)| !describes_body(name));
+    let mut binary = WireMessage {
+        id: None,
+        subject: message.subject.clone(),
+        headers: others
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+        payload,
+    };
+    let is_attribute =
+        |name: &str| name != "data" && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    for (name, raw) in members.iter().filter(|(name, _)| is_attribute(name)) {
+        let value = match serde_json::from_str(raw.get()) {
+            Ok(Value::String(text)) => text,
+            Ok(Value::Number(_) | Value::Bool(_)) => raw.get().to_owned(),
+            _ => continue,
+        };
+        binary
+            .headers
+            .append(format!("ce-{name}"), wire::encode(&value).into_owned());
+    }
+    Some(binary)
+}
+
+/// The event's payload. `None` if it is invalid base64.
+fn data(members: &Members<'_>) -> Option<Bytes> {
+    if let Some(encoded) = text(members, "data_base64") {
+        return STANDARD.decode(encoded).ok().map(Bytes::from);
+    }
+    let is_json = text(members, "datacontenttype").is_none_or(|media_type| {
+        let essence = essence(&media_type);
+        essence.ends_with("/json") || essence.ends_with("+json")
+    });
+    let raw = || members.get("data").map(|raw| raw.get().to_owned());
+    let data = if is_json {
+        raw()
+    } else {
+        text(members, "data").or_else(raw)
+    };
+    Some(data.unwrap_or_default().into())
+}

@@ -1,0 +1,79 @@
+//! The types that a message's payload can be decoded as.
+
+use std::{any::type_name, ops::Deref};
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use crate::{envelope::Envelope, error::DecodeError, event::IntegrationEvent, wire};
+
+/// A payload that a handler can take: an [`IntegrationEvent`], [`Json`] or [`Bytes`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not an integration event",
+    label = "this type cannot be handled",
+    note = "add `#[derive(Serialize, Deserialize, IntegrationEvent)]` and `#[event(subject = \"..\")]` to `{Self}`",
+    note = "for messages of other systems, take `Json<{Self}>` or `Bytes`, and add `subject = \"..\"` to `#[handler(..)]`"
+)]
+pub trait Payload: Sized + Send + 'static {
+    /// The type and the subject of an event. `None` if the handler names the subject.
+    const EVENT: Option<(&'static str, &'static str)> = None;
+
+    /// Decodes the payload of a message.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are not a value of this type.
+    fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<E: IntegrationEvent> Payload for E {
+    const EVENT: Option<(&'static str, &'static str)> = Some((E::TYPE, E::SUBJECT));
+
+    fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
+        wire::decode_payload(message.version, &message.payload)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl Payload for Bytes {
+    fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
+        Ok(message.payload.clone())
+    }
+}
+
+/// A handler's first argument: the JSON payload of any message on the handler's `subject`.
+///
+/// The message's type, version and content type are not checked. A payload that is not a `T` becomes a dead letter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Json<T>(pub T);
+
+impl<T> Deref for Json<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: DeserializeOwned + Send + 'static> Payload for Json<T> {
+    fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
+        let value = serde_json::from_slice(&message.payload);
+        value
+            .map(Self)
+            .map_err(|error| DecodeError::json(&format!("a `{}`", type_name::<T>()), &error))
+    }
+}
+
+/// The `id` of a handler's attribute. It returns `None` if the payload cannot be decoded.
+pub type IdFunction = fn(&Envelope<Bytes>) -> Option<String>;
+
+/// Calls the user's function for an [`IdFunction`].
+pub fn user_id<P: Payload, I: ToString>(
+    message: &Envelope<Bytes>,
+    function: impl FnOnce(&Envelope<P>) -> I,
+) -> Option<String> {
+    let payload = P::from_message(message).ok()?;
+    Some(function(&message.with_payload(payload)).to_string())
+}
