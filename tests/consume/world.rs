@@ -142,7 +142,7 @@ impl World {
         let Some(nats) = &self.nats else {
             let headers = headers
                 .iter()
-                .map(|(name, value)| (*name, (*value).to_owned()));
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             let (subject, headers, payload) =
                 (subject.to_owned(), headers.collect(), payload.into());
             let message = WireMessage {
