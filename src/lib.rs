@@ -30,6 +30,7 @@ static ENGINE_OVER_JETSTREAM: fn(Runtime<JetStream>) = |runtime| drop(runtime.st
 pub use outbox_core::{
     __private::IntegrationEvent, OpenTx, OrderingKey, PublishOptions, Publishing, TraceContext,
 };
+pub use outbox_core::{Cancellation, TimerRef};
 pub use outbox_macros::IntegrationEvent;
 pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 

@@ -286,6 +286,8 @@ pub enum PublishErrorKind {
     Subject,
     /// The ordering key is not allowed.
     Key,
+    /// The name of the timer is not allowed.
+    Name,
     /// The message is larger than the configured limit.
     TooLarge,
     /// The INSERT failed.

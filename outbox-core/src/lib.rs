@@ -64,7 +64,7 @@ pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, Rela
 pub use runtime::{
     BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, ShutdownReport,
 };
-pub use store::{OpenTx, Store};
+pub use store::{Cancellation, OpenTx, Store, TimerRef};
 
 /// What the macros expand to. No part of the public interface.
 #[doc(hidden)]

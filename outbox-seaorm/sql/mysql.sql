@@ -67,6 +67,8 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     last_error TEXT,
     held_at DATETIME(6) NOT NULL,
     changed_at DATETIME(6) NOT NULL,
+    timer_name VARBINARY(255),
+    copies INT NOT NULL DEFAULT 1,
     message_id BINARY(16) NOT NULL,
     event_type VARCHAR(255) NOT NULL,
     event_version INT NOT NULL,
@@ -79,12 +81,35 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     service VARCHAR(64),
     KEY `outbox_held_due` (target, reason, due_at),
     KEY `outbox_held_key` (target, blocks_key, ordering_key, seq),
-    KEY `outbox_held_dead` (target, service, reason, id)
+    KEY `outbox_held_dead` (target, service, reason, id),
+    KEY `outbox_held_message` (message_id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
 
-SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_held', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_held' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_timer` (
+    id BINARY(16) NOT NULL PRIMARY KEY,
+    held_id BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.id, t.held_id FROM `outbox_timer` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_timer', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_timer' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS `outbox_schedule` (
+    service VARCHAR(64) NOT NULL,
+    name VARCHAR(64) NOT NULL,
+    definition BINARY(16) NOT NULL,
+    period_at DATETIME(6) NOT NULL,
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
+    PRIMARY KEY (service, name)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+
+SELECT t.service, t.name, t.definition, t.period_at, t.state FROM `outbox_schedule` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_schedule', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_schedule' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_confirmed` (
     id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,

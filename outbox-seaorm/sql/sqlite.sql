@@ -68,6 +68,8 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     last_error TEXT,
     held_at INTEGER NOT NULL,
     changed_at INTEGER NOT NULL,
+    timer_name TEXT,
+    copies INTEGER NOT NULL DEFAULT 1,
     message_id BLOB NOT NULL CHECK (length(message_id) = 16),
     event_type TEXT NOT NULL,
     event_version INTEGER NOT NULL,
@@ -79,7 +81,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     service TEXT
 ) STRICT;
 
-SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, due_at);
 
@@ -87,7 +89,31 @@ CREATE INDEX IF NOT EXISTS "outbox_held_key" ON "outbox_held" (target, blocks_ke
 
 CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, service, reason, id) WHERE reason = 'dead';
 
+CREATE INDEX IF NOT EXISTS "outbox_held_message" ON "outbox_held" (message_id) WHERE reason = 'scheduled';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_timer" (
+    id BLOB NOT NULL PRIMARY KEY,
+    held_id INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+SELECT t.id, t.held_id FROM "outbox_timer" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_timer', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_timer' AND version = 1);
+
+CREATE TABLE IF NOT EXISTS "outbox_schedule" (
+    service TEXT NOT NULL,
+    name TEXT NOT NULL,
+    definition BLOB NOT NULL,
+    period_at INTEGER NOT NULL,
+    state TEXT NOT NULL,
+    PRIMARY KEY (service, name)
+) STRICT, WITHOUT ROWID;
+
+SELECT t.service, t.name, t.definition, t.period_at, t.state FROM "outbox_schedule" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_schedule', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_schedule' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_confirmed" (
     id INTEGER PRIMARY KEY AUTOINCREMENT,

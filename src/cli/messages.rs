@@ -66,12 +66,13 @@ pub(crate) fn show_table(state: MessageState, messages: &[PendingMessage], out: 
             rows.map(|(id, kind, key, it)| [id, kind, key, since(it), blocker(it)]),
         ),
         MessageState::Scheduled => out.table(
-            ["ID", "TYPE", "KEY", "DUE", "AT"],
+            ["ID", "TYPE", "KEY", "NAME", "DUE", "AT"],
             rows.map(|(id, kind, key, it)| {
                 [
                     id,
                     kind,
                     key,
+                    optional(it.name.as_ref()),
                     due(it),
                     optional(it.next_attempt_at.map(format::time)),
                 ]

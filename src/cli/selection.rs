@@ -21,7 +21,7 @@ pub(crate) struct Filter {
     /// Only events with this stable name
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
-    /// Only messages whose error or ordering key contains this text
+    /// Only messages whose error, ordering key or timer name contains this text
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     contains: Option<String>,
     /// Only messages that have got their state within this time, such as 10m or 2h

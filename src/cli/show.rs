@@ -140,6 +140,7 @@ fn show_pending(message: &PendingMessage, out: &Output) {
         ("target", message.target.as_ref().map(plain)),
         ("type", Some(plain(&message.event_type))),
         ("key", message.key.as_ref().map(plain)),
+        ("name", message.name.as_ref().map(plain)),
         ("error", message.error.as_ref().map(plain)),
         ("attempts", Some(messages::attempts(message))),
         (

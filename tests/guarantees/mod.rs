@@ -51,6 +51,7 @@ pub(crate) mod shop;
 mod starting;
 mod stopping;
 mod testing;
+mod timers;
 mod tracing;
 mod unforeseen;
 mod versions;

@@ -144,6 +144,7 @@ impl Stored {
                 occurred_at,
             } => Self::Event(HeldRow {
                 id: 0,
+                name: None,
                 target: summary.target?,
                 row: OutboxRow {
                     seq: 0,

@@ -65,6 +65,8 @@ pub struct PendingMessage {
     pub event_type: String,
     /// The ordering key.
     pub key: Option<String>,
+    /// The name of a scheduled event. That of a recurring event is `schedule:` and the name of its schedule.
+    pub name: Option<String>,
     /// Since when it has this state.
     #[serde(with = "serde_time")]
     pub since: SystemTime,
@@ -115,6 +117,7 @@ impl PendingMessage {
             message_id: id,
             event_type: one_line(event_type, 200),
             key: key.map(|key| one_line(key, 200)),
+            name: None,
             since,
             attempts: 0,
             max_attempts: None,
@@ -139,6 +142,7 @@ impl PendingMessage {
             id: DeadLetterId::Outbox(held.id).into(),
             consumer: None,
             target: Some(held.target.clone()),
+            name: held.name.as_deref().map(|name| one_line(name, 255)),
             attempts: held.attempts,
             error: held
                 .last_error
@@ -203,7 +207,9 @@ impl PendingMessage {
     }
 
     fn matches(&self, filter: &MessageFilter) -> bool {
-        let texts = [self.error.as_deref(), self.key.as_deref()];
+        // Only scheduled events have a name, and they have no error.
+        let error_or_name = self.error.as_ref().or(self.name.as_ref());
+        let texts = [error_or_name.map(String::as_str), self.key.as_deref()];
         filter.cause.is_none()
             && filter.admits(
                 self.consumer.as_deref(),

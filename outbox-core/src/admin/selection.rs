@@ -125,7 +125,7 @@ pub struct MessageFilter {
     pub cause: Option<String>,
     /// Only events with this stable name.
     pub event_type: Option<String>,
-    /// Only messages whose error or ordering key contains this text.
+    /// Only messages whose error, ordering key or timer name contains this text.
     pub text: Option<String>,
     /// Only messages that have got their state at or after this time.
     #[serde(with = "serde_time")]

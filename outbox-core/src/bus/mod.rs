@@ -6,6 +6,7 @@ mod prepare;
 mod provenance;
 mod publishing;
 mod routes;
+mod timer_name;
 mod wake_relay;
 
 use std::{
@@ -13,6 +14,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use futures_util::{FutureExt, future::BoxFuture};
 use uuid::Uuid;
 
 pub use builder::BusBuilder;
@@ -27,7 +29,10 @@ pub(crate) use wake_relay::{Seen, Signal, Written};
 use crate::{
     error::{PublishError, StoreError, StoreErrorKind},
     event::IntegrationEvent,
-    store::{ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, UnitOfWork},
+    store::{
+        Cancellation, ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, TimerRef,
+        UnitOfWork,
+    },
 };
 
 /// Publishes events through the outbox, and starts relay and consumers.
@@ -217,13 +222,14 @@ impl<S: Store> Bus<S> {
         self.publish_with(tx, event, PublishOptions::new())
     }
 
-    /// Publishes `event` with options: an id, headers, a delay, a correlation id.
+    /// Publishes `event` with options: an id, headers, a delay, a name, a correlation id.
     ///
     /// If you publish an id twice, two rows are written. The consumers' inbox drops the second message.
     ///
     /// # Errors
     ///
-    /// As [`publish`](Self::publish).
+    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back after
+    /// an error of the database, and drop the transaction if you drop the future.
     pub fn publish_with<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -260,6 +266,38 @@ impl<S: Store> Bus<S> {
         })
     }
 
+    /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
+    ///
+    /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx` rolls
+    /// back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is due. An
+    /// event with several targets is cancelled for all of them, or for none.
+    ///
+    /// This waits for other transactions that cancel or replace the same event.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if a statement failed. Roll `tx` back then.
+    ///
+    /// # Cancel safety
+    ///
+    /// This takes several statements. If you drop the future, drop the transaction as well.
+    pub fn cancel<'a>(
+        &'a self,
+        tx: &'a impl OpenTx<S>,
+        timer: impl Into<TimerRef>,
+    ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
+        let (open, timer) = (tx.open_tx(), timer.into());
+        async move {
+            self.check_service()?;
+            match &timer {
+                // No event of the caller has such a name.
+                TimerRef::Name(name) if !timer_name::is_allowed(name) => Ok(Cancellation::TooLate),
+                _ => self.store().cancel_timer(open?, &timer).await,
+            }
+        }
+        .boxed()
+    }
+
     /// Writes one record, if it could be prepared.
     pub(crate) fn write<'a>(
         &'a self,
@@ -269,9 +307,40 @@ impl<S: Store> Bus<S> {
         let open = tx.open_tx();
         Publishing::new(async move {
             let record = record?;
+            if record.delay.is_some() {
+                let set = self.set_timer(open, &record).await;
+                set.map_err(|error| PublishError::store(&record.event_type, error))?;
+                return Ok(record.id);
+            }
+            if let (Some(name), Ok(tx)) = (&record.name, &open) {
+                let cancelled = self.store().cancel_timer(tx, &name.into()).await;
+                cancelled.map_err(|error| PublishError::store(&record.event_type, error))?;
+            }
             self.insert(open, std::slice::from_ref(&record)).await?;
             Ok(record.id)
         })
+    }
+
+    async fn set_timer(
+        &self,
+        tx: Result<&S::Tx, StoreError>,
+        record: &OutboxRecord,
+    ) -> Result<(), StoreError> {
+        self.check_service()?;
+        let targets = self.targets_of(&record.subject)?;
+        self.store().set_timer(tx?, &targets, record).await?;
+        tracing::debug!(
+            message_id = %record.id, event_type = record.event_type, subject = record.subject,
+            "published with a delay in a transaction"
+        );
+        Ok(())
+    }
+
+    /// The targets that the events of a subject go to.
+    pub(crate) fn targets_of(&self, subject: &str) -> Result<Vec<&str>, StoreError> {
+        let routed = self.routes.of(subject)?;
+        let outlets = routed.unwrap_or(std::slice::from_ref(&self.own));
+        Ok(outlets.iter().map(|outlet| &*outlet.target).collect())
     }
 
     async fn insert(

@@ -22,6 +22,7 @@ use crate::envelope::TraceContext;
 pub struct PublishOptions {
     pub(crate) id: Option<Uuid>,
     pub(crate) delay: Option<Duration>,
+    pub(crate) name: Option<String>,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) correlation_id: Option<String>,
     pub(crate) trace: Option<TraceContext>,
@@ -33,6 +34,7 @@ impl PublishOptions {
         Self {
             id: None,
             delay: None,
+            name: None,
             headers: Vec::new(),
             correlation_id: None,
             trace: None,
@@ -50,6 +52,16 @@ impl PublishOptions {
     /// The event is published after the events of its key that were written before it is due.
     pub const fn delay(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
+        self
+    }
+
+    /// Names a delayed event, so that [`Bus::cancel`](crate::Bus::cancel) finds it. The event replaces the waiting event of
+    /// the same name. Without a delay, it cancels that event and is published at once.
+    ///
+    /// A name belongs to the service, and not to one type of event. It has 1 to 255 bytes without control characters, and
+    /// does not begin with `schedule:`. Operators see it. Consumers do not.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
         self
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
+use super::timer_name;
 use super::{options::PublishOptions, provenance::Provenance};
 use crate::{
     envelope::TraceContext,
@@ -95,6 +96,9 @@ impl Prepare {
         if let Some(key) = &key {
             check_key(E::TYPE, key)?;
         }
+        if let Some(name) = &options.name {
+            timer_name::check(E::TYPE, name)?;
+        }
         let id = options.id.unwrap_or_else(Uuid::now_v7);
         let headers = self.header_lines(
             options.headers,
@@ -139,6 +143,7 @@ impl Prepare {
             headers,
             payload,
             delay: options.delay.filter(|delay| !delay.is_zero()),
+            name: options.name,
         })
     }
 

@@ -7,10 +7,11 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -26,7 +27,7 @@ use crate::{
     error::{PublishError, StoreError, StoreErrorKind},
     event::IntegrationEvent,
     headers::Headers,
-    store::{self, OpenTx, OutboxRecord, Store},
+    store::{self, Cancellation, OpenTx, OutboxRecord, Store, TimerRef},
     wire,
 };
 
@@ -290,6 +291,12 @@ impl Context {
         &self.inner.message.subject
     }
 
+    /// When the event was written, or when a delayed event was due. For a recurring event, the time of its period.
+    #[must_use]
+    pub fn occurred_at(&self) -> SystemTime {
+        self.inner.message.occurred_at
+    }
+
     /// The ordering key.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
@@ -426,12 +433,49 @@ impl Context {
                     let record = record?;
                     let id = record.id;
                     let mut events = events.lock();
+                    if let Some(name) = &record.name {
+                        remove_delayed(&mut events, &name.into());
+                    }
                     events.push(record);
                     Ok(id)
                 })
             }
         }
     }
+
+    /// Cancels a delayed event of this service in the handler's transaction `tx`, as [`Bus::cancel`] does.
+    ///
+    /// With [`Context::test`], this removes the event from [`published`](Self::published), and is never too late.
+    ///
+    /// # Errors
+    ///
+    /// As [`Bus::cancel`].
+    pub fn cancel<'a, S: Store>(
+        &'a self,
+        tx: &'a impl OpenTx<S>,
+        timer: impl Into<TimerRef>,
+    ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
+        let timer = timer.into();
+        match &self.inner.publisher {
+            Publisher::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
+                Some(bus) => bus.cancel(tx, timer),
+                None => async { Err(other_store("cancel a delayed event")) }.boxed(),
+            },
+            Publisher::Test(events) => async move {
+                remove_delayed(&mut events.lock(), &timer);
+                Ok(Cancellation::Cancelled)
+            }
+            .boxed(),
+        }
+    }
+}
+
+fn remove_delayed(events: &mut Vec<OutboxRecord>, timer: &TimerRef) {
+    let is_meant = |event: &OutboxRecord| match timer {
+        TimerRef::Name(name) => event.name.as_ref() == Some(name),
+        TimerRef::Id(id) => event.id == *id,
+    };
+    events.retain(|event| event.delay.is_none() || !is_meant(event));
 }
 
 fn other_store(operation: &'static str) -> StoreError {

@@ -79,6 +79,8 @@ pub struct HeldRow {
     pub blocks_key: bool,
     /// Why it is held.
     pub reason: HeldReason,
+    /// The name of a scheduled event.
+    pub name: Option<String>,
     /// Counted failures.
     pub attempts: u32,
     /// How long until it is due, by the database's clock; zero if it is.

@@ -37,6 +37,7 @@ mod relay;
 mod replays;
 mod row;
 mod shared_transaction;
+mod timers;
 mod tombstones;
 mod versions;
 
@@ -74,6 +75,7 @@ pub use {
     replays::{Replay, ReplayProgress, ReplayState, ReplayStore},
     row::{OutboxRecord, OutboxRow, Settled},
     shared_transaction::SharedTransactionStore,
+    timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     tombstones::TombstoneStore,
     versions::VersionStore,
 };

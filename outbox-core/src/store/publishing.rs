@@ -4,7 +4,11 @@ use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
 use tokio::runtime::Handle;
 
-use super::{budget::ConnectionPermit, row::OutboxRecord};
+use super::{
+    budget::ConnectionPermit,
+    row::OutboxRecord,
+    timers::{Cancellation, TimerRef},
+};
 use crate::{
     bus::Written,
     error::{StoreError, StoreErrorKind},
@@ -57,6 +61,29 @@ pub trait Store: Clone + Send + Sync + 'static {
         target: &str,
         records: &[OutboxRecord],
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Writes a delayed event for each of `targets` inside `tx`, and cancels the earlier event of its name.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; roll `tx` back.
+    fn set_timer(
+        &self,
+        tx: &Self::Tx,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Deletes a delayed event of this service inside `tx`: for all its targets, or for none if a relay has taken it.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; roll `tx` back.
+    fn cancel_timer(
+        &self,
+        tx: &Self::Tx,
+        timer: &TimerRef,
+    ) -> impl Future<Output = Result<Cancellation, StoreError>> + Send;
 
     /// Begins a guarded transaction on the connections of `pool`.
     ///

@@ -142,6 +142,8 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// Moves held rows back to the outbox, all or none: under their old numbers, or under new ones if they have none or
     /// if the old ones were handed out again. Fenced.
     ///
+    /// Skips each scheduled row that is gone, is no longer due, or is locked by another transaction.
+    ///
     /// # Errors
     ///
     /// Fenced; or a row was gone, and nothing was moved.
@@ -151,7 +153,8 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
         rows: &[HeldHead],
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Up to `limit` retrying and scheduled rows that are due, except those of some subjects.
+    /// Up to `limit` retrying and scheduled rows that are due, except those of some subjects, and except scheduled
+    /// rows that another transaction has locked.
     ///
     /// # Errors
     ///

@@ -29,6 +29,8 @@ pub struct OutboxRecord {
     pub payload: Bytes,
     /// How long the event is held back; `None` sends it at once.
     pub delay: Option<Duration>,
+    /// The name of its timer, already checked.
+    pub name: Option<String>,
 }
 
 impl OutboxRecord {
@@ -48,6 +50,7 @@ impl OutboxRecord {
             headers: String::new(),
             payload: payload.into(),
             delay: None,
+            name: None,
         }
     }
 }

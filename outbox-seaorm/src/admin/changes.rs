@@ -11,6 +11,7 @@ use crate::{
         clock::{duration_micros, time_micros},
         dialect::MESSAGE,
     },
+    outbox::{held, timer_names},
 };
 
 const CHANGE: &str = "change a held event";
@@ -57,7 +58,19 @@ pub(super) async fn change(
         store.service.sees("service")
     );
     values.push(id.into());
+    let timer = match change {
+        HeldChange::Delete(HeldReason::Scheduled) => held::row(store, id).await?,
+        _ => None,
+    };
     let done = store.execute(CHANGE, store.sql(&sql, values)).await?;
+    if let Some(timer) = timer
+        && let Some(name) = &timer.name
+    {
+        // A name that a crash leaves behind leads to no row, and its next use replaces it.
+        let key = timer_names::key(store.service.name(), &timer.target, name);
+        let delete = timer_names::delete(store, key, id);
+        store.execute(CHANGE, delete).await?;
+    }
     Ok(done.rows_affected() == 1)
 }
 

@@ -14,6 +14,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Query, Task, together},
+        error::failed,
         guard,
     },
     store::step,
@@ -106,6 +107,12 @@ impl<'a> SystemTransaction<'a> {
                 read_all(&self.session.tx()?.query_all_raw(statement).await?, read)
             })
             .await
+    }
+
+    /// For code that also runs in the transactions of the application. The caller limits the wait for its statements.
+    pub(crate) fn connection(&self) -> Result<&DatabaseTransaction, StoreError> {
+        let tx = self.session.tx();
+        tx.map_err(|error| failed(self.operation, &error))
     }
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {

@@ -179,6 +179,7 @@ pub(super) async fn return_to_outbox(
         values: columns.clone(),
         columns,
         order: "stream_seq",
+        scheduled: Vec::new(),
     };
     reinsert(store, RETURN, lease, &origin, &rows).await?;
     Ok(rows.len() as u64)

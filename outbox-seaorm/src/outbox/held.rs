@@ -21,7 +21,7 @@ const NEXT_DUE: &str = "read when the next held row is due";
 fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
-        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
+        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
          h.last_error, {} AS held_micros, {} AS changed_micros",
         MESSAGE.replace(", ", ", h."),
         dialect.micros("h.occurred_at"),

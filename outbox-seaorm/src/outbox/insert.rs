@@ -5,7 +5,7 @@ use outbox_core::{
     failpoint::Failpoint,
     store::OutboxRecord,
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, Statement};
 
 use crate::{
     SeaOrm,
@@ -14,6 +14,7 @@ use crate::{
         dialect::{Column, Items},
         error::{Code, code, failed, refused},
         packet::PacketLimit,
+        rows::Row,
         transaction::ENDED,
     },
 };
@@ -30,12 +31,8 @@ pub(crate) async fn insert(
     records: &[OutboxRecord],
 ) -> Result<(), StoreError> {
     let dialect = store.dialect();
-    if tx.get_database_backend() != dialect.backend() {
-        let message = "the transaction belongs to another kind of database than the store";
-        return Err(refused(StoreErrorKind::Other, INSERT, message));
-    }
+    check_backend(store, tx)?;
     let table = store.outbox(target, INSERT)?;
-    let held = &store.tables().held;
     for record in records {
         check(record)?;
     }
@@ -46,11 +43,68 @@ pub(crate) async fn insert(
     })
     .await?;
     write(store, tx, &scheduled, |rows| {
-        let mut columns = message(store, rows);
-        columns.extend(schedule(store, target, rows));
-        dialect.insert(held, &columns, rows.len())
+        insert_scheduled(store, target, rows, 1)
     })
-    .await
+    .await?;
+    Ok(())
+}
+
+/// Writes one of the `copies` of a delayed event, and returns the id of its row in the held table.
+pub(super) async fn insert_copy(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    target: &str,
+    record: &OutboxRecord,
+    copies: usize,
+) -> Result<i64, StoreError> {
+    let written = write(store, tx, &[record], |rows| {
+        insert_scheduled(store, target, rows, copies)
+    })
+    .await?;
+    if store.dialect().backend() != DbBackend::Postgres {
+        return Ok(written.map_or(0, |done| done.last_insert_id().cast_signed()));
+    }
+    // PostgreSQL does not report the id. Only a name needs it.
+    let Some(name) = &record.name else {
+        return Ok(0);
+    };
+    // `+ 0` and `|| ''` leave the planner only the index of message ids.
+    let sql = format!(
+        "SELECT MAX(id + 0) AS id FROM {} WHERE message_id = ? AND reason = 'scheduled' AND target || '' = ? AND timer_name = ? AND {}",
+        store.tables().held,
+        store.service.owns("service")
+    );
+    let values = vec![record.id.into(), target.into(), name.as_str().into()];
+    let found = tx.query_one_raw(store.sql(&sql, values)).await;
+    let id = found.and_then(|row| row.map_or(Ok(0), |row| Row(&row).get("id")));
+    id.map_err(|error| failed(INSERT, &error))
+}
+
+pub(super) fn check_backend(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<(), StoreError> {
+    if tx.get_database_backend() == store.dialect().backend() {
+        return Ok(());
+    }
+    let message = "the transaction belongs to another kind of database than the store";
+    Err(refused(StoreErrorKind::Other, INSERT, message))
+}
+
+fn insert_scheduled(
+    store: &SeaOrm,
+    target: &str,
+    rows: &[&OutboxRecord],
+    copies: usize,
+) -> Statement {
+    let (dialect, mut columns) = (store.dialect(), message(store, rows));
+    let names = rows.iter().map(|row| row.name.clone().unwrap_or_default());
+    let name = format!("NULLIF({}, '')", dialect.key("?"));
+    columns.extend(schedule(store, target, rows));
+    columns.push(Column::with(
+        "timer_name",
+        name,
+        Items::Texts(names.collect()),
+    ));
+    columns.push(Column::constant("copies", copies.to_string()));
+    dialect.insert(&store.tables().held, &columns, rows.len())
 }
 
 fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
@@ -101,7 +155,7 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
 
 /// `false` if the database has ended the transaction: MySQL at a deadlock, SQLite at a full disk. Each later statement would
 /// commit separately, and publish an event of a transaction that was rolled back.
-async fn is_open(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+pub(super) async fn is_open(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     match tx.get_database_backend() {
         // In a transaction, the first statement fails and the second one does not run.
         DbBackend::Sqlite => Ok(tx.execute_unprepared("BEGIN; ROLLBACK").await.is_err()),
@@ -130,17 +184,19 @@ async fn is_mariadb(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, Db
     Ok(*store.inner.is_mariadb.get_or_init(|| row.is_some()))
 }
 
-fn ended() -> StoreError {
+pub(super) fn ended() -> StoreError {
     refused(StoreErrorKind::TransactionLost, INSERT, ENDED)
 }
 
+/// Returns the result of the last statement.
 async fn write(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     mut rows: &[&OutboxRecord],
     statement: impl Fn(&[&OutboxRecord]) -> Statement,
-) -> Result<(), StoreError> {
+) -> Result<Option<ExecResult>, StoreError> {
     let most = most_bytes(store, tx, rows).await?;
+    let mut last = None;
     while !rows.is_empty() {
         let mut bytes = 0;
         let fit = rows.iter().take_while(|row| {
@@ -155,15 +211,15 @@ async fn write(
             return Err(ended());
         }
         let written = tx.execute_raw(statement).await;
-        written.map_err(|error| match code(&error) {
+        let written = written.map_err(|error| match code(&error) {
             // The statement finds out that there is no transaction.
             Some(Code::MySql(1690)) => ended(),
             _ => failed(INSERT, &error),
         })?;
         Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
-        rows = rest;
+        (rows, last) = (rest, Some(written));
     }
-    Ok(())
+    Ok(last)
 }
 
 /// How many bytes of rows one statement may carry. MySQL ends the connection, and with it the transaction,
@@ -199,7 +255,7 @@ const fn size(row: &OutboxRecord) -> usize {
 }
 
 /// What some database would cut or refuse in a way that tells nothing.
-fn check(record: &OutboxRecord) -> Result<(), StoreError> {
+pub(super) fn check(record: &OutboxRecord) -> Result<(), StoreError> {
     let refuse = |message: &str| Err(refused(StoreErrorKind::Other, INSERT, message));
     let key = record.key.as_deref().unwrap_or_default();
     let texts = [&record.event_type, &record.subject, key, &record.headers];

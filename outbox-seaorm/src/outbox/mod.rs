@@ -1,5 +1,6 @@
 //! The outbox: writing events, and the statements of the relay.
 
+mod claim;
 mod confirmed;
 pub(crate) mod held;
 mod hold;
@@ -11,6 +12,8 @@ mod read;
 mod reinsert;
 mod requeue;
 mod rows;
+pub(crate) mod timer_names;
+mod timers;
 mod transaction;
 
 use std::time::Duration;

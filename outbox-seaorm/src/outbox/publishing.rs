@@ -2,13 +2,14 @@
 
 use std::{convert::Infallible, error::Error, time::Duration};
 
+use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{OpenTx, OutboxRecord, Pool, Store},
+    store::{Cancellation, OpenTx, OutboxRecord, Pool, Store, TimerRef},
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
 
-use super::insert;
+use super::{insert, timers::Timers};
 use crate::{
     db::{
         error::{self, failed, is_outdated, refused},
@@ -60,6 +61,30 @@ impl Store for SeaOrm {
         let insert = insert::insert(self, tx, target, records);
         let done = self.inner.connections.bounded(Duration::ZERO, insert).await;
         done.unwrap_or_else(|| Err(overdue("write events")))
+    }
+
+    async fn set_timer(
+        &self,
+        tx: &DatabaseTransaction,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<(), StoreError> {
+        let timers = Timers::new(self, tx)?;
+        let set: BoxFuture<'_, _> = Box::pin(timers.set(targets, record, true));
+        let done = self.inner.connections.bounded(Duration::ZERO, set).await;
+        done.unwrap_or_else(|| Err(overdue("write events")))
+            .map(drop)
+    }
+
+    async fn cancel_timer(
+        &self,
+        tx: &DatabaseTransaction,
+        timer: &TimerRef,
+    ) -> Result<Cancellation, StoreError> {
+        let timers = Timers::new(self, tx)?;
+        let cancel: BoxFuture<'_, _> = Box::pin(timers.cancel(timer));
+        let done = self.inner.connections.bounded(Duration::ZERO, cancel).await;
+        done.unwrap_or_else(|| Err(overdue("cancel a delayed event")))
     }
 
     async fn begin(&self, pool: Pool) -> Result<DatabaseTransaction, StoreError> {

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use outbox_core::{error::StoreError, store::Lease};
 use sea_orm::Value;
 
-use super::low_watermark::last_number;
+use super::{claim::claim, low_watermark::last_number};
 use crate::{
     SeaOrm,
     db::{
@@ -23,6 +23,8 @@ pub(super) struct Origin<'a> {
     pub(super) values: String,
     /// The order of rows that get new numbers.
     pub(super) order: &'static str,
+    /// The rows that are scheduled events. They move only if they can be [claimed](claim).
+    pub(super) scheduled: Vec<i64>,
 }
 
 /// Moves rows, given by their ids and old numbers, all or none. They get their old numbers, or new ones if they have none
@@ -40,10 +42,15 @@ pub(super) async fn reinsert(
         columns,
         values,
         order,
+        scheduled,
     } = origin;
+    let index = store.dialect().by_primary_key();
     // After a table was emptied together with its sequence, writers would get the old numbers, too.
     let last = last_number(store, table, operation).await?;
     let mut tx = SystemTransaction::fenced(store, operation, lease).await?;
+    let claimed = claim(&tx, &lease.target, scheduled).await?;
+    let mut rows = rows.to_vec();
+    rows.retain(|row| claimed.contains(&row.0) || !scheduled.contains(&row.0));
     for chunk in rows.chunks(512) {
         let mut taken = taken(store, &tx, table, chunk).await?;
         let mut keeps = |row: &&(i64, Option<i64>)| {
@@ -59,7 +66,7 @@ pub(super) async fn reinsert(
         if !numbered.is_empty() {
             let (list, ids) = ids(&numbered);
             let sql = format!(
-                "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from} WHERE id IN ({list}) ORDER BY seq",
+                "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY seq",
                 store.dialect().with_number(),
             );
             copied += tx.execute(store.sql(&sql, ids)).await?;
@@ -67,12 +74,12 @@ pub(super) async fn reinsert(
         if !others.is_empty() {
             let (list, ids) = ids(&others);
             let sql = format!(
-                "INSERT INTO {table} ({columns}) SELECT {values} FROM {from} WHERE id IN ({list}) ORDER BY {order}"
+                "INSERT INTO {table} ({columns}) SELECT {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY {order}"
             );
             copied += tx.execute(store.sql(&sql, ids)).await?;
         }
         let (list, ids) = ids(&chunk.iter().collect::<Vec<_>>());
-        let sql = format!("DELETE FROM {from} WHERE id IN ({list})");
+        let sql = store.dialect().delete_by_ids(from, &list, "target <> ''");
         let deleted = tx.execute(store.sql(&sql, ids)).await?;
         tx = tx.all_moved(chunk.len() as u64, copied, deleted).await?;
     }

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{HeldFrom, HeldHead, Lease},
+    store::{HeldFrom, HeldHead, HeldReason, Lease, SCHEDULE_PREFIX},
 };
 use sea_orm::{DbErr, Value};
 
@@ -15,6 +15,7 @@ use crate::{
     db::{
         dialect::{Items, MESSAGE, binds, padded},
         rows::Row,
+        system_transaction::SystemTransaction,
     },
 };
 
@@ -68,19 +69,35 @@ pub(super) async fn due(
         list if list.is_empty() => String::new(),
         list => format!("AND subject NOT IN ({list})"),
     };
-    let mut values = Vec::new();
-    let parts = TIMED.map(|reason| {
-        values.push(target.into());
-        values.extend(padded(&except).cloned());
-        values.push(i64::from(limit).into());
+    let select = |reason: &str| {
         format!(
-            "SELECT * FROM (SELECT {columns} FROM {held} WHERE target = ? AND reason = '{reason}' AND due_at <= {} \
-             {others} ORDER BY due_at LIMIT ?) AS {reason}",
+            "SELECT {columns} FROM {held} WHERE target = ? AND reason = '{reason}' AND due_at <= {} \
+             {others} ORDER BY due_at LIMIT ?",
             store.statement_time()
         )
-    });
-    let sql = parts.join(" UNION ALL ");
-    store.fetch(DUE, store.sql(&sql, values), head).await
+    };
+    let mut values: Vec<Value> = vec![target.into()];
+    values.extend(padded(&except).cloned());
+    values.push(i64::from(limit).into());
+    let parts = TIMED.map(|reason| format!("SELECT * FROM ({}) AS {reason}", select(reason)));
+    let both = TIMED.iter().flat_map(|_| values.clone()).collect();
+    let statement = store.sql(&parts.join(" UNION ALL "), both);
+    let mut heads = store.fetch(DUE, statement, head).await?;
+    let lock = store.dialect().skip_locked();
+    if lock.is_empty() || !heads.iter().any(is_scheduled) {
+        return Ok(heads);
+    }
+    // Rows that an open transaction cancels would be found again and again, and would hide the later ones.
+    let tx = SystemTransaction::begin_volatile(store, DUE).await?;
+    let unlocked = store.sql(&(select("scheduled") + lock), values);
+    heads.retain(|head| !is_scheduled(head));
+    heads.extend(tx.fetch(unlocked, head).await?);
+    tx.rollback().await;
+    Ok(heads)
+}
+
+fn is_scheduled(head: &HeldHead) -> bool {
+    head.reason == HeldReason::Scheduled
 }
 
 pub(super) async fn from(
@@ -140,14 +157,19 @@ pub(super) async fn requeue(
     lease: &Lease,
     rows: &[HeldHead],
 ) -> Result<(), StoreError> {
+    let scheduled = rows.iter().filter(|row| is_scheduled(row));
+    let prefix = SCHEDULE_PREFIX.len();
     let origin = Origin {
         table: &store.tables().held,
         columns: format!("{MESSAGE}, occurred_at, attempts, first_error, service"),
-        // A scheduled row counts as written when it was due: before that it was not late.
+        // A scheduled row counts as written when it was due: before that it was not late. A recurring event keeps the
+        // time of its period, even if an operator has rescheduled it.
         values: format!(
-            "{MESSAGE}, CASE WHEN reason = 'scheduled' THEN due_at ELSE occurred_at END, attempts, first_error, service"
+            "{MESSAGE}, CASE WHEN reason <> 'scheduled' OR SUBSTR(timer_name, 1, {prefix}) = '{SCHEDULE_PREFIX}' THEN occurred_at ELSE due_at END, \
+             attempts, first_error, service"
         ),
         order: "due_at, id",
+        scheduled: scheduled.map(|row| row.id).collect(),
     };
     let rows: Vec<_> = rows.iter().map(|row| (row.id, row.seq)).collect();
     reinsert(store, REQUEUE, lease, &origin, &rows).await

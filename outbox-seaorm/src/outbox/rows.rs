@@ -42,6 +42,7 @@ pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
         id: row.get("id")?,
         target: row.get("target")?,
         reason: reason(row)?,
+        name: row.get("timer_name")?,
         due_in: row.get("due_in")?,
         first_error: row.get("first_error")?,
         last_error: row.get("last_error")?,

@@ -137,7 +137,8 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     });
     let others = [
         // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
-        // the event returns under this number, and later events of its key wait for it.
+        // the event returns under this number, and later events of its key wait for it. A scheduled event has one row per target,
+        // and `copies` is their number.
         Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
@@ -150,11 +151,28 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     last_error TEXT,
     held_at {time} NOT NULL,
     changed_at {time} NOT NULL,
+    timer_name {key},
+    copies {count} NOT NULL DEFAULT 1,
     {event}"
         ))
         .index("due", "target, reason, due_at")
         .index("key", "target, blocks_key, ordering_key, seq")
-        .partial_index("dead", "target, service, reason, id", "reason = 'dead'"),
+        .partial_index("dead", "target, service, reason, id", "reason = 'dead'")
+        .partial_index("message", "message_id", "reason = 'scheduled'"),
+        // `id` is a hash of the service, the target and the name of a scheduled event.
+        Definition::new(&tables.timer, types.keyed_table, format!(
+   "id {id} NOT NULL PRIMARY KEY,
+    held_id {number} NOT NULL"
+        )),
+        // `definition` is a hash of the expression, the time zone and the event. `period_at` is the time of the latest timer.
+        Definition::new(&tables.schedule, types.keyed_table, format!(
+   "service {name} NOT NULL,
+    name {name} NOT NULL,
+    definition {id} NOT NULL,
+    period_at {time} NOT NULL,
+    state {state} NOT NULL"
+        ))
+        .constraint("PRIMARY KEY (service, name)"),
         // The lowest sequences of a stream are its oldest.
         Definition::new(&tables.confirmed, types.table, format!(
    "id {serial},

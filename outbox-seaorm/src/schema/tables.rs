@@ -79,6 +79,8 @@ pub(crate) struct Names {
 pub(crate) struct Tables {
     pub(crate) schema: Option<String>,
     pub(crate) held: Table,
+    pub(crate) timer: Table,
+    pub(crate) schedule: Table,
     pub(crate) lease: Table,
     pub(crate) inbox: Table,
     pub(crate) attempt: Table,
@@ -137,6 +139,8 @@ impl Tables {
         let tables = Self {
             schema: names.schema.clone(),
             held: table("outbox_held")?,
+            timer: table("outbox_timer")?,
+            schedule: table("outbox_schedule")?,
             lease: table("outbox_lease")?,
             inbox: table("outbox_inbox")?,
             attempt: table("outbox_attempt")?,
@@ -181,6 +185,8 @@ impl Tables {
         let others = [
             (&self.held, "target"),
             (&self.lease, "name"),
+            (&self.timer, "held_id"),
+            (&self.schedule, "name"),
             (&self.inbox, "consumer"),
             (&self.attempt, "consumer"),
             (&self.version, "consumer"),

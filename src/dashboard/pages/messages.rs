@@ -189,7 +189,10 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
             }
             (MessageState::Blocked, Some(first)) => { i.mark.late {} " the earlier message " (links::message(urls, &first.id)) }
             (MessageState::Blocked, None) => { i.mark.late {} " its stream, or " a href=(urls.to("/processes")) { "the relay" } }
-            (MessageState::Scheduled, _) => { @if let Some(at) = message.next_attempt_at { (due(at)) } }
+            (MessageState::Scheduled, _) => {
+                @if let Some(at) = message.next_attempt_at { (due(at)) }
+                @if let Some(name) = &message.name { br; small.soft { code { (name) } } }
+            }
         }
     }
 }

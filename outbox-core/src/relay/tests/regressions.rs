@@ -24,9 +24,9 @@ use crate::{
     error::{StoreError, StoreErrorKind},
     policy::Backoff,
     store::{
-        ConfirmedStore, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease, LeaseStore,
-        OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, UnitOfWork,
-        WatermarkProbe,
+        Cancellation, ConfirmedStore, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease,
+        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef,
+        UnitOfWork, WatermarkProbe,
     },
 };
 use bytes::Bytes;
@@ -55,6 +55,7 @@ fn held(id: i64, r: OutboxRow, reason: HeldReason) -> HeldRow {
         target: String::new(),
         blocks_key: true,
         reason,
+        name: None,
         attempts: 0,
         due_in: Duration::ZERO,
         first_error: None,
@@ -163,6 +164,12 @@ impl Store for Fake {
     }
     async fn insert(&self, _: &(), _: &str, _: &[OutboxRecord]) -> Result<(), StoreError> {
         Ok(())
+    }
+    async fn set_timer(&self, _: &(), _: &[&str], _: &OutboxRecord) -> Result<(), StoreError> {
+        Ok(())
+    }
+    async fn cancel_timer(&self, _: &(), _: &TimerRef) -> Result<Cancellation, StoreError> {
+        Ok(Cancellation::TooLate)
     }
     async fn begin(&self, _: Pool) -> Result<(), StoreError> {
         Ok(())

@@ -65,6 +65,25 @@ pub(crate) trait Dialect: Sync {
         " FOR UPDATE"
     }
 
+    /// The same, but skips the rows that another transaction has locked.
+    fn skip_locked(&self) -> &'static str {
+        " FOR UPDATE SKIP LOCKED"
+    }
+
+    /// Inserts a row of `id` and `column`, or locks the existing row of this id without changing it.
+    fn insert_or_lock(&self, table: &Table, column: &str, values: &str) -> String {
+        format!(
+            "INSERT INTO {table} AS t (id, {column}) VALUES ({values}) ON CONFLICT (id) DO UPDATE SET {column} = t.{column}"
+        )
+    }
+
+    /// Deletes the rows whose `id` is in `list`, by the primary key. A scan would wait for other rows that are locked.
+    ///
+    /// `always` is a true condition on another column. Without one, MySQL scans a small table even if the index is forced.
+    fn delete_by_ids(&self, table: &Table, list: &str, _always: &str) -> String {
+        format!("DELETE FROM {table} WHERE id IN ({list})")
+    }
+
     /// A new id that no other database has.
     fn random_id(&self) -> &'static str;
 

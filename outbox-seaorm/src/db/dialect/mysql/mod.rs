@@ -87,6 +87,18 @@ impl Dialect for MySql {
         " FROM DUAL"
     }
 
+    fn insert_or_lock(&self, table: &Table, column: &str, values: &str) -> String {
+        format!(
+            "INSERT INTO {table} (id, {column}) VALUES ({values}) ON DUPLICATE KEY UPDATE {column} = {column}"
+        )
+    }
+
+    fn delete_by_ids(&self, table: &Table, list: &str, always: &str) -> String {
+        format!(
+            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE id IN ({list}) AND {always}"
+        )
+    }
+
     fn random_id(&self) -> &'static str {
         "UNHEX(REPLACE(UUID(), '-', ''))"
     }

@@ -70,6 +70,10 @@ impl Dialect for Sqlite {
         ""
     }
 
+    fn skip_locked(&self) -> &'static str {
+        ""
+    }
+
     fn random_id(&self) -> &'static str {
         "randomblob(16)"
     }

@@ -1,0 +1,58 @@
+//! Timers: delayed events, which a transaction can cancel or replace.
+
+use uuid::Uuid;
+
+/// The names of the timers of schedules begin with this text. Other names must not.
+pub const SCHEDULE_PREFIX: &str = "schedule:";
+
+/// Which delayed event to cancel. Converts from a name (`&str`, `String`) and from a message id (`Uuid`).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
+pub enum TimerRef {
+    /// The event that was published with this [name](crate::PublishOptions::name).
+    Name(String),
+    /// The event with this id, which `publish_with` has returned.
+    Id(Uuid),
+}
+
+impl From<&str> for TimerRef {
+    fn from(name: &str) -> Self {
+        Self::Name(name.to_owned())
+    }
+}
+
+impl From<&String> for TimerRef {
+    fn from(name: &String) -> Self {
+        Self::Name(name.clone())
+    }
+}
+
+impl From<String> for TimerRef {
+    fn from(name: String) -> Self {
+        Self::Name(name)
+    }
+}
+
+impl From<Uuid> for TimerRef {
+    fn from(id: Uuid) -> Self {
+        Self::Id(id)
+    }
+}
+
+/// The result of [`Bus::cancel`](crate::Bus::cancel).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "there is no third result")]
+pub enum Cancellation {
+    /// The event is never published if the transaction commits.
+    Cancelled,
+    /// No such event waits. A relay has taken it and publishes it, or it was cancelled or replaced before, or it never existed.
+    TooLate,
+}
+
+impl Cancellation {
+    /// Whether the event was cancelled in time.
+    #[must_use]
+    pub const fn is_cancelled(self) -> bool {
+        matches!(self, Self::Cancelled)
+    }
+}
