@@ -9,7 +9,8 @@ use outbox_core::broker::{
     Subscription,
 };
 use outbox_nats::JetStreamSubscription;
-use outbox_tests::{Direction, NatsConfig, NatsServer, Proxy, eventually};
+use outbox_tests::{Direction, Log, NatsConfig, NatsServer, Proxy, eventually};
+use tracing_subscriber::filter::LevelFilter;
 
 use super::{
     RECOVERY, SOON, publish, publish_at_last, publisher, pull as pull_one, shop, spec, text,
@@ -304,10 +305,20 @@ async fn an_idle_subscription_stays_exact() {
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
+    let publisher = publisher(&broker).await;
+    // No status ends a request that was served in full. It must not count as open when the others expire.
+    for _ in 0..20 {
+        let publishing = publish(&publisher, "shop.a", "before");
+        let (pulled, ()) = tokio::join!(subscription.pull(8), publishing);
+        for delivered in pulled.expect("a delivery") {
+            delivered.handle.ack().await.expect("acknowledged");
+        }
+    }
+    let (log, _guard) = Log::of_this_thread(LevelFilter::WARN);
     // Beyond the life of two requests, which is 8 s.
     let waited = tokio::time::timeout(Duration::from_secs(18), subscription.pull(8)).await;
     assert!(waited.is_err(), "{waited:?}");
-    let publisher = publisher(&broker).await;
+    assert_eq!(log.lines().concat(), "");
     for number in 0..20 {
         publish(&publisher, "shop.a", &number.to_string()).await;
     }

@@ -48,11 +48,7 @@ impl Status {
 }
 
 fn pending(headers: &HeaderMap) -> Option<usize> {
-    headers
-        .get("Nats-ConsumerBacklog-Messages")?
-        .as_str()
-        .parse()
-        .ok()
+    headers.get("Nats-Pending-Messages")?.as_str().parse().ok()
 }
 
 #[cfg(test)]
@@ -65,7 +61,7 @@ mod tests {
     fn status(code: u16, description: &str, pending: Option<&str>) -> Option<Status> {
         let mut headers = HeaderMap::new();
         if let Some(pending) = pending {
-            headers.insert("Nats-ConsumerBacklog-Messages", pending);
+            headers.insert("Nats-Pending-Messages", pending);
         }
         Status::of(&Message {
             subject: "inbox.1".into(),
