@@ -55,6 +55,14 @@ pub mod broker {
     pub use outbox_seaorm::DatabaseBroker;
 }
 
+/// The formats of payloads: JSON, Protobuf, and your own.
+pub mod codec {
+    #[cfg(feature = "prost")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "prost")))]
+    pub use outbox_core::codec::Prost;
+    pub use outbox_core::codec::{Codec, CodecError, Json};
+}
+
 /// The errors of publishing, handling and running.
 pub mod error {
     pub use outbox_core::{
@@ -101,6 +109,8 @@ pub mod store {
 
 #[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]
 mod causes;
+#[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]
+mod hex;
 
 #[cfg(feature = "commands")]
 #[cfg_attr(docsrs, doc(cfg(feature = "commands")))]
@@ -157,6 +167,7 @@ pub struct Readme;
     feature = "contracts",
     feature = "dashboard",
     feature = "nats",
+    feature = "prost",
     feature = "testing"
 ))]
 #[doc = include_str!("../docs/guide/publish.md")]

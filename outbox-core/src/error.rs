@@ -32,6 +32,8 @@ pub struct DecodeError {
 pub enum DecodeErrorKind {
     /// The bytes are not a payload of this event and version.
     Payload,
+    /// The message has another content type than the event's codec.
+    ContentType,
     /// The version is older than any that this build knows.
     UnknownVersion,
     /// The version is newer than this build knows.
@@ -109,6 +111,26 @@ impl DecodeError {
                 "the payload of {what} is {category}{mismatch} (line {}, column {})",
                 error.line(),
                 error.column()
+            ),
+        }
+    }
+
+    /// A codec other than JSON has refused the payload.
+    pub(crate) fn unreadable(event: &str, version: u16, reason: &str) -> Self {
+        Self {
+            kind: DecodeErrorKind::Payload,
+            message: format!(
+                "the payload of event `{event}` version {version} cannot be read: {reason}"
+            ),
+        }
+    }
+
+    pub(crate) fn content_type(event: &str, version: u16, found: &str, expected: &str) -> Self {
+        Self {
+            kind: DecodeErrorKind::ContentType,
+            message: format!(
+                "the message has the content type `{found}`, but this build reads event `{event}` version {version} as \
+                 `{expected}`; use the same codec in the publisher, or give each format its own version and add `upcast_from`"
             ),
         }
     }

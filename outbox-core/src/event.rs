@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
-use serde::{Serialize, de::DeserializeOwned};
-
-use crate::error::DecodeError;
+use crate::{
+    codec::Codec,
+    error::{DecodeError, PublishError},
+};
 
 /// An event that other services can handle.
 ///
@@ -31,19 +32,41 @@ use crate::error::DecodeError;
     label = "this type cannot be published or handled",
     note = "add `#[derive(Serialize, Deserialize, IntegrationEvent)]` and `#[event(subject = \"..\")]` to `{Self}`"
 )]
-pub trait IntegrationEvent: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The name of the event on the wire (the CloudEvents `type`). Defaults to the subject.
+pub trait IntegrationEvent: Sized + Send + Sync + 'static {
+    /// The format of the payload. The derive's default is [`Json`](crate::codec::Json).
+    type Codec: Codec<Self>;
+
+    /// The name of the event on the wire (the CloudEvents `type`). Defaults to the subject, without its fields.
     const TYPE: &'static str;
     /// The version of the payload's shape, from 1.
     const VERSION: u16;
-    /// The NATS subject that the event is published on.
+    /// The NATS subject that the event is published on. For a subject with fields, the filter that matches all of them:
+    /// `shop.*.orders.placed`.
     const SUBJECT: &'static str;
+    /// The subject with the names of its fields, for contracts: `shop.{tenant}.orders.placed`.
+    const SUBJECT_TEMPLATE: &'static str = Self::SUBJECT;
+
+    /// The subject of this event, with the values of its fields: `shop.acme.orders.placed`.
+    ///
+    /// # Errors
+    ///
+    /// A value cannot be a token of a subject. The error names the field.
+    fn subject(&self) -> Result<Cow<'_, str>, PublishError> {
+        Ok(Cow::Borrowed(Self::SUBJECT))
+    }
 
     /// The ordering key. Events with the same key are published in the order in which they were written.
     ///
     /// An event without a key has no order.
     fn key(&self) -> Option<Cow<'_, str>> {
         None
+    }
+
+    /// The media type of a payload of this `version`. An older version can have another codec.
+    #[must_use]
+    fn content_type(version: u16) -> &'static str {
+        let _ = version;
+        <Self::Codec as Codec<Self>>::CONTENT_TYPE
     }
 
     /// Reads a payload that was written as an older `version` of this event.

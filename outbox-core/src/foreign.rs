@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use crate::{
     broker::{ORDERING_KEY, StreamPosition, WireMessage},
-    wire::{self, CONTENT_TYPE, SPEC_VERSION, essence, header},
+    media_type::essence,
+    wire::{self, CONTENT_TYPE, SPEC_VERSION, header},
 };
 
 /// The attributes that each CloudEvent has.

@@ -156,6 +156,12 @@ pub(crate) fn parse_lines(lines: &str) -> impl Iterator<Item = Result<(&str, &st
         .map(|(number, line)| line.split_once(": ").ok_or(number + 1))
 }
 
+/// The first value of `name` in the column form.
+pub(crate) fn find_line<'a>(lines: &'a str, name: &str) -> Option<&'a str> {
+    let mut lines = lines.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,11 +7,13 @@ extern crate self as outbox_core;
 
 pub mod admin;
 pub mod broker;
+pub mod codec;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 pub mod error;
 pub mod foreign;
+pub mod media_type;
 pub mod middleware;
 pub mod store;
 pub mod subject;
@@ -75,16 +77,17 @@ pub mod __private {
         option::Option::{self, None, Some},
         primitive::{bool, str, u8, u16},
         result::Result::{self, Err, Ok},
+        string::ToString,
         task::{Context as TaskContext, Poll},
         vec::Vec,
     };
 
-    pub use serde::{Serialize, de::DeserializeOwned};
     pub use tower::Service;
 
     pub use crate::{
+        codec::{Codec, Json},
         envelope::Envelope,
-        error::DecodeError,
+        error::{DecodeError, PublishError},
         event::{IntegrationEvent, OrderingKey},
         handler::{
             AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
@@ -96,7 +99,7 @@ pub mod __private {
         },
     };
 
-    pub use crate::wire::decode_payload as decode;
+    pub use crate::{subject::with_fields, wire::decode_payload as decode};
 
     /// For `handlers!`.
     pub fn consumer() -> crate::Consumer {

@@ -41,6 +41,52 @@ pub fn validate(subject: &str) -> Result<(), PublishError> {
     Ok(())
 }
 
+/// The longest value of a field in a subject, in bytes.
+const MAX_FIELD: usize = 255;
+
+/// Replaces each `*` of `filter` with the value of a field. The derive calls it with the names and the values.
+///
+/// # Errors
+///
+/// [`PublishErrorKind::Subject`]: a value cannot be a token. The error names the field, and not the value.
+#[doc(hidden)]
+pub fn with_fields(filter: &str, fields: &[(&str, String)]) -> Result<String, PublishError> {
+    let mut length = filter.len().saturating_sub(fields.len());
+    for (name, value) in fields {
+        length += value.len();
+        let why = if value.is_empty() {
+            "is empty"
+        } else if value.contains('.') {
+            "has a dot"
+        } else if value.contains(['*', '>']) {
+            "has a wildcard (`*` or `>`)"
+        } else if value.contains(char::is_whitespace) {
+            "has a blank"
+        } else if !value.bytes().all(|byte| byte.is_ascii_graphic()) {
+            "has a character outside printable ASCII"
+        } else if value.len() > MAX_FIELD {
+            "is longer than 255 bytes"
+        } else if length > MAX_LEN {
+            "makes the subject longer than 1024 bytes"
+        } else {
+            continue;
+        };
+        return Err(PublishError::new(
+            PublishErrorKind::Subject,
+            format!(
+                "the value of field `{name}` cannot be a token of subject `{filter}`: it {why}; check or encode the value \
+                 before you publish"
+            ),
+        ));
+    }
+    let mut values = fields.iter().map(|(_, value)| value.as_str());
+    let tokens = filter.split('.').map(|token| match token {
+        "*" => values.next().unwrap_or(token),
+        _ => token,
+    });
+    Ok(tokens.collect::<Vec<_>>().join("."))
+}
+
 /// Whether `subject` is matched by `filter`, which may hold the wildcards `*` (one token) and a
 /// trailing `>` (one token or more).
 #[must_use]

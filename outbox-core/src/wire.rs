@@ -29,25 +29,47 @@ use uuid::Uuid;
 
 use crate::{
     broker::{ORDERING_KEY, WireMessage},
+    codec::{Codec, Reason},
     envelope::{Envelope, TraceContext},
     error::DecodeError,
     event::IntegrationEvent,
     headers::{self, Headers},
-    store::OutboxRow,
+    media_type::{self, JSON, essence},
+    store::{OutboxRow, SUBJECT_FILTER},
 };
-
-pub(crate) const JSON: &str = "application/json";
 
 pub(crate) const SPEC_VERSION: &str = "ce-specversion";
 pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// The only header of a message whose own headers a broker could not read. Its value has them in base64.
 pub const RAW_HEADERS: &str = "outbox-raw-headers";
 
+pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
 pub(crate) const CAUSATION_ID: &str = "ce-causationid";
 pub(crate) const TRACEPARENT: &str = "ce-traceparent";
 pub(crate) const TRACESTATE: &str = "ce-tracestate";
 pub(crate) const SOURCE: &str = "ce-source";
+
+/// Reads the payload of a message as the event `E`, if the message has the content type of its codec.
+///
+/// # Errors
+///
+/// [`DecodeErrorKind::ContentType`](crate::error::DecodeErrorKind::ContentType), or as [`decode_payload`].
+pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E, DecodeError> {
+    let (version, found) = (message.version, &message.content_type);
+    let expected = E::content_type(version);
+    // A newer version can have another codec. Its message waits for the newer build.
+    if version <= E::VERSION && !found.is_empty() && !media_type::is_same(found, expected) {
+        let found: String = media_type::format(found).chars().take(80).collect();
+        return Err(DecodeError::content_type(
+            E::TYPE,
+            version,
+            &found,
+            expected,
+        ));
+    }
+    decode_payload(version, &message.payload)
+}
 
 /// Reads `payload` as version `version` of the event `E`, upcasting where it is older.
 ///
@@ -57,8 +79,10 @@ pub(crate) const SOURCE: &str = "ce-source";
 /// above [`IntegrationEvent::VERSION`] has the kind `NewerVersion`.
 pub fn decode_payload<E: IntegrationEvent>(version: u16, payload: &[u8]) -> Result<E, DecodeError> {
     match version.cmp(&E::VERSION) {
-        Ordering::Equal => serde_json::from_slice(payload)
-            .map_err(|error| DecodeError::payload(E::TYPE, version, &error)),
+        Ordering::Equal => E::Codec::decode(payload).map_err(|error| match error.0 {
+            Reason::Json(error) => DecodeError::payload(E::TYPE, version, &error),
+            Reason::Text(reason) => DecodeError::unreadable(E::TYPE, version, &reason),
+        }),
         Ordering::Less => E::upcast(version, payload),
         Ordering::Greater => Err(DecodeError::newer_version(E::TYPE, version, E::VERSION)),
     }
@@ -90,7 +114,9 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         .and_then(|time| time.format(&Rfc3339).ok())
         .ok_or_else(|| DecodeError::headers("the row's time is out of range"))?;
     out.append("ce-time", time);
-    out.append("ce-datacontenttype", JSON);
+    if headers::find_line(&row.headers, DATA_CONTENT_TYPE).is_none() {
+        out.append(DATA_CONTENT_TYPE, JSON);
+    }
     if row.version != 1 {
         out.append("ce-eventversion", row.version.to_string());
     }
@@ -116,7 +142,9 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
             ));
         }
         has_source |= name == SOURCE;
-        out.append(name.to_owned(), value.to_owned());
+        if name != SUBJECT_FILTER {
+            out.append(name.to_owned(), value.to_owned());
+        }
     }
     if !has_source {
         out.append(SOURCE, encode(default_source).into_owned());
@@ -199,7 +227,7 @@ pub fn incoming(
         correlation_id: attribute(message, CORRELATION_ID)?.unwrap_or_else(|| id.to_string()),
         causation_id: attribute(message, CAUSATION_ID)?,
         trace: trace(message)?,
-        content_type: attribute(message, "ce-datacontenttype")?
+        content_type: attribute(message, DATA_CONTENT_TYPE)?
             .unwrap_or_else(|| header(message, CONTENT_TYPE).unwrap_or(JSON).to_owned()),
         headers: own_headers(message),
         source,
@@ -266,12 +294,6 @@ pub(crate) fn header<'a>(message: &'a WireMessage, name: &str) -> Option<&'a str
     let mut headers = message.headers.iter();
     let found = headers.find(|(other, _)| other.eq_ignore_ascii_case(name));
     found.map(|(_, value)| value)
-}
-
-/// A media type without its parameters, in lower case.
-pub(crate) fn essence(media_type: &str) -> String {
-    let (essence, _) = media_type.split_once(';').unwrap_or((media_type, ""));
-    essence.trim().to_ascii_lowercase()
 }
 
 /// Our id of a CloudEvent: its own if that is a UUID, otherwise UUIDv5 of source and id, since only

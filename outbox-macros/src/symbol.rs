@@ -11,11 +11,12 @@ pub(crate) const SUBJECT: &str = "subject";
 pub(crate) const TYPE: &str = "type";
 pub(crate) const VERSION: &str = "version";
 pub(crate) const KEY: &str = "key";
+pub(crate) const CODEC: &str = "codec";
 pub(crate) const UPCAST_FROM: &str = "upcast_from";
 pub(crate) const CRATE: &str = "crate";
 
 /// All options of `#[event(..)]`.
-pub(crate) const EVENT_OPTIONS: &[&str] = &[SUBJECT, TYPE, VERSION, KEY, UPCAST_FROM, CRATE];
+pub(crate) const EVENT_OPTIONS: &[&str] = &[SUBJECT, TYPE, VERSION, KEY, CODEC, UPCAST_FROM, CRATE];
 
 /// The attribute of a handler.
 pub(crate) const HANDLER: &str = "handler";

@@ -82,6 +82,13 @@ pub(crate) async fn run(
     })?;
     object["headers"] = json!(content.headers.iter().collect::<Vec<_>>());
     object["payload"] = json!(String::from_utf8_lossy(&content.payload));
+    let digits = content
+        .text()
+        .is_none()
+        .then(|| crate::hex::encode(&content.payload));
+    if let Some(digits) = &digits {
+        object["payload_hex"] = json!(digits);
+    }
     out.json(&object);
     out.fields(
         content
@@ -90,7 +97,15 @@ pub(crate) async fn run(
             .map(|(name, value)| (name, plain(value))),
     );
     out.line("");
-    out.payload(&content.payload);
+    match digits {
+        Some(digits) => {
+            note(dim(
+                "the payload is binary; these are its bytes as hexadecimal digits",
+            ));
+            out.line(digits.as_str());
+        }
+        None => out.payload(&content.payload),
+    }
     Ok(())
 }
 

@@ -1,12 +1,16 @@
 //! Whether a consumer can read what a service publishes.
 
+use outbox_core::{media_type, subject};
 use serde_json::{Map, Value, json};
+
+use super::address;
 
 /// The parts of a message that are compared.
 struct Message<'a> {
     name: &'a str,
     address: &'a str,
     version: u64,
+    content_type: &'a str,
     payload: &'a Value,
 }
 
@@ -19,7 +23,9 @@ pub fn misfits(publisher: &Value, consumer: &Value) -> Vec<String> {
     for wanted in messages(consumer, "receive") {
         let name = wanted.name;
         for sent in published.iter().filter(|sent| sent.name == name) {
-            if sent.address != wanted.address {
+            let filter = |message: &Message<'_>| address::fill(message.address, "*");
+            // A consumer can read the events of only one tenant.
+            if !subject::overlaps(&filter(sent), &filter(&wanted)) {
                 misfits.push(format!(
                     "`{name}` is published to `{}`, and the consumer reads `{}`",
                     sent.address, wanted.address
@@ -32,7 +38,15 @@ pub fn misfits(publisher: &Value, consumer: &Value) -> Vec<String> {
                 ));
             }
             // The consumer converts older versions itself.
-            if sent.version == wanted.version {
+            if sent.version != wanted.version {
+                continue;
+            }
+            if !media_type::is_same(sent.content_type, wanted.content_type) {
+                misfits.push(format!(
+                    "`{name}` is published as `{}`, and the consumer reads `{}`",
+                    sent.content_type, wanted.content_type
+                ));
+            } else if *sent.payload != json!({}) {
                 compare(
                     &format!("`{name}`"),
                     sent.payload,
@@ -61,6 +75,7 @@ fn messages<'a>(document: &'a Value, action: &str) -> Vec<Message<'a>> {
                 name: message["name"].as_str().unwrap_or_default(),
                 address: channel["address"].as_str().unwrap_or_default(),
                 version: message["x-event-version"].as_u64().unwrap_or(1),
+                content_type: message["contentType"].as_str().unwrap_or(media_type::JSON),
                 payload: &message["payload"],
             });
         }

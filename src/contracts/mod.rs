@@ -1,6 +1,7 @@
 //! The contract of a service: which events it publishes and handles, as an [AsyncAPI](https://www.asyncapi.com) 3 document.
 //!
-//! Derive [`schemars::JsonSchema`](https://docs.rs/schemars) for the events.
+//! Derive [`schemars::JsonSchema`](https://docs.rs/schemars) for the events. An event whose codec is not JSON is described by its content
+//! type, without a schema. The fields of a subject are the parameters of its channel.
 //!
 //! ```
 //! use outbox::{IntegrationEvent, contracts::Contract};
@@ -18,10 +19,12 @@
 //! assert!(outbox::contracts::misfits(&shop, &mails).is_empty());
 //! ```
 
+pub(crate) mod address;
 mod compare;
 
 use std::collections::BTreeMap;
 
+use outbox_core::media_type;
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
@@ -57,25 +60,37 @@ impl Contract {
 
     /// The service publishes this event.
     pub fn publishes<E: IntegrationEvent + JsonSchema>(self) -> Self {
-        self.with::<E>("send", "publish", SchemaSettings::draft07().for_serialize())
+        let payload = schema::<E>(SchemaSettings::draft07().for_serialize());
+        self.with::<E>("send", "publish", &payload)
     }
 
     /// A consumer of the service handles this event.
     pub fn handles<E: IntegrationEvent + JsonSchema>(self, consumer: &str) -> Self {
-        self.with::<E>("receive", consumer, SchemaSettings::draft07())
+        self.with::<E>("receive", consumer, &schema::<E>(SchemaSettings::draft07()))
     }
 
-    fn with<E: IntegrationEvent + JsonSchema>(
+    /// The service publishes this event, which has no `JsonSchema`, such as one in Protobuf. [`misfits`] compares its subject,
+    /// version and content type, but not its fields.
+    pub fn publishes_without_schema<E: IntegrationEvent>(self) -> Self {
+        self.with::<E>("send", "publish", &json!({}))
+    }
+
+    /// The same for an event that a consumer of the service handles.
+    pub fn handles_without_schema<E: IntegrationEvent>(self, consumer: &str) -> Self {
+        self.with::<E>("receive", consumer, &json!({}))
+    }
+
+    fn with<E: IntegrationEvent>(
         mut self,
         action: &'static str,
         by: &str,
-        settings: SchemaSettings,
+        payload: &Value,
     ) -> Self {
         let name = format!("{}.{}", identifier(by), identifier(E::TYPE));
         let operation = Operation {
             action,
-            subject: E::SUBJECT,
-            message: message::<E>(settings),
+            subject: E::SUBJECT_TEMPLATE,
+            message: message::<E>(payload),
         };
         self.operations.insert(name, operation);
         self
@@ -92,6 +107,10 @@ impl Contract {
             let channel = channels
                 .entry(id.clone())
                 .or_insert_with(|| json!({ "address": operation.subject, "messages": {} }));
+            for parameter in address::parameters(operation.subject) {
+                let description = format!("The event's `{parameter}`.");
+                channel["parameters"][parameter] = json!({ "description": description });
+            }
             channel["messages"][name.as_str()] =
                 json!({ "$ref": format!("#/components/messages/{name}") });
             messages.insert(name.clone(), operation.message.clone());
@@ -121,17 +140,27 @@ fn identifier(name: &str) -> String {
     )
 }
 
-fn message<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Value {
+/// Empty for another format than JSON, which the schema would not describe.
+fn schema<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Value {
+    if !media_type::is_same(E::content_type(E::VERSION), media_type::JSON) {
+        return json!({});
+    }
     // References would not be found inside the document.
     let settings = settings.with(|settings| {
         settings.inline_subschemas = true;
         settings.meta_schema = None;
     });
-    let payload = settings.into_generator().into_root_schema_for::<E>();
+    settings
+        .into_generator()
+        .into_root_schema_for::<E>()
+        .to_value()
+}
+
+fn message<E: IntegrationEvent>(payload: &Value) -> Value {
     let text = json!({ "type": "string" });
     json!({
         "name": E::TYPE,
-        "contentType": "application/json",
+        "contentType": E::content_type(E::VERSION),
         "headers": {
             "type": "object",
             "required": ["ce-specversion", "ce-id", "ce-source", "ce-type"],

@@ -6,9 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use outbox_core::{media_type, wire};
 use serde_json::Value;
 
-use crate::IntegrationEvent;
+use crate::{IntegrationEvent, codec::Codec, hex};
 
 /// The folder of the examples, in your crate.
 const FOLDER: &str = "tests/golden";
@@ -32,6 +33,9 @@ const ACCEPT: &str = "OUTBOX_ACCEPT";
 /// new version of the event. The test also fails if there is no example yet, or if the event has a new field. Then run
 /// `OUTBOX_ACCEPT=1 cargo test`, which adds the event to the examples. The older examples stay, and the type must be able to read
 /// all of them.
+///
+/// With another codec than JSON, an example is the payload in hexadecimal digits. The test then fails if the event's bytes differ
+/// from the latest example, so give the event fixed values and no `HashMap`. It also fails if the type drops a part of an example.
 ///
 /// # Panics
 ///
@@ -61,21 +65,17 @@ fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> 
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let dot = if example.is_empty() { "" } else { "." };
     let name = format!("{}{dot}{example}", E::TYPE).replace(|c| !allowed(c), "_");
-    let new = serde_json::to_value(event).map_err(|error| format!("{}: {error}", E::TYPE))?;
+    let new = to_example(event).map_err(|error| format!("{}: {error}", E::TYPE))?;
     for version in 1..=E::VERSION {
-        let path = folder.join(format!("{name}.v{version}.json"));
+        let ending = if is_json::<E>(version) {
+            "json"
+        } else {
+            "hex.json"
+        };
+        let path = folder.join(format!("{name}.v{version}.{ending}"));
         let examples = examples(&path)?;
         for example in &examples {
-            let payload = example.to_string();
-            let read = if version == E::VERSION {
-                // Says more than the errors that outbox logs, which must not quote a payload.
-                let read = serde_json::from_str::<E>(&payload);
-                read.map(drop).map_err(|error| error.to_string())
-            } else {
-                let read = outbox_core::wire::decode_payload::<E>(version, payload.as_bytes());
-                read.map(drop).map_err(|error| error.to_string())
-            };
-            if let Err(error) = read {
+            if let Err(error) = read::<E>(version, example) {
                 return Err(format!(
                     "`{}` cannot read an example in {} any more, and consumers would give up each message that is stored like \
                      this: {error}. Keep the old fields and variants, or add a new version of the event with `upcast_from`",
@@ -89,6 +89,40 @@ fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> 
         {
             return accept(&path, examples, new, &problem);
         }
+    }
+    Ok(())
+}
+
+fn is_json<E: IntegrationEvent>(version: u16) -> bool {
+    media_type::is_same(E::content_type(version), media_type::JSON)
+}
+
+fn to_example<E: IntegrationEvent>(event: &E) -> Result<Value, String> {
+    let payload = E::Codec::encode(event).map_err(|error| error.to_string())?;
+    if is_json::<E>(E::VERSION) {
+        serde_json::from_slice(&payload).map_err(|error| error.to_string())
+    } else {
+        Ok(hex::encode(&payload).into())
+    }
+}
+
+fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String> {
+    let payload = if is_json::<E>(version) {
+        example.to_string().into_bytes()
+    } else {
+        let payload = example.as_str().and_then(hex::decode);
+        payload.ok_or("the example does not consist of hexadecimal digits")?
+    };
+    if version < E::VERSION {
+        let read = wire::decode_payload::<E>(version, &payload);
+        return read.map(drop).map_err(|error| error.to_string());
+    }
+    // Says more than the errors that outbox logs, which must not quote a payload.
+    let event = E::Codec::decode(&payload).map_err(|error| error.to_string())?;
+    // Protobuf skips a field that the type does not know, and reports no error.
+    let is_shorter = |again: Vec<u8>| again.len() < payload.len();
+    if !is_json::<E>(version) && E::Codec::encode(&event).is_ok_and(is_shorter) {
+        return Err("the type drops a part of the payload".to_owned());
     }
     Ok(())
 }
@@ -108,6 +142,10 @@ fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Optio
     let Some(latest) = latest else {
         return Some("there is no example of this version yet".to_owned());
     };
+    if !is_json::<E>(E::VERSION) {
+        let text = "the payload differs from the latest example. Check that no field has another number or type";
+        return (latest != new).then(|| text.to_owned());
+    }
     if let Some(lost) = lost(latest, new, "the payload") {
         return Some(format!(
             "{lost}. Consumers with the old type of `{}` would give up each new message. Add a new version of the event, and deploy \

@@ -158,7 +158,7 @@ impl Test {
             };
             // The relay can publish an event twice.
             if envelope.event_type == E::TYPE && ids.insert(envelope.id) {
-                let event = outbox_core::wire::decode_payload(envelope.version, &envelope.payload)?;
+                let event = outbox_core::wire::decode_event(&envelope)?;
                 events.push(event);
             }
         }

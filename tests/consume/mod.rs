@@ -2,6 +2,7 @@
 
 mod cell;
 mod clock;
+mod codecs;
 mod connections;
 mod foreign;
 mod matrix;

@@ -98,7 +98,7 @@ impl World {
     }
 
     /// Stores events in the broker. An event's id depends only on its content, so an equal event is a copy.
-    pub(super) async fn publish<E: IntegrationEvent>(&self, events: &[E]) {
+    pub(super) async fn publish<E: IntegrationEvent + serde::Serialize>(&self, events: &[E]) {
         let payload = |event: &E| serde_json::to_vec(event).unwrap();
         let id = |event: &E| Uuid::new_v5(&Uuid::NAMESPACE_OID, &payload(event));
         let Some(nats) = &self.nats else {

@@ -4,6 +4,7 @@ use std::{path::Path, process::Stdio};
 
 use outbox::{
     IntegrationEvent,
+    codec::Prost,
     contracts::{Contract, misfits},
 };
 use outbox_tests::{Database, NatsServer};
@@ -76,6 +77,41 @@ fn shop() -> Value {
     contract.handles::<OrderPlaced>("shipping").document()
 }
 
+#[derive(prost::Message, IntegrationEvent)]
+#[event(subject = "shop.{tenant}.orders.placed", codec = Prost)]
+struct OfTenant {
+    #[prost(string, tag = "1")]
+    tenant: String,
+}
+
+fn tenants() -> Value {
+    let contract = Contract::new("shop", "2.0.0");
+    contract.publishes_without_schema::<OfTenant>().document()
+}
+
+#[test]
+fn a_contract_has_the_fields_of_a_subject_and_the_content_type() {
+    #[derive(prost::Message, IntegrationEvent)]
+    #[event(subject = "shop.{customer}.orders.placed", codec = Prost)]
+    struct Renamed {
+        #[prost(string, tag = "1")]
+        customer: String,
+    }
+    let document = tenants();
+    let channel = &document["channels"]["shop._tenant_.orders.placed"];
+    assert_eq!(channel["address"], "shop.{tenant}.orders.placed");
+    assert!(channel["parameters"]["tenant"].is_object(), "{channel}");
+    let reader = Contract::new("mails", "1.0.0").handles_without_schema::<Renamed>("mails");
+    assert_eq!(misfits(&document, &reader.document()), [""; 0]);
+    assert_eq!(
+        misfits(&document, &shop()),
+        [
+            "`shop.orders.placed` is published to `shop.{tenant}.orders.placed`, and the consumer reads `shop.orders.placed`",
+            "`shop.orders.placed` is published as `application/protobuf`, and the consumer reads `application/json`",
+        ]
+    );
+}
+
 /// Checks JSON documents with Python's `jsonschema`.
 async fn validate(cases: &Value) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -118,6 +154,7 @@ async fn a_contract_is_a_valid_asyncapi_document() {
     };
     validate(&json!([
         { "schema": official, "document": document, "valid": true },
+        { "schema": official, "document": tenants(), "valid": true },
         { "schema": official, "document": { "asyncapi": "3.0.0" }, "valid": false },
         { "schema": payload, "document": event, "valid": true },
         { "schema": payload, "document": { "order_id": 7 }, "valid": false },

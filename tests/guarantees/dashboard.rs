@@ -209,6 +209,50 @@ async fn empty_service() -> (Bus, TestDatabase) {
     (bus, db)
 }
 
+#[tokio::test]
+async fn a_binary_payload_is_shown_as_digits_and_has_no_editor() {
+    /// Its bytes are printable text.
+    #[derive(prost::Message, outbox::IntegrationEvent)]
+    #[event(subject = "shop.notes.added", codec = outbox::codec::Prost)]
+    struct Note(#[prost(string, tag = "1")] String);
+
+    #[handler(consumer = "notes")]
+    async fn reject(_: Note) -> Result<(), HandlerError> {
+        Err(HandlerError::reject("never"))
+    }
+
+    let db = Database::Sqlite.fresh().await;
+    let test = outbox::testing::Test::new(db.connection.clone())
+        .await
+        .unwrap();
+    let bus = test.bus();
+    let running = bus
+        .runtime()
+        .consumer(handlers![reject])
+        .start()
+        .await
+        .unwrap();
+    let tx = bus.begin().await.unwrap();
+    bus.publish(&tx, &Note("123456789".to_owned()))
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    test.settle().await.unwrap();
+    assert_eq!(test.published::<Note>().await.unwrap()[0].0, "123456789");
+    let id = test.dead_letters().await.unwrap()[0].id;
+    let access = Access::token("ann", TOKEN, Role::Admin).unwrap();
+    let mut ann = Client::new(dashboard(bus.admin(), access));
+    ann.sign_in(TOKEN, "/").await.location();
+    let open = ann
+        .get(&format!("/message?id={id}"))
+        .await
+        .form("Open and edit");
+    let page = ann.submit(open, &[]).await;
+    page.has("0a09313233343536373839").has("outbox dead edit");
+    assert!(!page.html.contains("<textarea"));
+    running.stop().await.unwrap();
+}
+
 /// The cookie is not the token, works in every instance, and ends with the sign-out or a new token.
 #[tokio::test]
 async fn a_session_begins_with_a_token_and_ends_with_the_sign_out() {

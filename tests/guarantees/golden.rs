@@ -5,7 +5,7 @@ use std::{
     process::{Command, Output},
 };
 
-use outbox::{IntegrationEvent, testing::golden};
+use outbox::{IntegrationEvent, codec::Prost, testing::golden};
 use serde::{Deserialize, Serialize};
 
 /// The same event after two changes. The first change can still read older messages, and the second one cannot.
@@ -32,6 +32,27 @@ mod shipment {
         pub(super) order_id: u64,
         pub(super) carrier: String,
     }
+
+    /// The second version is Protobuf. Its field gets another number later.
+    macro_rules! protobuf {
+        ($name:ident, $tag:literal) => {
+            #[derive(prost::Message, IntegrationEvent)]
+            #[event(subject = "shop.shipments.created", version = 2, codec = Prost, upcast_from = Second)]
+            pub(super) struct $name {
+                #[prost(uint64, tag = $tag)]
+                pub(super) order_id: u64,
+            }
+
+            impl From<Second> for $name {
+                fn from(Second { order_id, .. }: Second) -> Self {
+                    Self { order_id }
+                }
+            }
+        };
+    }
+
+    protobuf!(Binary, "1");
+    protobuf!(Renumbered, "2");
 }
 
 /// Runs itself again for each version, as `cargo test` does in a user's crate.
@@ -41,6 +62,8 @@ fn an_accepted_change_does_not_hide_older_messages() {
     match env::var("SHIPMENT").as_deref() {
         Ok("first") => return golden(&shipment::First { order_id }),
         Ok("second") => return golden(&shipment::Second { order_id, carrier }),
+        Ok("binary") => return golden(&shipment::Binary { order_id }),
+        Ok("renumbered") => return golden(&shipment::Renumbered { order_id }),
         Ok(_) => return golden(&shipment::Third { order_id, carrier }),
         Err(_) => {}
     }
@@ -71,4 +94,8 @@ fn an_accepted_change_does_not_hide_older_messages() {
         let refused = test("third", accept);
         assert!(refused.contains("missing field `carrier`"), "{refused}");
     }
+    assert!(test("binary", false).contains("v2.hex.json: there is no example"));
+    assert!(test("binary", true).contains(passed));
+    assert!(test("binary", false).contains(passed));
+    assert!(test("renumbered", true).contains("drops a part of the payload"));
 }

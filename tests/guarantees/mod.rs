@@ -50,6 +50,7 @@ mod sharing;
 pub(crate) mod shop;
 mod starting;
 mod stopping;
+mod subjects;
 mod testing;
 mod timers;
 mod tracing;

@@ -52,7 +52,7 @@ struct Part {
     id: String,
 }
 
-fn round_trip<E: IntegrationEvent>(event: &E) -> E {
+fn round_trip<E: IntegrationEvent + Serialize + serde::de::DeserializeOwned>(event: &E) -> E {
     serde_json::from_slice(&serde_json::to_vec(event).unwrap()).unwrap()
 }
 

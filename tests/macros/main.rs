@@ -15,6 +15,7 @@ mod generics;
 mod handlers;
 mod keys;
 mod names;
+mod subjects;
 mod ui;
 mod upcast;
 mod with_serde;

@@ -80,7 +80,7 @@ struct Wrapped<T>(T);
 fn events_without_content_round_trip() {
     fn check<E>(event: &E, payload: &str)
     where
-        E: IntegrationEvent + PartialEq + std::fmt::Debug,
+        E: IntegrationEvent + Serialize + PartialEq + std::fmt::Debug,
     {
         assert_eq!(serde_json::to_string(event).unwrap(), payload);
         let read: E = decode_payload(1, payload.as_bytes()).unwrap();

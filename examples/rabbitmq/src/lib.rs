@@ -201,9 +201,10 @@ fn properties(message: &WireMessage) -> BasicProperties {
     for (name, value) in message.headers.iter() {
         headers.insert(name.into(), AMQPValue::LongString(value.into()));
     }
+    let content_type = message.headers.get("ce-datacontenttype");
     let properties = BasicProperties::default()
         .with_delivery_mode(PERSISTENT)
-        .with_content_type("application/json".into())
+        .with_content_type(content_type.unwrap_or("application/json").into())
         .with_headers(headers);
     match message.id {
         Some(id) => properties.with_message_id(id.to_string().into()),

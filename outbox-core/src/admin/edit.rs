@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::{error::AdminError, handle::Admin, summary::Stored};
 use crate::{
     broker::{Broker, DeadLetterBroker, DeadLetterId},
+    media_type,
     store::{AdminStore, HeldChange, OrderedStore},
     telemetry::one_line,
 };
@@ -28,6 +29,14 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                  or discard it and publish a corrected event"
                     .to_owned(),
             ));
+        }
+        if let Some(other) = old
+            .content_type()
+            .filter(|it| !media_type::is_same(it, media_type::JSON) && !it.starts_with("text/"))
+        {
+            return Ok(vec![format!(
+                "The content type stays `{other}`. outbox cannot check that the new payload has this format."
+            )]);
         }
         let Ok(old) = serde_json::from_slice::<Value>(old.payload()) else {
             return Ok(Vec::new());

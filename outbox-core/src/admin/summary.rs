@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::{
     broker::{DeadLetter, DeadLetterId, StreamPosition},
     headers::Headers,
-    serde_time,
+    media_type, serde_time,
     store::{HeldRow, in_source},
     telemetry::one_line,
     wire,
@@ -71,6 +71,32 @@ pub struct MessageContent {
     pub payload: Bytes,
 }
 
+impl MessageContent {
+    /// The media type of the payload, if a header names it.
+    #[must_use]
+    pub fn content_type(&self) -> Option<String> {
+        content_type(&self.headers)
+    }
+
+    /// The payload as text. `None` if it is not UTF-8, or if its content type is a binary format such as Protobuf.
+    #[must_use]
+    pub fn text(&self) -> Option<&str> {
+        let is_text = self
+            .content_type()
+            .is_none_or(|it| media_type::is_text(&it));
+        str::from_utf8(&self.payload).ok().filter(|_| is_text)
+    }
+}
+
+fn content_type(headers: &Headers) -> Option<String> {
+    let find = |wanted: &str| {
+        let mut headers = headers.iter();
+        headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+    };
+    let (_, value) = find(wire::DATA_CONTENT_TYPE).or_else(|| find(wire::CONTENT_TYPE))?;
+    Some(one_line(&media_type::format(value), 80))
+}
+
 impl fmt::Debug for MessageContent {
     /// Shows neither header values nor the payload.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,6 +124,13 @@ impl Stored {
         match self {
             Self::Event(held) => &held.row.payload,
             Self::Letter(_, letter) => &letter.message.payload,
+        }
+    }
+
+    pub(super) fn content_type(&self) -> Option<String> {
+        match self {
+            Self::Event(held) => content_type(&wire::outgoing(&held.row, "").ok()?.headers),
+            Self::Letter(_, letter) => content_type(&letter.message.headers),
         }
     }
 

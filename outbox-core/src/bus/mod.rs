@@ -203,7 +203,7 @@ impl<S: Store> Bus<S> {
     /// # Errors
     ///
     /// [`PublishError`] if the event is not valid, or if the INSERT failed. In both cases nothing was written. After a
-    /// failed INSERT on PostgreSQL, the transaction can only be rolled back. If a [route](BusBuilder::route) names several
+    /// failed INSERT on PostgreSQL, the transaction can only be rolled back. If [routes](BusBuilder::route) name several
     /// targets, roll back after each error of the database.
     ///
     /// # Cancel safety
@@ -242,7 +242,7 @@ impl<S: Store> Bus<S> {
         self.write(tx, record)
     }
 
-    /// Publishes several events of one type with one INSERT, in the given order. Returns the ids of the messages.
+    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the messages.
     ///
     /// # Errors
     ///
@@ -354,11 +354,11 @@ impl<S: Store> Bus<S> {
         let failed = |error| PublishError::store(&first.event_type, error);
         self.check_service().map_err(failed)?;
         let tx = tx.map_err(failed)?;
-        let routed = self.routes.of(&first.subject).map_err(failed)?;
-        for outlet in routed.unwrap_or(std::slice::from_ref(&self.own)) {
+        let routed = self.routes.divide(records, &self.own).map_err(failed)?;
+        for (outlet, records) in routed {
             // Before the INSERT, since this future may be dropped when the row has been written.
             outlet.signal.touch();
-            let inserted = self.store().insert(tx, &outlet.target, records);
+            let inserted = self.store().insert(tx, &outlet.target, &records);
             inserted.await.map_err(failed)?;
         }
         tracing::debug!(

@@ -8,11 +8,12 @@ use uuid::Uuid;
 use super::timer_name;
 use super::{options::PublishOptions, provenance::Provenance};
 use crate::{
+    codec::{Codec, Reason},
     envelope::TraceContext,
     error::{PublishError, PublishErrorKind},
     event::IntegrationEvent,
-    headers,
-    store::OutboxRecord,
+    headers, media_type,
+    store::{OutboxRecord, SUBJECT_FILTER},
     subject, telemetry, wire,
 };
 
@@ -81,7 +82,8 @@ impl Prepare {
         options: PublishOptions,
         provenance: &Provenance,
     ) -> Result<OutboxRecord, PublishError> {
-        subject::validate(E::SUBJECT)?;
+        let subject = event.subject()?;
+        subject::validate(&subject)?;
         if E::TYPE.is_empty() || E::TYPE.len() > MAX_TYPE {
             return Err(PublishError::new(
                 PublishErrorKind::Payload,
@@ -100,13 +102,24 @@ impl Prepare {
             timer_name::check(E::TYPE, name)?;
         }
         let id = options.id.unwrap_or_else(Uuid::now_v7);
-        let headers = self.header_lines(
+        let mut headers = self.header_lines(
             options.headers,
             options.correlation_id.as_deref(),
             options.trace,
-            || telemetry::publishing(E::TYPE, E::SUBJECT),
+            || telemetry::publishing(E::TYPE, &subject),
             provenance,
         )?;
+        let content_type = <E::Codec as Codec<E>>::CONTENT_TYPE;
+        if content_type != media_type::JSON {
+            headers::push_line(
+                &mut headers,
+                wire::DATA_CONTENT_TYPE,
+                &wire::encode(content_type),
+            );
+        }
+        if subject != E::SUBJECT {
+            headers::push_line(&mut headers, SUBJECT_FILTER, E::SUBJECT);
+        }
         let payload = serialise(event)?;
         if self.verify {
             wire::decode_payload::<E>(E::VERSION, &payload).map_err(|error| {
@@ -118,7 +131,7 @@ impl Prepare {
         }
         let size = payload.len()
             + headers.len()
-            + E::SUBJECT.len()
+            + subject.len()
             + E::TYPE.len()
             + 3 * key.as_ref().map_or(0, String::len)
             + ADDED_HEADERS;
@@ -138,7 +151,7 @@ impl Prepare {
             id,
             event_type: E::TYPE.to_owned(),
             version: E::VERSION,
-            subject: E::SUBJECT.to_owned(),
+            subject: subject.into_owned(),
             key,
             headers,
             payload,
@@ -212,14 +225,18 @@ fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {
 }
 
 fn serialise<E: IntegrationEvent>(event: &E) -> Result<Bytes, PublishError> {
-    match serde_json::to_vec(event) {
-        Ok(payload) => Ok(payload.into()),
-        // The error of a `Serialize` implementation can quote values.
-        Err(_) => Err(PublishError::new(
+    let payload = E::Codec::encode(event).map_err(|error| {
+        let reason = match error.0 {
+            Reason::Text(reason) => format!(": {reason}"),
+            // The error of a `Serialize` implementation can quote values.
+            Reason::Json(_) => String::new(),
+        };
+        PublishError::new(
             PublishErrorKind::Payload,
-            format!("event `{}` cannot be serialised", E::TYPE),
-        )),
-    }
+            format!("event `{}` cannot be serialised{reason}", E::TYPE),
+        )
+    })?;
+    Ok(payload.into())
 }
 
 #[cfg(test)]
@@ -239,6 +256,8 @@ mod tests {
     }
 
     impl IntegrationEvent for Event {
+        type Codec = crate::codec::Json;
+
         const TYPE: &'static str = "test.event";
         const VERSION: u16 = 1;
         const SUBJECT: &'static str = "test.event";
@@ -318,6 +337,8 @@ mod tests {
     struct Of<T>(T);
 
     impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> IntegrationEvent for Of<T> {
+        type Codec = crate::codec::Json;
+
         const TYPE: &'static str = "test.shape";
         const VERSION: u16 = 1;
         const SUBJECT: &'static str = "test.shape";

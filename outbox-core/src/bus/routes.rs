@@ -1,10 +1,11 @@
 //! Where events go: to the outbox of the bus, or to those that a route names.
 
-use std::sync::Arc;
+use std::{borrow::Cow, slice, sync::Arc};
 
 use super::wake_relay::{Outlet, Signals};
 use crate::{
     error::{StoreError, StoreErrorKind},
+    store::OutboxRecord,
     subject,
 };
 
@@ -13,6 +14,9 @@ struct Route {
     subject: String,
     outlets: Vec<Outlet>,
 }
+
+/// An outbox with its records.
+type Part<'a> = (&'a Outlet, Cow<'a, [OutboxRecord]>);
 
 /// The routes of a bus.
 #[derive(Default)]
@@ -50,12 +54,30 @@ impl Routes {
         }
     }
 
-    /// The outboxes of the first route for this subject.
-    pub(super) fn of(&self, subject: &str) -> Result<Option<&[Outlet]>, StoreError> {
+    /// The records of each outbox, in their order. A record goes to the outboxes of its first route, or else to `own`.
+    ///
+    /// Events of one type can have different routes, if their subject has fields.
+    pub(super) fn divide<'a>(
+        &'a self,
+        records: &'a [OutboxRecord],
+        own: &'a Outlet,
+    ) -> Result<Vec<Part<'a>>, StoreError> {
         self.check()?;
-        let mut routes = self.routes.iter();
-        let route = routes.find(|route| subject::matches(&route.subject, subject));
-        Ok(route.map(|route| route.outlets.as_slice()))
+        if self.routes.is_empty() {
+            return Ok(vec![(own, Cow::Borrowed(records))]);
+        }
+        let mut parts: Vec<Part<'a>> = Vec::new();
+        for record in records {
+            let mut routes = self.routes.iter();
+            let route = routes.find(|route| subject::matches(&route.subject, &record.subject));
+            for outlet in route.map_or(slice::from_ref(own), |route| &route.outlets) {
+                match parts.iter_mut().find(|(it, _)| it.target == outlet.target) {
+                    Some((_, records)) => records.to_mut().push(record.clone()),
+                    None => parts.push((outlet, Cow::Borrowed(slice::from_ref(record)))),
+                }
+            }
+        }
+        Ok(parts)
     }
 
     pub(super) fn outlets(&self) -> impl Iterator<Item = &Outlet> {

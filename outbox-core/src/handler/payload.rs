@@ -31,7 +31,7 @@ impl<E: IntegrationEvent> Payload for E {
     const EVENT: Option<(&'static str, &'static str)> = Some((E::TYPE, E::SUBJECT));
 
     fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
-        wire::decode_payload(message.version, &message.payload)
+        wire::decode_event(message)
     }
 }
 

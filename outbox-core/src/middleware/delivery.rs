@@ -163,6 +163,7 @@ fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message
         version: record.version,
         subject: record.subject,
         key: record.key,
+        content_type: E::content_type(E::VERSION).to_owned(),
         ..Envelope::for_tests(record.payload)
     };
     let origin = StreamPosition {

@@ -2,6 +2,9 @@
 //!
 //! A circuit opens when a publish fails and the event is not the cause. After a pause it is half-open: one row is sent,
 //! then two, then four. It closes when enough of them are confirmed, or when no row waits for it.
+//!
+//! A subject with fields has one circuit per value, because each tenant can have its own stream. The number of circuits is
+//! limited. A failed row for which there is no circuit moves to the held table, and a walk returns it.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -10,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::policy::Backoff;
+use crate::{policy::Backoff, store::OutboxRow};
 
 /// How long a circuit stays open after a failure.
 const PAUSE: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
@@ -20,12 +23,16 @@ const EMPTY: Duration = Duration::from_secs(5);
 const TRUSTED: usize = 64;
 /// Circuits that are open at the same time, at most.
 const MOST: usize = 256;
+/// The same for the subjects of one filter, so that other events still find a circuit.
+const MOST_PER_FILTER: usize = 32;
 /// Subjects whose last answer is remembered, at most.
 const REMEMBERED: usize = 10_000;
 
 /// The open circuit of a subject.
 #[derive(Debug)]
 struct Circuit {
+    /// The subject with `*` for its fields.
+    filter: String,
     reason: String,
     since: Instant,
     /// Half-open from then on.
@@ -70,9 +77,27 @@ impl Circuits {
         self.open.contains_key(subject)
     }
 
-    /// Whether rows of this subject can wait here.
-    pub(super) fn has_room_for(&self, subject: &str) -> bool {
-        self.open.len() < MOST || self.is_open(subject)
+    /// Whether another subject of this filter can get a circuit.
+    pub(super) fn has_room_for(&self, filter: &str) -> bool {
+        self.open.len() < MOST && self.count(filter) < MOST_PER_FILTER
+    }
+
+    fn count(&self, filter: &str) -> usize {
+        let circuits = self.open.values();
+        circuits.filter(|circuit| circuit.filter == filter).count()
+    }
+
+    /// What operators see: one entry per filter, with a reason. It names the subject if only one is unavailable.
+    pub(super) fn unavailable(&self) -> impl Iterator<Item = (String, String)> {
+        let mut by_filter = BTreeMap::new();
+        for (subject, circuit) in &self.open {
+            by_filter
+                .entry(&circuit.filter)
+                .and_modify(|(name, _)| *name = &circuit.filter)
+                .or_insert((subject, &circuit.reason));
+        }
+        let entries = by_filter.into_values();
+        entries.map(|(name, reason)| (name.clone(), reason.clone()))
     }
 
     /// The subjects with an open circuit, each with the reason.
@@ -151,27 +176,28 @@ impl Circuits {
 
     fn close(&mut self, subject: &str, now: Instant) -> Option<VecDeque<i64>> {
         let mut circuit = self.open.remove(subject)?;
-        tracing::info!(subject, paused_for = ?(now - circuit.since), "the stream takes events again");
+        if self.count(&circuit.filter) == 0 {
+            tracing::info!(subject, paused_for = ?(now - circuit.since), "the stream takes events again");
+        }
         circuit.queue.append(&mut circuit.late);
         Some(circuit.queue)
     }
 
     /// A publish failed, and the event is not the cause. The row waits.
-    pub(super) fn failed(
-        &mut self,
-        subject: &str,
-        seq: i64,
-        timed_out: bool,
-        reason: &str,
-        now: Instant,
-    ) {
-        let circuit = self.open.entry(subject.to_owned()).or_insert_with(|| {
+    pub(super) fn failed(&mut self, row: &OutboxRow, timed_out: bool, reason: &str, now: Instant) {
+        let (seq, subject, filter) = (row.seq, row.subject.as_str(), row.subject_filter());
+        if !self.is_open(subject) && self.count(filter) == 0 {
             tracing::warn!(
                 subject,
                 reason,
                 "the stream takes no events of this subject; they wait"
             );
-            Circuit {
+        }
+        let circuit = self
+            .open
+            .entry(subject.to_owned())
+            .or_insert_with(|| Circuit {
+                filter: filter.to_owned(),
                 reason: String::new(),
                 since: now,
                 until: now,
@@ -180,8 +206,7 @@ impl Circuits {
                 late: VecDeque::new(),
                 trials: Vec::new(),
                 allowed: 1,
-            }
-        });
+            });
         // Rows that were sent together fail together, and count as one failure.
         if circuit.end_trial(seq) || circuit.rounds == 0 {
             circuit.rounds = circuit.rounds.saturating_add(1);

@@ -74,8 +74,8 @@ struct Key {
 pub(super) struct Move {
     pub(super) hold: HoldMove,
     pub(super) key: Option<Arc<str>>,
-    /// The subject, if its circuit is open.
-    waits_for: Option<String>,
+    /// The subject and its filter, if the row waits for its stream.
+    waits_for: Option<(String, String)>,
 }
 
 /// What became of the rows so far.
@@ -114,7 +114,7 @@ pub(super) struct Scheduler {
     /// Keys whose next held rows may come back.
     free_keys: Vec<Arc<str>>,
     pub(super) tally: Tally,
-    /// The confirmed rows per subject, until the relay's status takes them.
+    /// The confirmed rows per subject filter, until the relay's status takes them.
     pub(super) published: HashMap<String, u64>,
 }
 
@@ -282,7 +282,11 @@ impl Scheduler {
         self.stream_answered(seq, now);
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;
-        *self.published.entry(row.data.subject).or_default() += 1;
+        let filter = row.data.subject_filter();
+        match self.published.get_mut(filter) {
+            Some(count) => *count += 1,
+            None => drop(self.published.insert(filter.to_owned(), 1)),
+        }
         self.lost_connections.remove(&seq);
         self.confirmed.push(Settled {
             seq,
@@ -325,13 +329,15 @@ impl Scheduler {
                 self.refused(seq, failure.to_string(), false, now);
             }
             FailureKind::Unavailable | FailureKind::NoStream | FailureKind::TimedOut => {
-                if !self.circuits.has_room_for(subject) {
+                if !self.circuits.is_open(subject)
+                    && !self.circuits.has_room_for(row.data.subject_filter())
+                {
                     self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
                     return;
                 }
                 let late = kind == FailureKind::TimedOut;
                 self.circuits
-                    .failed(subject, seq, late, &failure.to_string(), now);
+                    .failed(&row.data, late, &failure.to_string(), now);
             }
         }
     }
@@ -462,8 +468,9 @@ impl Scheduler {
         {
             key.moving += 1;
         }
-        let waits = reason == HeldReason::Blocked && self.circuits.is_open(&row.data.subject);
-        let waits_for = waits.then_some(row.data.subject);
+        let (subject, filter) = (&row.data.subject, row.data.subject_filter());
+        let waits = reason == HeldReason::Blocked && self.waits_for_stream(subject, filter);
+        let waits_for = waits.then(|| (subject.clone(), filter.to_owned()));
         let hold = HoldMove {
             seq,
             id: row.data.id,
@@ -479,6 +486,11 @@ impl Scheduler {
             waits_for,
         });
         key
+    }
+
+    /// Whether the subject's circuit is open, or would be if there were room for it.
+    fn waits_for_stream(&self, subject: &str, filter: &str) -> bool {
+        self.circuits.is_open(subject) || !self.circuits.has_room_for(filter)
     }
 
     fn remove(&mut self, seq: i64) -> Option<Row> {
@@ -575,11 +587,9 @@ impl Scheduler {
         for done in moves {
             self.numbers.remove(&done.hold.seq);
             // The stream may have recovered meanwhile.
-            let waits = |subject: &String| self.circuits.is_open(subject);
-            self.may_return |= done
-                .waits_for
-                .as_ref()
-                .is_some_and(|subject| !waits(subject));
+            if let Some((subject, filter)) = &done.waits_for {
+                self.may_return |= !self.waits_for_stream(subject, filter);
+            }
             let Some(name) = &done.key else { continue };
             if !self.blocks(done.hold.reason) {
                 if self.doubtful.len() >= REMEMBERED {

@@ -24,10 +24,10 @@ pub struct RelayStatus {
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
     pub last_published: Option<Instant>,
-    /// The events that the broker has confirmed, for the first 100 subjects.
+    /// The events that the broker has confirmed, for the first 100 subjects. A subject with fields counts as one, with `*`.
     pub published: Vec<SubjectTraffic>,
     /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
-    /// the reason.
+    /// the reason. Several subjects that differ in their fields are one entry, with `*`.
     pub unavailable: Vec<(String, String)>,
     /// The operator who has paused the relay, and why.
     pub paused_by: Option<String>,

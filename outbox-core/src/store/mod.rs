@@ -44,6 +44,7 @@ mod versions;
 pub(crate) use budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share};
 pub(crate) use message_key::in_source;
 pub(crate) use publishing::{AnyTxGuard, TxGuard};
+pub(crate) use row::SUBJECT_FILTER;
 pub use {
     admin::{
         AdminStore, Backlog, ConsumerTrace, DatabaseObstacles, Leader, LockWait, MessageTrace,

@@ -28,7 +28,7 @@ pub struct ProcessStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SubjectTraffic {
-    /// The subject, without a namespace.
+    /// The subject, without a namespace, and with `*` for its fields.
     pub subject: String,
     /// The number of events that the broker has confirmed.
     pub count: u64,

@@ -9,6 +9,11 @@ use std::{
 use bytes::Bytes;
 use uuid::Uuid;
 
+use crate::headers;
+
+/// A header line with the filter of a subject that has fields. It is for the relay, and is not sent.
+pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
+
 /// An event on its way into the outbox: the columns that the publisher fills.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -108,6 +113,11 @@ impl fmt::Debug for OutboxRow {
 }
 
 impl OutboxRow {
+    /// The subject with `*` for its fields. There are few filters, and there can be any number of subjects.
+    pub(crate) fn subject_filter(&self) -> &str {
+        headers::find_line(&self.headers, SUBJECT_FILTER).unwrap_or(&self.subject)
+    }
+
     /// What the row takes in memory, in bytes, roughly.
     #[must_use]
     pub fn size(&self) -> usize {

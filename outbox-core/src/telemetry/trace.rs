@@ -116,7 +116,15 @@ mod otel {
     const SYSTEM: &str = "outbox";
 
     /// Attributes of OpenTelemetry's conventions for messaging.
-    fn describe(span: &Span, operation: &'static str, kind: &'static str, destination: &str) {
+    ///
+    /// The name has the event's type: collectors make labels of names, and a subject with fields has too many values.
+    fn describe(
+        span: &Span,
+        operation: &'static str,
+        kind: &'static str,
+        event_type: &str,
+        destination: &str,
+    ) {
         if span.is_disabled() {
             return;
         }
@@ -124,7 +132,7 @@ mod otel {
         span.set_attribute("messaging.operation.name", operation);
         span.set_attribute("messaging.operation.type", kind);
         span.set_attribute("messaging.destination.name", destination.to_owned());
-        let name = format!("{operation} {destination}");
+        let name = format!("{operation} {event_type}");
         span.context().span().update_name(name);
     }
 
@@ -140,7 +148,12 @@ mod otel {
             // Fails only if the span is not exported.
             let _ = span.set_parent(Context::new().with_remote_span_context(context));
         }
-        describe(span, "handle", "process", &envelope.subject);
+        // A message that is not a CloudEvent has no type.
+        let name = match envelope.event_type.as_str() {
+            "" => consumer,
+            event_type => event_type,
+        };
+        describe(span, "handle", "process", name, &envelope.subject);
         span.set_attribute("messaging.message.id", envelope.id.to_string());
         span.set_attribute("messaging.consumer.group.name", consumer.to_owned());
     }
@@ -158,14 +171,14 @@ mod otel {
         for context in envelopes.filter_map(|envelope| parse(&envelope.trace)) {
             span.add_link(context);
         }
-        describe(span, "handle", "process", event_type);
+        describe(span, "handle", "process", event_type, event_type);
         span.set_attribute("messaging.batch.message_count", count);
         span.set_attribute("messaging.consumer.group.name", consumer.to_owned());
     }
 
     pub(super) fn publishing(event_type: &str, subject: &str) -> TraceContext {
         let span = tracing::info_span!("publish", event_type, otel.kind = "producer");
-        describe(&span, "publish", "create", subject);
+        describe(&span, "publish", "create", event_type, subject);
         let context = span.context();
         if context.span().span_context().is_valid() {
             return format(context.span().span_context());
@@ -185,7 +198,8 @@ mod otel {
             return span;
         }
         let _ = span.set_parent(Context::new().with_remote_span_context(context));
-        describe(&span, "send", "send", &message.subject);
+        let event_type = message.headers.get("ce-type").unwrap_or_default();
+        describe(&span, "send", "send", event_type, &message.subject);
         if let Some(id) = message.id {
             span.set_attribute("messaging.message.id", id.to_string());
         }

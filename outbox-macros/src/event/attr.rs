@@ -5,22 +5,24 @@ use syn::{
     parse::{ParseStream, Parser},
 };
 
-use super::{check, key::Key};
+use super::{check, field::Field, subject::Subject};
 use crate::{
     ctxt::Ctxt,
     options::{self, Options},
     root::Root,
-    symbol::{EVENT, EVENT_OPTIONS, KEY, SUBJECT, TYPE, UPCAST_FROM, VERSION},
+    symbol::{CODEC, EVENT, EVENT_OPTIONS, KEY, SUBJECT, TYPE, UPCAST_FROM, VERSION},
 };
 
 /// The options, already checked; what was wrong is missing or has a stand-in.
 pub(crate) struct EventAttr {
-    pub(crate) subject: String,
-    /// `type = ..`; the subject if it is not given.
+    pub(crate) subject: Subject,
+    /// `type = ..`; the fixed text of the subject if it is not given.
     pub(crate) event_type: Option<String>,
     /// 1 if it is not given.
     pub(crate) version: Option<u16>,
-    pub(crate) key: Option<Key>,
+    pub(crate) key: Option<Field>,
+    /// JSON if it is not given.
+    pub(crate) codec: Option<Type>,
     pub(crate) upcast_from: Option<Type>,
     pub(crate) root: Root,
 }
@@ -29,10 +31,11 @@ impl EventAttr {
     /// Reads all `#[event(..)]` of the type as if they were one.
     pub(crate) fn read(input: &DeriveInput, root: Root, ctxt: &Ctxt) -> Self {
         let mut this = Self {
-            subject: String::new(),
+            subject: Subject::default(),
             event_type: None,
             version: None,
             key: None,
+            codec: None,
             upcast_from: None,
             root,
         };
@@ -68,10 +71,11 @@ impl EventAttr {
 
     fn set(&mut self, name: &str, input: ParseStream<'_>) -> syn::Result<()> {
         match name {
-            SUBJECT => self.subject = checked(&options::string(input)?, check::subject)?,
+            SUBJECT => self.subject = Subject::parse(&options::string(input)?)?,
             TYPE => self.event_type = Some(checked(&options::string(input)?, check::event_type)?),
             VERSION => self.version = Some(options::positive(input)?),
             KEY => self.key = Some(input.parse()?),
+            CODEC => self.codec = Some(input.parse()?),
             UPCAST_FROM => self.upcast_from = Some(input.parse()?),
             _ => self.root.read_path(input)?,
         }
@@ -79,8 +83,9 @@ impl EventAttr {
     }
 
     /// The stable name.
-    pub(crate) fn event_type(&self) -> &str {
-        self.event_type.as_deref().unwrap_or(&self.subject)
+    pub(crate) fn event_type(&self) -> String {
+        let given = self.event_type.clone();
+        given.unwrap_or_else(|| self.subject.fixed_text())
     }
 
     /// The version of the payload.

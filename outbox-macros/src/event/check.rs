@@ -7,20 +7,19 @@ use crate::{ctxt::Ctxt, tokens};
 /// The longest subject and type in bytes.
 const LONGEST: usize = 200;
 
-/// Checks a subject.
+/// Checks a subject whose fields are replaced by text.
 pub(crate) fn subject(text: &str) -> Result<(), String> {
     let refuse = |why: &str| Err(format!("this subject is not allowed: {why}"));
     if text.is_empty() {
         return refuse("it is empty");
     }
-    if text.contains(['{', '}']) {
-        return refuse("it is fixed text, and `{..}` is not replaced");
-    }
     if text.starts_with('$') || text.starts_with("_INBOX") {
         return refuse("subjects that begin with `$` or `_INBOX` are reserved by NATS");
     }
     if text.contains(['*', '>']) {
-        return refuse("`*` and `>` are wildcards, and an event is published on one subject");
+        return refuse(
+            "`*` and `>` are wildcards, and an event is published on one subject: name a field, as in `{tenant}`",
+        );
     }
     printable(text).or_else(|why| refuse(&why))?;
     if text.split('.').any(str::is_empty) {
@@ -138,7 +137,6 @@ mod tests {
             ("shop.größe", "\\u{f6}"),
             ("a.*", "wildcards"),
             ("a.>", "wildcards"),
-            ("orders.{region}.placed", "fixed text"),
             ("$JS.API", "reserved by NATS"),
             ("_INBOX.x", "reserved by NATS"),
             (&long, "201 bytes"),

@@ -1,23 +1,31 @@
 //! The impl and the envelope's alias.
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, format_ident, quote};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{DeriveInput, GenericParam, Generics, ext::IdentExt};
 
-use super::{attr::EventAttr, upcast};
+use super::{attr::EventAttr, key, upcast};
 use crate::ctxt::Ctxt;
 
 pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> TokenStream {
     let private = attr.root.private();
     let name = &input.ident;
     let (impl_generics, ty_generics, _) = input.generics.split_for_impl();
-    let where_clause = where_clause(&input.generics, attr);
-    let (event_type, subject, version) = (attr.event_type(), &attr.subject, attr.version());
+    // A missing derive of serde is reported at the type's name.
+    let at_name = attr.root.private_at(name.span());
+    let json = || quote_spanned!(name.span()=> #at_name::Json);
+    let codec = attr
+        .codec
+        .as_ref()
+        .map_or_else(json, ToTokens::to_token_stream);
+    let where_clause = where_clause(&input.generics, attr, &codec);
+    let (event_type, version) = (attr.event_type(), attr.version());
 
+    let subject = attr.subject.expand(input, &attr.root, ctxt);
     let key = attr
         .key
         .as_ref()
-        .and_then(|key| key.expand(input, &attr.root, ctxt));
+        .and_then(|key| key::method(key, input, &attr.root, ctxt));
     // The checks are of use only once the rest is right.
     let older = attr.upcast_from.as_ref().filter(|_| ctxt.is_clean());
     let beside = older.map(|older| upcast::items(older, input, attr, &where_clause));
@@ -39,9 +47,10 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
             #[automatically_derived]
             #[allow(deprecated)]
             impl #impl_generics #private::IntegrationEvent for #name #ty_generics #where_clause {
+                type Codec = #codec;
                 const TYPE: &'static #private::str = #event_type;
                 const VERSION: #private::u16 = #version;
-                const SUBJECT: &'static #private::str = #subject;
+                #subject
                 #key
                 #upcast
             }
@@ -50,8 +59,8 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
 }
 
 /// The type's own clause; for generic types with the trait's requirements, which thus hold
-/// wherever serde's derives say so.
-fn where_clause(generics: &Generics, attr: &EventAttr) -> TokenStream {
+/// wherever the codec can be used.
+fn where_clause(generics: &Generics, attr: &EventAttr, codec: &TokenStream) -> TokenStream {
     let private = attr.root.private();
     if generics.params.is_empty() {
         return generics.where_clause.to_token_stream();
@@ -66,11 +75,8 @@ fn where_clause(generics: &Generics, attr: &EventAttr) -> TokenStream {
         where
             #own
             #(#older: #private::IntegrationEvent, Self: ::core::convert::From<#older>,)*
-            Self: #private::Serialize
-                + #private::DeserializeOwned
-                + ::core::marker::Send
-                + ::core::marker::Sync
-                + 'static,
+            #codec: #private::Codec<Self>,
+            Self: ::core::marker::Sized + ::core::marker::Send + ::core::marker::Sync + 'static,
     }
 }
 

@@ -3,7 +3,9 @@
 mod attr;
 mod check;
 mod expand;
+mod field;
 mod key;
+mod subject;
 mod upcast;
 
 use proc_macro2::TokenStream;

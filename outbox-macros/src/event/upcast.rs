@@ -41,7 +41,7 @@ pub(crate) fn items(
     }
 }
 
-/// The method `upcast`.
+/// The methods `upcast` and `content_type`.
 pub(crate) fn method(attr: &EventAttr) -> TokenStream {
     let private = attr.root.private();
     quote! {
@@ -51,10 +51,14 @@ pub(crate) fn method(attr: &EventAttr) -> TokenStream {
         ) -> #private::Result<Self, #private::DecodeError> {
             __upcast::<Self>(version, payload)
         }
+
+        fn content_type(version: #private::u16) -> &'static #private::str {
+            __content_type::<Self>(version)
+        }
     }
 }
 
-/// The function behind the method, and one that does not compile unless `E::Older` is an older
+/// The functions behind the methods, and one that does not compile unless `E::Older` is an older
 /// version of the same event.
 fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
     let span = older.span();
@@ -83,6 +87,14 @@ fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
                 #private::decode::<E::Older>(version, payload),
                 <E as ::core::convert::From<E::Older>>::from,
             )
+        }
+
+        fn __content_type<E: __Upcast>(version: #private::u16) -> &'static #private::str {
+            if version < #version {
+                <E::Older as #private::IntegrationEvent>::content_type(version)
+            } else {
+                <E::Codec as #private::Codec<E>>::CONTENT_TYPE
+            }
         }
 
         #[track_caller]

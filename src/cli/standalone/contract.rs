@@ -13,7 +13,7 @@ use crate::{
         exit::Status,
         output::{Output, note, text::good},
     },
-    contracts::misfits,
+    contracts::{address, misfits},
 };
 
 pub(super) fn compare(publisher: &Path, consumer: &Path, out: &Output) -> Result<Status, Error> {
@@ -74,14 +74,18 @@ fn subjects(path: &Path) -> Result<Subjects, Error> {
         let channel = operation["channel"]["$ref"].as_str();
         let channel = channel.and_then(|channel| document.pointer(channel.strip_prefix('#')?));
         let subject = channel.and_then(|channel| channel["address"].as_str());
-        let subject = subject
-            .ok_or_else(|| Error::input(format!("operation `{name}` has no channel")))?
-            .to_owned();
+        let subject =
+            subject.ok_or_else(|| Error::input(format!("operation `{name}` has no channel")))?;
         match name.split_once('.') {
             Some((consumer, _)) if operation["action"] == "receive" => {
-                subjects.reads.push((consumer.to_owned(), subject));
+                subjects
+                    .reads
+                    .push((consumer.to_owned(), address::fill(subject, "*")));
             }
-            _ => subjects.publishes.push(subject),
+            // A message cannot be sent to a wildcard, so one value stands for all.
+            _ => subjects
+                .publishes
+                .push(address::fill(subject, "outbox-check")),
         }
     }
     Ok(subjects)

@@ -1,7 +1,7 @@
 //! An opened payload, and the form to edit it.
 
 use axum::{http::StatusCode, response::Response};
-use maud::html;
+use maud::{Markup, html};
 
 use crate::{
     Broker,
@@ -17,6 +17,7 @@ use crate::{
         state::App,
         urls::with_query,
     },
+    hex,
 };
 
 /// Opening is a `POST`, because the audit log records it.
@@ -55,17 +56,29 @@ async fn load<B: Broker>(
     Ok(content.map(|content| page(&form.user, &id, &content, is_dead)))
 }
 
+fn shown(payload: &[u8], text: Option<&str>) -> Markup {
+    html! {
+        @match text {
+            Some(text) => pre.error { (text) },
+            None => {
+                p { "The payload is binary. These are its bytes as hexadecimal digits." }
+                pre.error { @for line in payload.chunks(32) { (hex::encode(line)) "\n" } }
+            },
+        }
+    }
+}
+
 fn original(payload: &[u8]) -> Page {
     let main = html! {
-        section.verdict { h1 { "The payload before the edit" } pre.error { (String::from_utf8_lossy(payload)) } }
+        section.verdict { h1 { "The payload before the edit" } (shown(payload, str::from_utf8(payload).ok())) }
     };
     Page::new(Section::AuditLog, "Payload", main)
 }
 
 fn page(user: &Authenticated, id: &MessageRef, content: &MessageContent, is_dead: bool) -> Page {
     // A form would change bytes that are not text, and characters that the page escapes.
-    let text = str::from_utf8(&content.payload)
-        .ok()
+    let text = content
+        .text()
         .filter(|text| escape_invisible(text) == *text);
     let editor = text.map(|text| html! {
         // Browsers drop one line break after the start tag.
@@ -76,14 +89,14 @@ fn page(user: &Authenticated, id: &MessageRef, content: &MessageContent, is_dead
         section.verdict {
             p.count { "Message " (links::message(&user.urls, id)) }
             h1 { "Payload and headers" }
-            pre.error { (String::from_utf8_lossy(&content.payload)) }
+            (shown(&content.payload, content.text()))
         }
         @if is_dead && user.has(Role::Admin) {
             section {
                 h2 { "Edit" }
                 @match &editor {
                     Some(editor) => (plan_form(user, &with_query("/message", &[("id", &id.to_string())]), editor)),
-                    None => p { "This payload has bytes that a form would change. Edit it with " code { "outbox dead edit " (id) } "." },
+                    None => p { "This payload is binary, or has bytes that a form would change. Edit it with " code { "outbox dead edit " (id) } "." },
                 }
             }
         }

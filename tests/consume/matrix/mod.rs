@@ -10,3 +10,4 @@ mod foreign;
 mod headers;
 mod operators;
 mod options;
+mod tenants;

@@ -417,11 +417,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         if tally.failed > self.reported.failed {
             telemetry::publish_failed(&self.lease.target, tally.failed - self.reported.failed);
         }
-        let unavailable = self.scheduler.circuits.iter();
-        let unavailable = unavailable
-            .map(|(subject, reason)| (subject.to_owned(), reason.to_owned()))
-            .chain(self.unchecked.iter().cloned())
-            .collect();
+        let unavailable = self.scheduler.circuits.unavailable();
+        let unavailable = unavailable.chain(self.unchecked.iter().cloned()).collect();
         self.parts
             .status
             .update(|status| status.unavailable = unavailable);

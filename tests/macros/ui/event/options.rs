@@ -35,7 +35,7 @@ struct Wildcard;
 struct Blank;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.{region}.placed")]
+#[event(subject = "shop.{region}s.placed")]
 struct Interpolated;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
