@@ -54,6 +54,14 @@ impl Routes {
         }
     }
 
+    /// The outboxes of the first route for this subject.
+    pub(super) fn of(&self, subject: &str) -> Result<Option<&[Outlet]>, StoreError> {
+        self.check()?;
+        let mut routes = self.routes.iter();
+        let route = routes.find(|route| subject::matches(&route.subject, subject));
+        Ok(route.map(|route| route.outlets.as_slice()))
+    }
+
     /// The records of each outbox, in their order. A record goes to the outboxes of its first route, or else to `own`.
     ///
     /// Events of one type can have different routes, if their subject has fields.
@@ -68,9 +76,7 @@ impl Routes {
         }
         let mut parts: Vec<Part<'a>> = Vec::new();
         for record in records {
-            let mut routes = self.routes.iter();
-            let route = routes.find(|route| subject::matches(&route.subject, &record.subject));
-            for outlet in route.map_or(slice::from_ref(own), |route| &route.outlets) {
+            for outlet in self.of(&record.subject)?.unwrap_or(slice::from_ref(own)) {
                 match parts.iter_mut().find(|(it, _)| it.target == outlet.target) {
                     Some((_, records)) => records.to_mut().push(record.clone()),
                     None => parts.push((outlet, Cow::Borrowed(slice::from_ref(record)))),
