@@ -68,6 +68,12 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
+    /// A consumer that runs on every instance has given up `count` messages in one process, the last one within five minutes.
+    MessagesSkipped {
+        consumer: String,
+        count: u64,
+        error: String,
+    },
     /// A consumer fails on every message.
     ConsumerFailing {
         consumer: String,
@@ -278,6 +284,11 @@ impl Problem {
                 "consumer `{consumer}` has lost at least {} that expired unhandled",
                 messages(count)
             ),
+            Self::MessagesSkipped {
+                consumer, count, ..
+            } => {
+                format!("consumer `{consumer}` has skipped {}", messages(count))
+            }
             Self::ConsumerFailing { consumer, .. } => {
                 format!("consumer `{consumer}` fails on every message")
             }
@@ -398,6 +409,7 @@ impl Problem {
             | Self::ConsumerError { error, .. }
             | Self::EventsRefused { error, .. }
             | Self::MessagesRetrying { error, .. }
+            | Self::MessagesSkipped { error, .. }
             | Self::Settings { error } => Some(error),
             Self::NotRunning { error }
             | Self::ProcessSilent { error, .. }
@@ -436,6 +448,7 @@ impl Problem {
         match self {
             Self::MessagesExpiring { consumer, .. }
             | Self::MessagesExpired { consumer, .. }
+            | Self::MessagesSkipped { consumer, .. }
             | Self::ConsumerFailing { consumer, .. }
             | Self::ProcessesFailing { consumer, .. }
             | Self::MessageIsolated { consumer, .. }
@@ -467,6 +480,7 @@ impl Problem {
             Self::Paused { .. } => Severity::Paused,
             Self::MessagesExpiring { .. }
             | Self::MessagesExpired { .. }
+            | Self::MessagesSkipped { .. }
             | Self::ConsumerFailing { .. }
             | Self::ProcessesFailing { .. }
             | Self::DeadMessages { .. }

@@ -2,41 +2,34 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use outbox_core::{
-    broker::{
-        BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
-        DeadLetterBroker, DeliveryHandle, FoundMessage, History, MessageQuery, Owner,
-        PublishingBroker, ServerInfo, SubscribingBroker,
-    },
-    subject,
+use outbox_core::broker::{
+    BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
+    DeadLetterBroker, DeliveryHandle, FoundMessage, History, Instance, MessageQuery, Owner,
+    PublishingBroker, ServerInfo, StartAt, SubscribingBroker,
 };
 use serde_json::Value;
-use time::OffsetDateTime;
 
 use crate::{
-    api::{Api, Settings},
+    api::Api,
     connection::{Client, ConnectSettings},
+    consumer::{JetStreamSubscription, Reader},
     dead_letter::{DeadLetterOptions, DeadLetters, REPLAY_SUFFIX},
     inspect::{
         permissions,
-        progress::{of_durable, progress},
+        progress::{merge, of_durable, progress},
         search::find,
         streams::{event_streams, has_consumer},
         warnings::losses,
     },
     provision::Provision,
     publisher::JetStreamPublisher,
-    recovery::{
-        moved::{self, Former},
-        position::{Positions, oldest_unsettled},
-        transform::stored_filter,
-    },
+    recovery::position::{Positions, oldest_unsettled},
     scope::Scope,
-    subscription::{Delivery, JetStreamDelivery, JetStreamSubscription},
-    topology::{StreamSpec, Topology, consumer::Durable, locate::stream_of, ownership},
+    subscription::{Changed, Delivery, JetStreamDelivery, StreamSubscription},
+    topology::{StreamSpec, Topology, ownership},
 };
 
-/// The longest name of a durable that NATS accepts, less room for the suffixes of replays and stand-ins.
+/// The longest name of a durable that NATS accepts, less room for the suffixes of replays, stand-ins and instances.
 const MAX_DURABLE: usize = 240;
 
 /// NATS JetStream as the broker of an outbox.
@@ -95,82 +88,16 @@ impl JetStream {
             .map(BrokerError::from)
     }
 
-    /// Creates a durable, or compares it with the code, and subscribes to it.
-    async fn read(
-        &self,
-        durable: Durable,
-        history: History,
-        letters: Option<DeadLetters>,
-    ) -> Result<JetStreamSubscription, BrokerError> {
-        let Inner {
-            api,
-            provision,
-            positions,
-            ..
-        } = &*self.inner;
-        let position = positions.of(&durable.stream, &durable.name);
-        let info = durable
-            .ensure(api, provision.topology, &position, history)
-            .await?;
-        let api = api.clone();
-        Ok(JetStreamSubscription::new(
-            api, durable, position, &info, letters,
-        ))
-    }
-
-    /// Subscribes to one stream. `since` is when the consumer's subjects moved there, if they did.
-    async fn read_stream(
-        &self,
-        spec: &ConsumerSpec,
-        stream: String,
-        since: Option<OffsetDateTime>,
-    ) -> Result<JetStreamSubscription, BrokerError> {
-        let settings = self.inner.provision.inspect(&stream).await?;
-        let durable = Durable {
-            since,
-            ..self.durable(spec, stream, &settings)?
-        };
-        self.read(durable, spec.history, None).await
-    }
-
-    /// The consumer's durable in a stream with these settings.
-    fn durable(
-        &self,
-        spec: &ConsumerSpec,
-        stream: String,
-        settings: &Settings,
-    ) -> Result<Durable, BrokerError> {
-        let subjects = self.subjects(spec);
-        let stored = subjects.iter().map(|subject| {
-            stored_filter(settings, subject).map_err(|why| {
-                let message = format!(
-                    "consumer `{}` cannot read stream `{stream}`: {why}",
-                    spec.name
-                );
-                BrokerError::new(BrokerErrorKind::Configuration, message)
-            })
-        });
-        Ok(Durable {
-            follows: !self.inner.provision.copies(&stream),
-            filters: stored.collect::<Result<_, _>>()?,
-            stream,
-            name: self.scope.durable(&spec.name),
-            consumer: spec.name.clone(),
+    fn reader(&self, spec: &ConsumerSpec) -> Reader {
+        Reader {
+            api: self.inner.api.clone(),
+            provision: Arc::clone(&self.inner.provision),
+            positions: self.inner.positions.clone(),
             scope: self.scope.clone(),
-            subjects,
-            ack_wait: spec.ack_wait,
-            start: spec.start,
-            replays: false,
-            since: None,
-        })
-    }
-
-    /// The consumer's subjects on the server.
-    fn subjects(&self, spec: &ConsumerSpec) -> Vec<String> {
-        let subjects = spec.subjects.iter();
-        subjects
-            .map(|subject| self.scope.namespace.subject(subject))
-            .collect()
+            letters: self.letters.stream.clone(),
+            spec: spec.clone(),
+            instance: None,
+        }
     }
 
     fn check_consumer(&self, name: &str) -> Result<(), BrokerError> {
@@ -192,27 +119,25 @@ impl JetStream {
         Ok(&self.letters)
     }
 
-    /// The stream that carried the consumer's subjects before, if they have moved.
-    async fn former(
-        &self,
-        spec: &ConsumerSpec,
-        stream: &str,
-    ) -> Result<Option<Former>, BrokerError> {
-        let Inner { api, provision, .. } = &*self.inner;
-        if provision.copies(stream) {
-            return Ok(None);
+    /// After how long a stream deletes a message. `None` if it has no age limit.
+    async fn max_age(&self, stream: &str) -> Result<Option<Duration>, BrokerError> {
+        match self.inner.api.stream(stream).await {
+            Ok(info) => {
+                let age = info.config.get("max_age").and_then(Value::as_u64);
+                Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
+            }
+            // Without the permission to look, what the application says of the stream counts.
+            Err(error) if error.is_denied() => {
+                let streams = &self.inner.provision.streams;
+                Ok(streams
+                    .iter()
+                    .find(|spec| spec.name == stream)
+                    .and_then(StreamSpec::age))
+            }
+            Err(error) => {
+                Err(error.while_doing(format_args!("read the settings of stream `{stream}`")))
+            }
         }
-        moved::former(api, &self.scope, &spec.name, &self.subjects(spec), stream).await
-    }
-
-    /// The stream that a consumer reads.
-    async fn stream_of(&self, spec: &ConsumerSpec) -> Result<String, BrokerError> {
-        stream_of(
-            &self.inner.api,
-            &self.inner.provision.streams,
-            &self.subjects(spec),
-        )
-        .await
     }
 }
 
@@ -288,35 +213,10 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
-        let Inner {
-            api,
-            provision,
-            positions,
-            ..
-        } = &*self.inner;
-        if provision.topology == Topology::Verify || spec.subjects.is_empty() {
+        if self.inner.provision.topology == Topology::Verify || spec.subjects.is_empty() {
             return Ok(false);
         }
-        let name = self.scope.durable(&spec.name);
-        // The stream that is read now, which is the old one while subjects move.
-        let stream = match positions.streams_of(&name).pop() {
-            Some(stream) => stream,
-            None => self.stream_of(spec).await?,
-        };
-        let settings = match positions.of(&stream, &name).stream_settings() {
-            Some(settings) => settings,
-            None => Arc::new(provision.inspect(&stream).await?),
-        };
-        let durable = self.durable(spec, stream, &settings)?;
-        let mut needed = durable
-            .filters
-            .iter()
-            .map(|filter| self.scope.namespace.plain(filter));
-        if needed.any(|filter| subject::matches(&filter, subject)) {
-            return Ok(false);
-        }
-        durable.remove_extra_filters(api).await?;
-        Ok(true)
+        self.reader(spec).unsubscribe(subject).await
     }
 
     async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
@@ -329,75 +229,37 @@ impl SubscribingBroker for JetStream {
         self.check_consumer(&spec.name)?;
         // Another installation must not create a durable for a consumer that is new to the service.
         self.letters.check_if_permitted().await?;
-        let provision = &self.inner.provision;
-        provision.ensure_once().await?;
-        let stream = match self.stream_of(spec).await {
-            Err(error) if error.kind() == BrokerErrorKind::Configuration => {
-                // Perhaps the server came back empty.
-                provision.create_missing().await?;
-                self.stream_of(spec).await?
-            }
-            stream => stream?,
-        };
-        let Some(former) = self.former(spec, &stream).await? else {
-            return self.read_stream(spec, stream, None).await;
-        };
-        let Former {
-            stream: old,
-            left,
-            settled,
-            until,
-        } = former;
-        let name = &self.scope.durable(&spec.name);
-        if left {
-            tracing::warn!(
-                "the subjects of consumer `{name}` have moved from stream `{old}` to stream `{stream}`; it handles the \
-                 messages that are left in `{old}` first"
-            );
-            return self.read_stream(spec, old, None).await;
-        }
-        tracing::info!(
-            "consumer `{name}` has handled all of stream `{old}` and goes on with stream `{stream}`"
-        );
-        let subscription = self.read_stream(spec, stream, Some(until)).await?;
-        self.inner.positions.forget(&old, name);
-        if !settled {
-            tracing::warn!(
-                "consumer `{name}` of stream `{old}` still has messages of subjects that this build does not handle; \
-                 no process reads them"
-            );
-            return Ok(subscription);
-        }
-        if let Err(error) = self.inner.api.delete_consumer(&old, name).await {
-            tracing::warn!(
-                "consumer `{name}` of stream `{old}` is no longer needed, but cannot be deleted: {error}"
-            );
-        }
-        Ok(subscription)
+        self.inner.provision.ensure_once().await?;
+        JetStreamSubscription::open(self.reader(spec)).await
+    }
+
+    async fn subscribe_instance(
+        &self,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> Result<Self::Subscription, BrokerError> {
+        self.check_consumer(&spec.name)?;
+        self.letters.check_if_permitted().await?;
+        self.inner.provision.ensure_once().await?;
+        JetStreamSubscription::open(Reader {
+            instance: Some(*instance),
+            ..self.reader(spec)
+        })
+        .await
     }
 
     async fn redelivery_horizon(
         &self,
         spec: &ConsumerSpec,
     ) -> Result<Option<Duration>, BrokerError> {
-        let stream = self.stream_of(spec).await?;
-        match self.inner.api.stream(&stream).await {
-            Ok(info) => {
-                let age = info.config.get("max_age").and_then(Value::as_u64);
-                Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
-            }
-            // Without the permission to look, what the application says of the stream counts.
-            Err(error) if error.is_denied() => {
-                let streams = &self.inner.provision.streams;
-                Ok(streams
-                    .iter()
-                    .find(|spec| spec.name == stream)
-                    .and_then(StreamSpec::age))
-            }
-            Err(error) => {
-                Err(error.while_doing(format_args!("read the settings of stream `{stream}`")))
+        let mut longest = None;
+        for stream in self.reader(spec).streams().await? {
+            match self.max_age(&stream).await? {
+                None => return Ok(None),
+                age => longest = longest.max(age),
             }
         }
+        Ok(longest)
     }
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
@@ -431,34 +293,32 @@ impl SubscribingBroker for JetStream {
         consumer: &str,
         subjects: &[String],
     ) -> Result<Option<ConsumerProgress>, BrokerError> {
-        let Inner {
-            api,
-            positions,
-            provision,
-            ..
-        } = &*self.inner;
-        let name = self.scope.durable(consumer);
-        let stream = match positions.streams_of(&name).pop() {
-            Some(stream) => stream,
-            None => {
-                let subjects: Vec<_> = subjects
-                    .iter()
-                    .map(|it| self.scope.namespace.subject(it))
-                    .collect();
-                stream_of(api, &provision.streams, &subjects).await?
+        let Inner { api, positions, .. } = &*self.inner;
+        let reader = self.reader(&ConsumerSpec {
+            name: consumer.to_owned(),
+            subjects: subjects.to_vec(),
+            ack_wait: Duration::ZERO,
+            start: StartAt::default(),
+            order: None,
+            history: History::Unknown,
+        });
+        let (name, mut all) = (reader.name(), Vec::new());
+        for stream in reader.streams().await? {
+            match api.consumer(&stream, &name).await {
+                Ok(info) if self.scope.consumer(&name, &info.config).is_some() => {
+                    all.push(
+                        of_durable(api, &self.scope, positions, &stream, consumer, &info).await?,
+                    );
+                }
+                Err(error) if !error.is_missing() => {
+                    return Err(error.while_doing(format_args!(
+                        "look up consumer `{name}` of stream `{stream}`"
+                    )));
+                }
+                _ => {}
             }
-        };
-        match api.consumer(&stream, &name).await {
-            Ok(info) if self.scope.consumer(&name, &info.config).is_some() => {
-                of_durable(api, &self.scope, positions, &stream, consumer, &info)
-                    .await
-                    .map(Some)
-            }
-            Err(error) if !error.is_missing() => Err(error.while_doing(format_args!(
-                "look up consumer `{name}` of stream `{stream}`"
-            ))),
-            _ => Ok(None),
         }
+        Ok(all.into_iter().reduce(merge))
     }
 
     async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
@@ -555,8 +415,26 @@ impl DeadLetterBroker for JetStream {
         let letters = &*self.letters;
         letters.ensure().await?;
         let durable = letters.replays(&spec.name, spec.ack_wait);
-        self.read(durable, spec.history, Some(letters.clone()))
-            .await
+        let Inner {
+            api,
+            provision,
+            positions,
+            ..
+        } = &*self.inner;
+        let position = positions.of(&durable.stream, &durable.name);
+        let info = durable
+            .ensure(api, provision.topology, &position, spec.history)
+            .await?;
+        let letters = Some(letters.clone());
+        let replays = StreamSubscription::new(
+            api.clone(),
+            durable,
+            position,
+            &info,
+            letters,
+            Changed::default(),
+        );
+        Ok(JetStreamSubscription::of(vec![replays]))
     }
 }
 

@@ -5,6 +5,7 @@ mod api;
 mod broker;
 mod builder;
 mod connection;
+mod consumer;
 mod credentials;
 mod dead_letter;
 #[cfg(fuzzing)]
@@ -28,7 +29,8 @@ mod wire;
 pub use self::{
     broker::JetStream,
     builder::JetStreamBuilder,
+    consumer::JetStreamSubscription,
     publisher::JetStreamPublisher,
-    subscription::{JetStreamDelivery, JetStreamSubscription},
+    subscription::JetStreamDelivery,
     topology::{StreamSpec, Topology},
 };

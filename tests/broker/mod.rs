@@ -12,6 +12,7 @@ mod ownership;
 mod permissions;
 mod positions;
 mod publishing;
+mod streams;
 mod topology;
 
 use std::time::Duration;

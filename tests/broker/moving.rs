@@ -128,8 +128,8 @@ async fn a_consumer_does_not_wait_for_subjects_of_others() {
     publish(&publisher, "shop.a", "new").await;
     let spec = spec("c", &["shop.a"]);
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    let seen = handle_until(&broker, &spec, &mut subscription, &["new"]).await;
-    assert_eq!(seen, ["new"]);
+    // The other message is delivered, as that of any removed handler, and is never settled.
+    while text(&pull(&mut subscription, SOON).await) != "new" {}
 }
 
 /// One subject moves more than a minute before the other. What the new stream has stored of it meanwhile is delivered.

@@ -184,26 +184,13 @@ async fn overlapping_streams_are_named() {
 }
 
 #[tokio::test]
-async fn a_consumer_needs_one_stream_for_all_its_subjects() {
+async fn a_consumer_needs_a_stream_and_a_valid_name() {
     let server = NatsServer::start().await;
-    let jetstream = server.nats().jetstream().await;
-    create_stream(&jetstream, "MALL", &["mall.>"]).await;
     let broker = shop().connect(server.nats().url()).await.expect("connect");
-    let error = subscribe_error(&broker, &spec("c", &["shop.a", "street.a"])).await;
+    let error = subscribe_error(&broker, &spec("c", &["street.a"])).await;
     configuration(
         &error,
         &["no stream carries subject `street.a`", "`SHOP` (shop.>)"],
-    );
-    let error = subscribe_error(&broker, &spec("c", &["shop.a", "mall.a"])).await;
-    configuration(
-        &error,
-        &[
-            "`shop.a`",
-            "`SHOP`",
-            "`mall.a`",
-            "`MALL`",
-            "different consumer names",
-        ],
     );
     let error = subscribe_error(&broker, &spec("a.b", &["shop.a"])).await;
     configuration(&error, &["a.b"]);

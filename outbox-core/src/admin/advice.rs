@@ -125,6 +125,10 @@ impl Problem {
                 "Check that the relay can reach the broker, and that the stream exists and has room. The relay then publishes the events.",
                 Show(View::Messages(M::Blocked, None)),
             ),
+            Self::MessagesSkipped { .. } => (
+                "Remove the cause of the error. The skipped messages do not come again, so restart the process if its state needs them.",
+                Show(View::Processes),
+            ),
             Self::ConsumerError { .. } =>
                 ("Correct what the error names. The consumer then continues.", Show(View::Processes)),
             Self::KeysBlocked { dead_letter: Some(id), .. } => (

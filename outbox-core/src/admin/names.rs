@@ -23,7 +23,13 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     /// A consumer is known if a process has described it, or if the broker has it or its dead letters.
     pub(super) async fn check_consumer(&self, name: &str) -> Result<(), AdminError> {
         let processes = self.own_processes().await?.into_iter();
-        let described = processes.flat_map(|process| process.description.consumers);
+        let described = processes.flat_map(|process| {
+            let description = process.description;
+            description
+                .consumers
+                .into_iter()
+                .chain(description.instance_consumers)
+        });
         let mut known: Vec<_> = described.map(|consumer| consumer.name).collect();
         if known.iter().any(|known| known == name) {
             return Ok(());

@@ -276,15 +276,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                 .iter()
                 .filter(|it| it.consumer == progress.name)
                 .count() as u64;
-            match &mut consumer.progress {
-                // The consumer's subjects are moving to another stream.
-                Some(first) => {
-                    first.pending += progress.pending;
-                    first.ack_pending += progress.ack_pending;
-                    first.oldest = first.oldest.max(progress.oldest);
-                }
-                none => *none = Some(progress),
-            }
+            consumer.progress = Some(progress);
         }
         for consumer in &overview.consumers {
             if consumer.progress.is_none() && consumer.processes > 0 {

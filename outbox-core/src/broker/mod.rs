@@ -21,7 +21,7 @@ pub use {
     progress::{BlockedMessage, ConsumerProgress, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     subscribing::{
-        ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, StartAt,
+        ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, Instance, StartAt,
         SubscribingBroker, Subscription,
     },
 };

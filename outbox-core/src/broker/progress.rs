@@ -13,7 +13,7 @@ use crate::serde_time;
 pub struct ConsumerProgress {
     /// The consumer's name.
     pub name: String,
-    /// The stream that it reads.
+    /// The stream that it reads. The names of several streams are separated by `, `.
     pub stream: String,
     /// The subjects of the events that it handles.
     pub subjects: Vec<String>,

@@ -1,9 +1,14 @@
 //! What consumers ask of a broker: to deliver messages, and to deliver them again until they are settled.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    time::{Duration, Instant},
+};
+
+use uuid::Uuid;
 
 use super::{
-    error::BrokerError,
+    error::{BrokerError, BrokerErrorKind},
     finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::Owner,
     message::{StreamPosition, WireMessage},
@@ -37,14 +42,35 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerErrorKind::Configuration`](super::BrokerErrorKind::Configuration) names what is wrong: no stream carries a subject, a
-    /// setting differs, a right is missing. [`Unavailable`](super::BrokerErrorKind::Unavailable) may pass.
-    /// After [`PositionLost`](super::BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
+    /// [`BrokerErrorKind::Configuration`] names what is wrong: no stream carries a subject, a
+    /// setting differs, a right is missing. [`Unavailable`](BrokerErrorKind::Unavailable) may pass.
+    /// After [`PositionLost`](BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
     /// [history](ConsumerSpec::history).
     fn subscribe(
         &self,
         spec: &ConsumerSpec,
     ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send;
+
+    /// Opens a consumer that belongs to one [`Instance`], and gets the messages that are stored from the instance's start on.
+    ///
+    /// Other consumers and instances get these messages, too. [`consumers`](Self::consumers) does not list the consumer, and
+    /// the broker forgets it when its process has ended. Opening it again continues at its position.
+    ///
+    /// # Errors
+    ///
+    /// As [`subscribe`](Self::subscribe). The default is a configuration error.
+    fn subscribe_instance(
+        &self,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send {
+        let _ = instance;
+        let message = format!(
+            "consumer `{}` runs on every instance, and its broker does not support that",
+            spec.name
+        );
+        async { Err(BrokerError::new(BrokerErrorKind::Configuration, message)) }
+    }
 
     /// Stops the delivery of a removed handler's messages. `spec.subjects` are all subjects that any build of the consumer
     /// still needs, and `subject` is that of a delivered message.
@@ -230,8 +256,20 @@ pub struct ConsumerSpec {
     /// [keeps the order of keys](SubscribingBroker::keeps_order) gets such a consumer.
     pub order: Option<DeadKeyPolicy>,
     /// What the inbox remembers of the consumer: [`Unknown`](History::Unknown) until the broker has returned
-    /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
+    /// [`BrokerErrorKind::PositionLost`].
     pub history: History,
+}
+
+/// One runtime, as the reader of a consumer that runs on every instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
+pub struct Instance {
+    /// The runtime's id.
+    pub id: Uuid,
+    /// When its consumers started.
+    pub started: Instant,
+    /// Whether this call comes after the start. Messages that were stored since [`started`](Self::started) are due then.
+    pub is_late: bool,
 }
 
 /// What the inbox remembers of a consumer.
@@ -357,6 +395,21 @@ pub trait Subscription: Send + 'static {
     fn pending(
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static;
+
+    /// Why some messages do not arrive although [`pull`](Self::pull) returns no error, for example because one of several streams
+    /// is missing. Health reports the text. The default is `None`.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns one subscription per stream that this one reads. An ordered consumer merges their messages by time. Call it before
+    /// the first [`pull`](Self::pull). The default suits a single stream.
+    fn into_streams(self) -> Vec<Self>
+    where
+        Self: Sized,
+    {
+        vec![self]
+    }
 }
 
 /// What lies between a stream and its consumer.
@@ -389,6 +442,19 @@ pub struct Delivered<H> {
     pub replay: Option<u32>,
     /// Settles it.
     pub handle: H,
+}
+
+impl<H> Delivered<H> {
+    /// Replaces the handle, for a broker that wraps another one.
+    pub fn map_handle<I>(self, wrap: impl FnOnce(H) -> I) -> Delivered<I> {
+        Delivered {
+            message: self.message,
+            origin: self.origin,
+            deliveries: self.deliveries,
+            replay: self.replay,
+            handle: wrap(self.handle),
+        }
+    }
 }
 
 /// Settles one delivery. Each method resolves when the broker has confirmed.

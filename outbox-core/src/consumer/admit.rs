@@ -112,6 +112,16 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         &self,
         attempt: &mut Attempt<'_, H>,
     ) -> Option<&HandlerSettings> {
+        if self.settings.every_instance {
+            attempt.message.attempt = attempt.flight.deliveries();
+            let handler = self.settings.handler(&attempt.message.envelope);
+            if handler.is_none() {
+                let error = "no handler of the consumer takes the message";
+                self.report_skipped(attempt.flight, error);
+                self.ack(attempt.flight).await;
+            }
+            return handler;
+        }
         let Some(log) = self.read_log(attempt).await else {
             self.nak(attempt.flight, Duration::ZERO).await;
             return None;
@@ -179,6 +189,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         handler: &HandlerSettings,
     ) {
         let exclusive_for = match handler.mode {
+            _ if self.settings.every_instance => return,
             InboxMode::Deferred if self.settings.with_inbox => self.settings.ack_wait,
             _ if attempts
                 .iter()

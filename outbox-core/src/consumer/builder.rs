@@ -67,7 +67,8 @@ pub struct Consumer {
     per_transaction: u32,
     ack_wait: Duration,
     unsupported_retry_delay: Duration,
-    start_at: StartAt,
+    start_at: Option<StartAt>,
+    every_instance: bool,
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
     with_inbox: bool,
@@ -97,7 +98,8 @@ impl Consumer {
             per_transaction: 1,
             ack_wait: Duration::from_secs(30),
             unsupported_retry_delay: Duration::from_secs(60),
-            start_at: StartAt::Beginning,
+            start_at: None,
+            every_instance: false,
             ordered: false,
             on_dead_event: None,
             with_inbox: true,
@@ -225,7 +227,7 @@ impl Consumer {
 
     /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that the stream still has.
     pub const fn start_at(mut self, start: StartAt) -> Self {
-        self.start_at = start;
+        self.start_at = Some(start);
         self
     }
 
@@ -256,6 +258,24 @@ impl Consumer {
     pub const fn without_inbox(mut self) -> Self {
         self.with_inbox = false;
         self
+    }
+
+    /// Gives each event to every runtime that runs this consumer, instead of one of them. Use this for state in the process,
+    /// such as a cache or open sockets.
+    ///
+    /// The promise is weaker than that of other consumers:
+    ///
+    /// - A runtime gets the events that reach the broker while it runs. After an outage, it continues where it was.
+    /// - There is no inbox, so an event can come twice.
+    /// - A failed event is retried up to the handler's `max_attempts`, whatever the error. Then this runtime skips the event,
+    ///   and health reports that. There is no dead letter.
+    ///
+    /// The default [`concurrency`](Self::concurrency) is 1, so the events of a stream come in order, except for retries. The
+    /// runtime refuses handlers that take a transaction, [`ordered`](Self::ordered), [`stack`](Self::stack),
+    /// [`layer_in_transaction`](Self::layer_in_transaction), and [`StartAt::Beginning`].
+    pub const fn on_every_instance(mut self) -> Self {
+        self.every_instance = true;
+        self.without_inbox()
     }
 
     /// Adds a layer around the inbox. It sees every delivery.
@@ -330,6 +350,13 @@ impl Consumer {
         }
         name::check(self.name())
             .map_err(|why| ConsumerError::new(self.name(), format!("its {why}")))?;
+        if let Some(what) = self.needs_shared_state().filter(|_| self.every_instance) {
+            let why = format!(
+                "it runs on every instance, so it has no inbox, no transaction and no stored position, and it {what}: remove \
+                 that, or `.on_every_instance()`"
+            );
+            return Err(ConsumerError::new(self.name(), why));
+        }
         let checked = self
             .handlers
             .iter()
@@ -345,6 +372,28 @@ impl Consumer {
             state: state.clone(),
             connections: self.with_inbox.then(|| bus.budget().join()),
         })
+    }
+
+    /// Describes an option or a handler that needs state in the database or the broker.
+    fn needs_shared_state(&self) -> Option<String> {
+        let options = [
+            ("ordered", self.ordered),
+            (
+                "start_at(StartAt::Beginning)",
+                self.start_at == Some(StartAt::Beginning),
+            ),
+            ("messages_per_transaction", self.per_transaction > 1),
+            ("layer_in_transaction", !self.inner.is_empty()),
+            ("stack", !self.stacks.is_empty()),
+        ];
+        let option = options.into_iter().find(|(_, is_set)| *is_set);
+        let handler = self.handlers.iter().find(|it| it.info.takes_transaction);
+        option
+            .map(|(option, _)| format!("sets `{option}`"))
+            .or_else(|| {
+                handler
+                    .map(|it| format!("has handler `{}`, which takes a transaction", it.info.name))
+            })
     }
 
     fn router(&self) -> Router {
@@ -405,6 +454,9 @@ impl Consumer {
         {
             concurrency = connections.min(concurrency);
         }
+        if self.every_instance {
+            concurrency = 1;
+        }
         let handlers = self.handlers.iter().map(|Mounted { info, options, .. }| {
             (
                 info.route,
@@ -427,7 +479,11 @@ impl Consumer {
                 linger,
             },
             shares_transactions,
-            start_at: self.start_at,
+            start_at: match self.every_instance {
+                true => StartAt::Now,
+                false => self.start_at.unwrap_or_default(),
+            },
+            every_instance: self.every_instance,
             order: self.ordered.then(|| self.on_dead_event.unwrap_or_default()),
         }
     }

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     broker::{
         BrokerError, BrokerErrorKind, DeadLetterBroker, Delivered, DeliveryHandle, History,
-        Subscription,
+        Instance, Subscription,
     },
     policy::Backoff,
     store::InboxStore,
@@ -47,10 +47,19 @@ pub(super) struct Fetcher<S: InboxStore, B: DeadLetterBroker> {
 }
 
 impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
-    pub(super) async fn open(&self) -> Result<B::Subscription, BrokerError> {
+    /// `is_late` is set after the runtime's start.
+    pub(super) async fn open(&self, is_late: bool) -> Result<B::Subscription, BrokerError> {
         let shared = &self.shared;
         let mut spec = shared.settings.spec();
         let opened = match self.kind {
+            Kind::Messages if shared.settings.every_instance => {
+                let instance = Instance {
+                    id: shared.process,
+                    started: shared.started,
+                    is_late,
+                };
+                return Box::pin(shared.broker.subscribe_instance(&spec, &instance)).await;
+            }
             Kind::Messages => shared.broker.subscribe(&spec).await,
             Kind::Replays => shared.broker.subscribe_replays(&spec).await,
         };
@@ -77,7 +86,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
             let opened = match subscription.take() {
                 Some(subscription) => Ok(subscription),
                 None => tokio::select! {
-                    opened = self.open() => opened,
+                    opened = self.open(true) => opened,
                     () = stop.cancelled() => break,
                 },
             };
@@ -159,7 +168,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
         };
         drop(backlog);
         if self.kind == Kind::Messages {
-            shared.status.update(|status| status.broker_error = None);
+            shared
+                .status
+                .update(|status| (status.broker_error, status.stream_error) = (None, None));
         }
         let mut rest = collector.into_rest();
         let closing = async {
@@ -255,6 +266,7 @@ impl BacklogReport {
         consumer: &Arc<str>,
         status: &SharedConsumerStatus,
     ) {
+        status.update(|status| status.stream_error = subscription.problem());
         let pending = subscription.pending();
         let (consumer, status) = (Arc::clone(consumer), status.clone());
         self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -272,6 +284,7 @@ impl BacklogReport {
             if let Ok(pending) = pending {
                 telemetry::consumer_pending(&consumer, pending);
                 status.update(|status| status.backlog = Some(pending));
+                status.losses().counted(pending.pending);
             }
         })));
     }

@@ -83,6 +83,7 @@ impl Group {
                 broker: broker.clone(),
                 service_name: Arc::clone(bus.shared_service()),
                 process,
+                started: std::time::Instant::now(),
                 part: Component::Consumer(built.settings.name.to_string()).to_string(),
                 pauses: pauses.clone(),
                 settings: built.settings,
@@ -97,13 +98,19 @@ impl Group {
                 abandon: group.abandon.clone(),
                 status,
             });
-            fetchers.extend([Kind::Messages, Kind::Replays].map(|kind| Fetcher {
-                shared: Arc::clone(&shared),
-                kind,
-                tasks: group.tasks.clone(),
-            }));
+            let replays = (!shared.settings.every_instance).then_some(Kind::Replays);
+            fetchers.extend(
+                [Kind::Messages]
+                    .into_iter()
+                    .chain(replays)
+                    .map(|kind| Fetcher {
+                        shared: Arc::clone(&shared),
+                        kind,
+                        tasks: group.tasks.clone(),
+                    }),
+            );
         }
-        let subscriptions = join_all(fetchers.iter().map(Fetcher::open)).await;
+        let subscriptions = join_all(fetchers.iter().map(|fetcher| fetcher.open(false))).await;
         let mut opened = Vec::new();
         for (fetcher, subscription) in fetchers.into_iter().zip(subscriptions) {
             let subscription = match subscription {

@@ -62,6 +62,8 @@ pub(crate) struct Settings {
     pub(crate) grouping: Grouping,
     pub(crate) shares_transactions: bool,
     pub(crate) start_at: StartAt,
+    /// Each runtime gets every message, and stores nothing about it.
+    pub(crate) every_instance: bool,
     /// Set if the messages of each ordering key are handled one after the other.
     pub(crate) order: Option<DeadKeyPolicy>,
 }

@@ -98,6 +98,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         cost: Duration,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            if self.settings.every_instance {
+                return self.fail_locally(attempt, failure).await;
+            }
             let (flight, class, began) = (attempt.flight, failure.class, Instant::now());
             if class == FailureClass::Outage {
                 self.database.down();
@@ -128,6 +131,20 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             let recording = began.elapsed().min(limits.options.timeout);
             self.retries().add_cost(attempt.log_id(), recording);
         })
+    }
+
+    /// Redelivers or skips a message of a consumer that runs on every instance.
+    async fn fail_locally<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>, failure: &Failure) {
+        let flight = attempt.flight;
+        let Some(delay) = self.local_retry(attempt, failure) else {
+            self.report_failure(attempt, failure, "no further attempt");
+            self.report_skipped(flight, &failure.text);
+            return self.ack(flight).await;
+        };
+        if failure.class != FailureClass::Cancelled {
+            self.report_failure(attempt, failure, &format!("next attempt in {delay:.1?}"));
+        }
+        self.nak(flight, delay).await;
     }
 
     /// Redelivers a message after `delay`, and records that for operators.
@@ -248,6 +265,10 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         log: AttemptLog,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            if self.settings.every_instance {
+                self.report_skipped(flight, &error);
+                return self.ack(flight).await;
+            }
             let (consumer, delivered) = (&self.settings.name, &flight.delivered);
             let mut origin = delivered.origin.clone();
             if let Some(key) = key.filter(|_| self.settings.with_inbox) {

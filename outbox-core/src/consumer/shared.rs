@@ -29,6 +29,8 @@ pub(super) struct Shared<S, B> {
     pub(super) service_name: Arc<str>,
     /// The id of the runtime in the table of processes.
     pub(super) process: Uuid,
+    /// When the runtime's consumers started.
+    pub(super) started: std::time::Instant,
     pub(super) settings: Settings,
     /// The mutex is there because layers need not be `Sync`.
     pub(super) service: Mutex<DeliveryService>,
@@ -70,19 +72,25 @@ impl<S: Store, B> Shared<S, B> {
 
     /// Whether it must not pull: the database is away, or an operator has paused the consumer.
     pub(super) fn is_paused(&self) -> bool {
-        !self.database.works() || self.pauses.of(&self.part).is_some()
+        self.needs_database() && !self.database.works() || self.pauses.of(&self.part).is_some()
+    }
+
+    const fn needs_database(&self) -> bool {
+        !self.settings.every_instance
     }
 
     pub(super) async fn until_paused(&self) {
         tokio::select! {
-            () = self.database.until_down() => {}
+            () = self.database.until_down(), if self.needs_database() => {}
             () = self.pauses.until_paused(&self.part) => {}
         }
     }
 
     pub(super) async fn until_resumed(&self) {
         while self.is_paused() {
-            self.database.until_up().await;
+            if self.needs_database() {
+                self.database.until_up().await;
+            }
             self.pauses.until_resumed(&self.part).await;
         }
     }

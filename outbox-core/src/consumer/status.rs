@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     loops::Loops,
+    losses::Losses,
     retries::{Retries, Totals},
     running::RunningCalls,
 };
@@ -20,6 +21,8 @@ pub struct ConsumerStatus {
     pub name: String,
     /// The maximum number of messages that this process handles at the same time, or of batches.
     pub concurrency: usize,
+    /// Whether it runs [on every instance](crate::Consumer::on_every_instance).
+    pub every_instance: bool,
     /// What it is doing.
     pub state: ConsumerState,
     /// Whether the consumer has stopped reading messages, because its database cannot be reached or an operator has paused it.
@@ -31,6 +34,8 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
+    /// Why one of its streams cannot be read. `None` if there is no problem.
+    pub stream_error: Option<String>,
     /// Describes messages that fail again and again, or an event that causes itself again. `None` if this process has seen none.
     pub failures: Option<Problem>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
@@ -61,6 +66,7 @@ pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
     loops: Arc<Mutex<Loops>>,
+    losses: Arc<Mutex<Losses>>,
     running: Arc<RunningCalls>,
 }
 
@@ -69,15 +75,18 @@ impl SharedConsumerStatus {
         Self {
             retries: Arc::default(),
             loops: Arc::default(),
+            losses: Arc::default(),
             running: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
                 concurrency: 0,
+                every_instance: false,
                 state: ConsumerState::Stopped,
                 paused: false,
                 paused_by: None,
                 store_error: None,
                 broker_error: None,
+                stream_error: None,
                 replay_error: None,
                 backlog: None,
                 failures: None,
@@ -89,7 +98,10 @@ impl SharedConsumerStatus {
 
     pub(crate) fn get(&self) -> ConsumerStatus {
         let status = self.status.lock().clone();
-        let failures = self.retries().problem(&status.name);
+        let failures = match status.every_instance {
+            true => self.losses().problem(&status.name),
+            false => self.retries().problem(&status.name),
+        };
         ConsumerStatus {
             failures: failures.or_else(|| self.loops().problem(&status.name)),
             running: self.running.long(&status.name),
@@ -115,6 +127,10 @@ impl SharedConsumerStatus {
 
     pub(super) fn loops(&self) -> MutexGuard<'_, Loops> {
         self.loops.lock()
+    }
+
+    pub(super) fn losses(&self) -> MutexGuard<'_, Losses> {
+        self.losses.lock()
     }
 
     pub(super) const fn store_error(&self) -> StoreErrorReport<'_> {

@@ -297,6 +297,7 @@ fn problems_of_consumer(status: &ConsumerStatus) -> Vec<Problem> {
             _ => None,
         },
         with("it cannot reach its broker", &status.broker_error),
+        with("it cannot read one of its streams", &status.stream_error),
         with("it cannot write to its database", &status.store_error),
         with("it cannot read its replays", &status.replay_error),
         backlog.paused_for.map(|time| {

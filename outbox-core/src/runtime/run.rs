@@ -78,8 +78,10 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                 return Err(ConsumerError::new(name, why).into());
             }
             let consumer = consumer.build(&self.bus, &self.state, inboxes, &self.layers)?;
-            let concurrency = consumer.settings.concurrency;
-            status.update(|status| status.concurrency = concurrency);
+            status.update(|status| {
+                status.concurrency = consumer.settings.concurrency;
+                status.every_instance = consumer.settings.every_instance;
+            });
             built.push((consumer, status));
         }
         self.bus.check_targets()?;
@@ -108,16 +110,17 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                 .iter()
                 .map(|other| target(other.bus.target(), other.broker.clone())),
         );
+        let settings = built.iter().map(|(built, _)| &built.settings);
+        let (own, shared): (Vec<_>, Vec<_>) = settings.partition(|it| it.every_instance);
+        let specs: Vec<_> = shared.iter().map(|it| it.spec()).collect();
         let description = ProcessDescription {
             host: this_host().to_owned(),
             version: self.bus.version().map(str::to_owned),
             environment: self.bus.environment().map(str::to_owned),
             outbox_version: env!("CARGO_PKG_VERSION").to_owned(),
             targets,
-            consumers: built
-                .iter()
-                .map(|(built, _)| built.settings.describe())
-                .collect(),
+            consumers: shared.into_iter().map(|it| it.describe()).collect(),
+            instance_consumers: own.into_iter().map(|it| it.describe()).collect(),
         };
         let registration = Registration::new(&self.bus, description);
         let requests = Requests::default();
@@ -143,10 +146,6 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                 ));
             }
         }
-        let specs: Vec<_> = built
-            .iter()
-            .map(|(built, _)| built.settings.spec())
-            .collect();
         let remembering: Vec<_> = built
             .iter()
             .filter(|(built, _)| built.settings.with_inbox)

@@ -68,8 +68,10 @@ pub struct ProcessDescription {
     pub outbox_version: String,
     /// Its targets. The first one is that of its bus, and its consumers read from that target's broker.
     pub targets: Vec<TargetDescription>,
-    /// Its consumers.
+    /// Its consumers that share their messages with other runtimes.
     pub consumers: Vec<ConsumerDescription>,
+    /// Its consumers that run [on every instance](crate::Consumer::on_every_instance). They end with the runtime.
+    pub instance_consumers: Vec<ConsumerDescription>,
 }
 
 /// A target of a runtime.

@@ -103,12 +103,12 @@ impl DeadLetters {
             name: self.scope.durable(consumer) + REPLAY_SUFFIX,
             consumer: consumer.to_owned(),
             scope: self.scope.clone(),
-            subjects: Vec::new(),
+            all_subjects: Vec::new(),
             filters: vec![self.subjects.replays(consumer)],
             ack_wait,
             start: StartAt::Beginning,
             replays: true,
-            follows: false,
+            instance: None,
             since: None,
         }
     }

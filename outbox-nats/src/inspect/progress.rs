@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::{BrokerError, ConsumerProgress, StreamWindow};
+use outbox_core::{
+    broker::{BrokerError, ConsumerProgress, StreamWindow},
+    subject::union,
+};
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -25,7 +28,7 @@ pub(crate) async fn progress(
     let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
     // Without the permission to see them, replayed dead letters are not counted.
     let replays = api.consumers(&letters.stream).await.unwrap_or_default();
-    let mut all = Vec::new();
+    let mut all: Vec<ConsumerProgress> = Vec::new();
     for stream in streams
         .into_iter()
         .filter(|stream| *stream != letters.stream)
@@ -44,6 +47,10 @@ pub(crate) async fn progress(
                 continue;
             };
             let mut progress = of_durable(api, scope, positions, &stream, consumer, &info).await?;
+            if let Some(first) = all.iter_mut().find(|it| it.name == consumer) {
+                *first = merge(std::mem::take(first), progress);
+                continue;
+            }
             let replay = letters.replays(consumer, Duration::ZERO);
             let replay = replays.iter().find(|(name, info)| {
                 *name == replay.name && replay.check_owner(info, true).is_ok()
@@ -55,6 +62,50 @@ pub(crate) async fn progress(
     }
     all.sort_by(|a, b| (&a.stream, &a.name).cmp(&(&b.stream, &b.name)));
     Ok(all)
+}
+
+/// The progress of a consumer in two of its streams.
+pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerProgress {
+    let subjects = one.subjects.iter().chain(&other.subjects);
+    ConsumerProgress {
+        stream: format!("{}, {}", one.stream, other.stream),
+        subjects: union(subjects.map(String::as_str)),
+        pending: one.pending + other.pending,
+        ack_pending: one.ack_pending + other.ack_pending,
+        redelivered: one.redelivered + other.redelivered,
+        blocked_keys: 0,
+        oldest: one.oldest.max(other.oldest),
+        read: match (one.read, other.read) {
+            (Some(true), _) | (_, Some(true)) => Some(true),
+            (one, other) => one.and(other),
+        },
+        window: match (one.window, other.window) {
+            (Some(one), Some(other)) => Some(merge_windows(&one, &other)),
+            (one, other) => one.or(other),
+        },
+        name: one.name,
+    }
+}
+
+/// Sums, from which the loss is still a lower bound. The times are those of the stream whose message expires first.
+fn merge_windows(one: &StreamWindow, other: &StreamWindow) -> StreamWindow {
+    let left = |it: &StreamWindow| {
+        it.max_age
+            .zip(it.oldest)
+            .map_or(Duration::MAX, |(max, age)| max.saturating_sub(age))
+    };
+    let first = if left(one) <= left(other) { one } else { other };
+    StreamWindow {
+        generation: format!("{} {}", one.generation, other.generation),
+        max_age: first.max_age,
+        oldest: first.oldest,
+        first_sequence: one.first_sequence.saturating_add(other.first_sequence),
+        // A sum does not show that both streams have replaced all their messages.
+        last_sequence: u64::MAX,
+        deliveries: one.deliveries + other.deliveries,
+        pending: one.pending + other.pending,
+        ack_pending: one.ack_pending + other.ack_pending,
+    }
 }
 
 /// The progress of one durable. This needs only the permissions of its consumer.

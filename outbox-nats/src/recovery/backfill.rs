@@ -1,6 +1,9 @@
 //! Reads the messages that a durable passed before it had their filter.
 
-use outbox_core::broker::{BrokerError, StreamPosition, WireMessage};
+use outbox_core::{
+    broker::{BrokerError, StreamPosition, WireMessage},
+    subject::matches,
+};
 use uuid::Uuid;
 
 use super::{backfill_state::BackfillState, position::floor};
@@ -156,8 +159,13 @@ impl Durable {
                 last = stored.sequence;
                 bytes += stored.raw_headers.len() + stored.payload.len();
                 let origin = origin(self.stream.clone(), last, stored.stored_at);
+                let is_known = (!in_order || last <= floor(info))
+                    && state
+                        .delivered
+                        .iter()
+                        .any(|old| matches(old, &stored.subject));
                 let message = wire::from_stored(stored, &self.scope.namespace);
-                if message.headers.get(wire::MARKER).is_none() {
+                if !is_known && message.headers.get(wire::MARKER).is_none() {
                     page.push((message, origin));
                 }
             }

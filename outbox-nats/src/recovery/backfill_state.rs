@@ -16,6 +16,9 @@ pub(crate) struct BackfillState {
     pub(super) id: Uuid,
     /// Empty if no backfill is pending.
     pub(super) filters: Vec<String>,
+    /// The filters that the durable had before. Their messages were delivered, even if a wider filter matches them now.
+    #[serde(default)]
+    pub(super) delivered: Vec<String>,
     /// The last sequence that is confirmed.
     pub(super) after: u64,
     /// The last sequence to read. The first page sets it.
@@ -44,6 +47,7 @@ impl BackfillState {
         Self {
             id: Uuid::new_v4(),
             filters: self.filters,
+            delivered: self.delivered,
             after: 0,
             until: None,
         }
@@ -71,7 +75,19 @@ impl BackfillState {
             }));
         }
         let filters = union(filters);
-        let state = Self { filters, ..self };
+        let complete = old
+            .iter()
+            .filter(|old| self.filters.iter().all(|pending| !overlaps(old, pending)));
+        // A filter that is removed can come back with a gap.
+        let delivered = complete
+            .chain(&self.delivered)
+            .filter(|old| new.iter().any(|new| covers(new, old)));
+        let delivered = union(delivered.map(String::as_str));
+        let state = Self {
+            filters,
+            delivered,
+            ..self
+        };
         if added { state.restarted() } else { state }
     }
 }

@@ -3,7 +3,6 @@
 pub(crate) mod backfill;
 pub(crate) mod backfill_state;
 pub(crate) mod compare;
-pub(crate) mod follow;
 pub(crate) mod moved;
 pub(crate) mod position;
 mod restart;

@@ -237,6 +237,6 @@ pub(crate) fn floor(info: &ConsumerInfo) -> u64 {
 }
 
 /// A time that the server sent; this host's time if it cannot be parsed.
-pub(super) fn server_time(text: &str) -> OffsetDateTime {
+pub(crate) fn server_time(text: &str) -> OffsetDateTime {
     OffsetDateTime::parse(text, &Rfc3339).unwrap_or_else(|_| OffsetDateTime::now_utc())
 }

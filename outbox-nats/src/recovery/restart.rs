@@ -45,6 +45,14 @@ impl Durable {
             ..
         } = self;
         if self.keeps_only_unsettled(stream) {
+            if self.instance.is_some() {
+                let message = format!(
+                    "consumer `{}` runs on every instance, and stream `{on}` is a work queue, in which each message goes to \
+                     one consumer only; use a stream with limits retention",
+                    self.consumer
+                );
+                return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
+            }
             return Ok(match start {
                 StartAt::Now => Start::New,
                 _ => Start::All,
@@ -82,12 +90,17 @@ impl Durable {
             );
             return Ok(Start::Sequence(floor + 1));
         }
+        let now = stream.map_or_else(OffsetDateTime::now_utc, |stream| server_time(&stream.ts));
+        if let Some(instance) = self.instance {
+            return Ok(match instance.is_late {
+                true => Start::Time(now - instance.started.elapsed()),
+                false => Start::New,
+            });
+        }
         match (start, history) {
             (StartAt::Now, History::Unknown) => Err(self.position_lost()),
             (StartAt::Now, History::Empty) => Ok(Start::New),
             (StartAt::Now, History::Handled { oldest, .. }) => {
-                let now =
-                    stream.map_or_else(OffsetDateTime::now_utc, |stream| server_time(&stream.ts));
                 let time = now - oldest - SHORT_MARGIN;
                 tracing::warn!(
                     "consumer `{name}` of stream `{on}` has handled messages before, and its position is lost: it was \

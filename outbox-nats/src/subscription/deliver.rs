@@ -4,7 +4,7 @@ use async_nats::Message;
 use bytes::Bytes;
 use outbox_core::broker::Delivered;
 
-use super::{Delivery, JetStreamDelivery, JetStreamSubscription};
+use super::{Delivery, JetStreamDelivery, StreamSubscription};
 use crate::{
     api::{Api, origin},
     namespace::Namespace,
@@ -12,7 +12,7 @@ use crate::{
     wire,
 };
 
-impl JetStreamSubscription {
+impl StreamSubscription {
     /// Makes deliveries of what arrived.
     pub(super) async fn deliver(&mut self, demand: usize) -> Vec<Delivered<JetStreamDelivery>> {
         // This future may be dropped at any `await`, so deliveries are kept in `self.ready`.

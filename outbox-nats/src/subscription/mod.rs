@@ -10,13 +10,13 @@
 //! | the server falls silent about a request (a lost leader) | after two missed heartbeats the durable is looked up and asked again |
 //! | no responders | the durable is looked up: if it is there, a pause and another request |
 //! | the stream has lost its last messages, and the durable is ahead of it | both are compared after each new connection or leader; [`pull`](Subscription::pull) returns an error, and subscribing again creates the durable again |
-//! | the subjects have moved to another stream | what is left in this one is delivered; then [`pull`](Subscription::pull) returns an error, and subscribing again reads the other |
 //! | the durable or its stream is gone | [`pull`](Subscription::pull) returns an error; subscribing again creates it, unless the topology is only verified |
 //! | the durable has another owner, or lacks a filter | [`pending`](Subscription::pending) notices it, and [`pull`](Subscription::pull) returns an error; subscribing again is refused, or adds the filter |
 //! | messages waited unread here for half of the ack wait | they are dropped: others have them by now |
 //! | a stored message has headers that end our connection | see the source of `unreadable` |
 
 mod acknowledge;
+mod backlog;
 mod deliver;
 mod demand;
 mod pull_requests;
@@ -28,19 +28,20 @@ mod unreadable;
 use std::{
     collections::VecDeque,
     fmt,
-    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use async_nats::{Message, Subject};
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, ConsumerBacklog, Delivered, StreamPosition, Subscription,
-    WireMessage,
+    BrokerError, ConsumerBacklog, Delivered, StreamPosition, Subscription, WireMessage,
 };
 use serde_json::Value;
 
 pub use self::acknowledge::JetStreamDelivery;
-pub(crate) use self::reply::Delivery;
+pub(crate) use self::{
+    backlog::{BacklogQuery, Changed},
+    reply::Delivery,
+};
 use self::{
     pull_requests::{Arrival, Inbox, Timing},
     unreadable::Losses,
@@ -48,10 +49,7 @@ use self::{
 use crate::{
     api::{Api, ConsumerInfo},
     dead_letter::DeadLetters,
-    recovery::{
-        backfill::Backfill, backfill_state::BackfillState, compare::Comparison, follow::Follow,
-        position::Position,
-    },
+    recovery::{backfill::Backfill, compare::Comparison, position::Position},
     topology::consumer::Durable,
 };
 
@@ -65,7 +63,7 @@ const END: Duration = Duration::from_secs(1);
 ///
 /// Dropping it without [`close`](Subscription::close) leaves what has already been sent to wait for
 /// the ack wait.
-pub struct JetStreamSubscription {
+pub(crate) struct StreamSubscription {
     api: Api,
     durable: Durable,
     position: Position,
@@ -84,24 +82,23 @@ pub struct JetStreamSubscription {
     /// When arrivals were last looked at.
     looked: Instant,
     paused_until: Option<Instant>,
-    follow: Follow,
     /// There was a connection before.
     connected: bool,
     comparison: Comparison,
     backfill: Backfill,
-    /// Set when [`pending`](Subscription::pending) finds that the durable has another owner or lacks a filter.
-    changed: Arc<OnceLock<(BrokerErrorKind, String)>>,
+    changed: Changed,
     /// The durable is to be looked up before it is asked again.
     doubtful: bool,
 }
 
-impl JetStreamSubscription {
+impl StreamSubscription {
     pub(crate) fn new(
         api: Api,
         durable: Durable,
         position: Position,
         info: &ConsumerInfo,
         letters: Option<DeadLetters>,
+        changed: Changed,
     ) -> Self {
         let pull_subject = api
             .subject(&format!(
@@ -139,17 +136,25 @@ impl JetStreamSubscription {
             expire: None,
             looked: Instant::now(),
             paused_until: None,
-            follow: Follow::default(),
             connected: false,
             comparison: Comparison::default(),
             backfill: Backfill::default(),
-            changed: Arc::default(),
+            changed,
             doubtful: false,
         }
     }
 }
 
-impl JetStreamSubscription {
+impl StreamSubscription {
+    pub(crate) fn backlog_query(&self) -> BacklogQuery {
+        BacklogQuery {
+            api: self.api.clone(),
+            durable: self.durable.clone(),
+            position: self.position.clone(),
+            changed: self.changed.clone(),
+        }
+    }
+
     /// Waits for messages.
     async fn next(
         &mut self,
@@ -164,12 +169,8 @@ impl JetStreamSubscription {
             if !(self.arrived.is_empty() && self.ready.is_empty()) {
                 let ready = self.deliver(demand).await;
                 if !ready.is_empty() {
-                    self.follow.delivered();
                     return Ok(ready);
                 }
-            }
-            if self.inbox.is_some() {
-                self.follow.look(&self.api, &self.durable).await?;
             }
             self.ask(demand).await?;
             self.wait().await?;
@@ -200,7 +201,7 @@ impl JetStreamSubscription {
     }
 }
 
-impl Subscription for JetStreamSubscription {
+impl Subscription for StreamSubscription {
     type Handle = JetStreamDelivery;
 
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
@@ -279,48 +280,19 @@ impl Subscription for JetStreamSubscription {
     fn pending(
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
-        let (api, durable) = (self.api.clone(), self.durable.clone());
-        let (position, changed) = (self.position.clone(), self.changed.clone());
-        async move {
-            let Durable { stream, name, .. } = &durable;
-            match api.consumer(stream, name).await {
-                Ok(info) => {
-                    if let Err(error) = durable.check_owner(&info, true) {
-                        changed.get_or_init(|| (error.kind(), error.to_string()));
-                        return Err(error);
-                    }
-                    if let Some(filter) = durable.missing_filter(&info) {
-                        let message = format!("{durable} no longer has the filter `{filter}`");
-                        changed.get_or_init(|| (BrokerErrorKind::Other, message));
-                    }
-                    position.update(&info);
-                    Ok(ConsumerBacklog {
-                        pending: info.num_pending,
-                        ack_pending: info.num_ack_pending,
-                        blocked_keys: 0,
-                        needs_backfill: BackfillState::read(&info.config).is_pending(),
-                        paused_for: info
-                            .paused
-                            .then(|| Duration::from_nanos(info.pause_remaining)),
-                    })
-                }
-                Err(error) => Err(error.while_doing(format_args!(
-                    "ask for the backlog of consumer `{name}` of stream `{stream}`"
-                ))),
-            }
-        }
+        self.backlog_query().ask()
     }
 }
 
-impl fmt::Display for JetStreamSubscription {
+impl fmt::Display for StreamSubscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.durable.fmt(f)
     }
 }
 
-impl fmt::Debug for JetStreamSubscription {
+impl fmt::Debug for StreamSubscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JetStreamSubscription")
+        f.debug_struct("StreamSubscription")
             .field("stream", &self.durable.stream)
             .field("consumer", &self.durable.name)
             .finish_non_exhaustive()

@@ -8,7 +8,7 @@ use std::{
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use super::{
-    JetStreamSubscription,
+    StreamSubscription,
     pull_requests::{Arrival, Inbox},
     status::Status,
 };
@@ -16,7 +16,7 @@ use super::{
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
-impl JetStreamSubscription {
+impl StreamSubscription {
     /// Puts an arrival where it belongs.
     pub(super) fn take(&mut self, arrival: Arrival) -> Result<(), BrokerError> {
         match arrival {

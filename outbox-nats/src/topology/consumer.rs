@@ -3,16 +3,17 @@
 use std::{fmt, time::Duration};
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, History, StartAt},
-    subject::{covers, overlaps, union},
+    broker::{BrokerError, BrokerErrorKind, History, Instance, StartAt},
+    subject::{covers, overlaps},
 };
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::{
     Topology,
-    consumer_settings::{filters, mark},
+    consumer_settings::{filters, mark, record_subjects, recorded_subjects},
     diff::{self, Difference, differences},
+    disjoint::disjoint,
     start::Start,
     stream::nanos,
 };
@@ -34,16 +35,16 @@ pub(crate) struct Durable {
     /// The name of the consumer in the application.
     pub(crate) consumer: String,
     pub(crate) scope: Scope,
-    /// The subjects that its events are published to.
-    pub(crate) subjects: Vec<String>,
-    /// The subjects that they are stored under.
+    /// The consumer's subjects in all streams, if the durable is to record them.
+    pub(crate) all_subjects: Vec<String>,
+    /// The subjects that its events are stored under.
     pub(crate) filters: Vec<String>,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
     /// It reads replayed dead letters, which leave their stream when they are settled.
     pub(crate) replays: bool,
-    /// Whether it moves to another stream with its subjects.
-    pub(crate) follows: bool,
+    /// Set if it belongs to one runtime. The server deletes it after an ack wait without a pull or a heartbeat.
+    pub(crate) instance: Option<Instance>,
     /// Since when its subjects have been in this stream, if they came from another.
     pub(crate) since: Option<OffsetDateTime>,
 }
@@ -67,29 +68,39 @@ impl Durable {
         settings
     }
 
+    /// The settings that are compared with those on the server, except the filters.
+    fn required(&self) -> Settings {
+        let mut settings = Self::vital();
+        settings.insert("ack_wait".to_owned(), nanos(self.ack_wait));
+        if self.instance.is_some() {
+            settings.insert("inactive_threshold".to_owned(), nanos(self.ack_wait));
+        }
+        settings
+    }
+
     /// The settings of a new durable. The server replaces those that are missing or zero by the stream's
     /// `consumer_limits`.
     fn for_creation(&self, start: Start) -> Settings {
-        let mut settings = Self::vital();
+        let mut settings = self.required();
         // Not every server accepts a null.
         settings.retain(|_, value| !value.is_null());
         start.write(&mut settings);
         settings.insert("name".to_owned(), json!(self.name));
         settings.insert("durable_name".to_owned(), json!(self.name));
-        settings.insert("ack_wait".to_owned(), nanos(self.ack_wait));
         // Delayed retries count as pending: a limit would let them stop everybody else.
         settings.insert("max_ack_pending".to_owned(), json!(-1));
         settings.insert("replay_policy".to_owned(), json!("instant"));
-        settings.insert(
-            "filter_subjects".to_owned(),
-            json!(union(self.filters.iter().map(String::as_str))),
-        );
+        settings.insert("filter_subjects".to_owned(), json!(disjoint(&self.filters)));
         self.stamp(&mut settings);
         settings
     }
 
     fn stamp(&self, settings: &mut Settings) {
-        mark(settings);
+        // Operators' tools list only durables with the mark.
+        if self.instance.is_none() {
+            mark(settings);
+        }
+        record_subjects(settings, &self.all_subjects);
         self.scope.stamp(settings, Some(&self.consumer));
     }
 
@@ -132,7 +143,8 @@ impl Durable {
     /// Writes `new` filters into `settings`, with the backfill that they need. One update stores both, so a crash cannot
     /// separate them.
     fn set_filters(&self, settings: &mut Settings, old: &Settings, new: &[String]) {
-        let backfills = self.start == StartAt::Beginning && !self.replays;
+        // A subject that has moved here is not new to the consumer.
+        let backfills = (self.start == StartAt::Beginning || self.since.is_some()) && !self.replays;
         BackfillState::read(old)
             .with_filters(&filters(old), new, backfills)
             .write(settings);
@@ -140,24 +152,26 @@ impl Durable {
         settings.insert("filter_subjects".to_owned(), json!(new));
     }
 
-    /// Removes the filters that the code does not need, and narrows those that are too wide.
-    pub(crate) async fn remove_extra_filters(&self, api: &Api) -> Result<(), BrokerError> {
-        let info = self.info(api).await?;
+    /// Removes the filters that the code does not need, and narrows those that are too wide. Returns `false`, and changes nothing,
+    /// if no filter would be left: a durable without filters receives all subjects.
+    pub(crate) async fn remove_extra_filters(
+        &self,
+        api: &Api,
+        info: &ConsumerInfo,
+    ) -> Result<bool, BrokerError> {
         let theirs = filters(&info.config);
-        let shared = theirs.iter().flat_map(|filter| {
-            let ours = self.filters.iter().filter(|own| overlaps(own, filter));
-            ours.map(move |own| {
-                if covers(filter, own) {
-                    own.as_str()
-                } else {
-                    filter.as_str()
-                }
-            })
+        let shared = self.filters.iter().flat_map(|own| {
+            if theirs.iter().any(|filter| covers(filter, own)) {
+                return vec![own];
+            }
+            theirs
+                .iter()
+                .filter(|filter| overlaps(own, filter))
+                .collect()
         });
-        let mut needed = union(shared);
-        // A durable without filters would receive all subjects.
+        let needed = disjoint(shared);
         if needed.is_empty() {
-            needed = union(self.filters.iter().map(String::as_str));
+            return Ok(false);
         }
         let removed = theirs.iter().filter(|filter| !needed.contains(filter));
         let removed: Vec<&str> = removed.map(String::as_str).collect();
@@ -167,7 +181,18 @@ impl Durable {
             self.update(api, &settings).await?;
             tracing::info!("{self} is unsubscribed from `{}`", removed.join("`, `"));
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Gives the durable the filters of the code, and no others.
+    pub(crate) async fn replace_filters(
+        &self,
+        api: &Api,
+        info: &ConsumerInfo,
+    ) -> Result<(), BrokerError> {
+        let mut settings = info.config.clone();
+        self.set_filters(&mut settings, &info.config, &disjoint(&self.filters));
+        self.update(api, &settings).await.map(drop)
     }
 
     /// Creates, compares or changes the durable.
@@ -208,7 +233,7 @@ impl Durable {
                              so with `Topology::Ensure`"
                         )));
                     }
-                    if limit_of_inactivity(on).is_some() {
+                    if limit_of_inactivity(on).is_some() && self.instance.is_none() {
                         return Err(self.expires(on, None));
                     }
                     (
@@ -319,7 +344,9 @@ impl Durable {
         info: &ConsumerInfo,
     ) -> Result<(), BrokerError> {
         match info.config.get("inactive_threshold") {
-            Some(threshold) if threshold.as_i64().unwrap_or_default() > 0 => {
+            Some(threshold)
+                if threshold.as_i64().unwrap_or_default() > 0 && self.instance.is_none() =>
+            {
                 Err(self.expires(on, Some(threshold)))
             }
             _ => Ok(()),
@@ -357,8 +384,7 @@ impl Durable {
         let filters = filters(&theirs);
         theirs.insert("filter_subjects".to_owned(), json!(filters));
         let wanted = self.wanted_filters(topology, &filters);
-        let mut ours = Self::vital();
-        ours.insert("ack_wait".to_owned(), nanos(self.ack_wait));
+        let mut ours = self.required();
         ours.insert("filter_subjects".to_owned(), json!(wanted));
         let found = differences(&theirs, &ours);
         let limit = theirs
@@ -372,7 +398,10 @@ impl Durable {
             );
         }
         let unrecorded = self.check_owner(&info, false)? == Ownership::Unrecorded;
-        if found.is_empty() && !unrecorded {
+        let is_outdated = topology != Topology::Verify
+            && !self.all_subjects.is_empty()
+            && recorded_subjects(&theirs).is_none_or(|recorded| recorded != self.all_subjects);
+        if found.is_empty() && !unrecorded && !is_outdated {
             return Ok(info);
         }
         if topology == Topology::Verify {
@@ -392,6 +421,7 @@ impl Durable {
             tracing::info!("{self} records no owner, and is assigned to this installation");
             self.stamp(&mut settings);
         }
+        record_subjects(&mut settings, &self.all_subjects);
         self.set_filters(&mut settings, &info.config, &wanted);
         for Difference { field, ours, .. } in found {
             if field == "priority_policy" {
@@ -405,7 +435,7 @@ impl Durable {
 
     /// The filters that the durable is to have. It keeps existing ones, because another build may handle them.
     fn wanted_filters(&self, topology: Topology, theirs: &[String]) -> Vec<String> {
-        let ours = union(self.filters.iter().map(String::as_str));
+        let ours = disjoint(&self.filters);
         if topology == Topology::Verify {
             return ours;
         }
@@ -420,7 +450,7 @@ impl Durable {
                 extra.join("`, `")
             );
         }
-        union(ours.iter().chain(theirs).map(String::as_str))
+        disjoint(ours.iter().chain(theirs))
     }
 
     /// What cannot be changed.

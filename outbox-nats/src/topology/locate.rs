@@ -1,49 +1,55 @@
-//! Finds the stream that carries a consumer's subjects.
+//! Finds the streams that carry a consumer's subjects.
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use std::collections::BTreeMap;
+
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    subject::overlaps,
+};
 
 use super::stream::StreamSpec;
 use crate::api::Api;
 
-/// The one stream that carries all of `subjects`.
-///
+/// Which streams carry a consumer's subjects.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Carriers {
+    /// The subjects of each stream. A subject with wildcards can have several streams.
+    pub(crate) streams: BTreeMap<String, Vec<String>>,
+    /// The subjects that no stream carries.
+    pub(crate) missing: Vec<String>,
+    /// The permission to ask the server is missing.
+    pub(crate) denied: bool,
+}
+
 /// A stream that copies others is read if the application has configured it. Otherwise the server is asked. Without the
-/// right to ask, the streams that the application has configured decide.
-pub(crate) async fn stream_of(
+/// permission to ask, the streams that the application has configured decide.
+pub(crate) async fn locate(
     api: &Api,
     specs: &[StreamSpec],
     subjects: &[String],
-) -> Result<String, BrokerError> {
-    let mut found: Option<(String, &String)> = None;
+) -> Result<Carriers, BrokerError> {
+    let mut carriers = Carriers::default();
     for subject in subjects {
         let copy = specs
             .iter()
             .find(|spec| spec.copies() && spec.carries(subject));
-        let carriers = match copy {
+        let streams = match copy {
             Some(spec) => Ok(vec![spec.name.clone()]),
             None => api.streams_of(subject).await,
         };
-        let stream = match carriers {
-            Ok(streams) => match <[String; 1]>::try_from(streams) {
-                Ok([stream]) => stream,
-                Err(streams) if streams.is_empty() => return Err(nobody(specs, subject)),
-                Err(streams) => {
-                    return Err(configuration(format!(
-                        "subject `{subject}` is spread over streams {}; a consumer reads one stream",
-                        list(&streams)
-                    )));
-                }
-            },
+        let streams = match streams {
+            Ok(streams) => streams,
             Err(error) if error.is_denied() => {
-                match specs.iter().find(|spec| spec.carries(subject)) {
-                    Some(spec) => spec.name.clone(),
-                    None => {
-                        return Err(configuration(format!(
-                            "no configured stream carries subject `{subject}`, and there is no permission to ask the server"
-                        ))
+                carriers.denied = true;
+                let streams = configured(specs, subject);
+                if streams.is_empty() {
+                    let message = format!(
+                        "no configured stream carries subject `{subject}`, and there is no permission to ask the server"
+                    );
+                    return Err(BrokerError::new(BrokerErrorKind::Configuration, message)
                         .with_source(error));
-                    }
                 }
+                streams
             }
             Err(error) => {
                 return Err(
@@ -51,23 +57,33 @@ pub(crate) async fn stream_of(
                 );
             }
         };
-        match &found {
-            Some((other, first)) if *other != stream => {
-                return Err(configuration(format!(
-                    "subject `{first}` is carried by stream `{other}` and subject `{subject}` by stream `{stream}`; a \
-                     consumer reads one stream, so give the handlers of the two different consumer names"
-                )));
-            }
-            Some(_) => {}
-            None => found = Some((stream, subject)),
+        if streams.is_empty() {
+            carriers.missing.push(subject.clone());
+        }
+        for stream in streams {
+            carriers
+                .streams
+                .entry(stream)
+                .or_default()
+                .push(subject.clone());
         }
     }
-    found
-        .map(|(stream, _)| stream)
-        .ok_or_else(|| configuration("the consumer has no subjects".to_owned()))
+    Ok(carriers)
 }
 
-fn nobody(specs: &[StreamSpec], subject: &str) -> BrokerError {
+fn configured(specs: &[StreamSpec], subject: &str) -> Vec<String> {
+    let has_part = |spec: &&StreamSpec| {
+        !spec.copies() && spec.subjects.iter().any(|own| overlaps(own, subject))
+    };
+    specs
+        .iter()
+        .filter(has_part)
+        .map(|spec| spec.name.clone())
+        .collect()
+}
+
+/// The error for a subject that no stream carries.
+pub(crate) fn no_stream(specs: &[StreamSpec], subject: &str) -> BrokerError {
     let known: Vec<String> = specs
         .iter()
         .map(|spec| format!("`{}` ({})", spec.name, spec.subjects.join(", ")))
@@ -77,20 +93,9 @@ fn nobody(specs: &[StreamSpec], subject: &str) -> BrokerError {
     } else {
         known.join(", ")
     };
-    configuration(format!(
+    let message = format!(
         "no stream carries subject `{subject}`; create one, or add it with `JetStream::builder().stream(..)` \
          (configured streams: {known})"
-    ))
-}
-
-fn list(streams: &[String]) -> String {
-    streams
-        .iter()
-        .map(|stream| format!("`{stream}`"))
-        .collect::<Vec<_>>()
-        .join(", ")
-}
-
-fn configuration(message: String) -> BrokerError {
+    );
     BrokerError::new(BrokerErrorKind::Configuration, message)
 }

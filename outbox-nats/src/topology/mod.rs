@@ -3,6 +3,7 @@
 pub(crate) mod consumer;
 pub(crate) mod consumer_settings;
 pub(crate) mod diff;
+mod disjoint;
 pub(crate) mod ensure;
 pub(crate) mod locate;
 pub(crate) mod ownership;

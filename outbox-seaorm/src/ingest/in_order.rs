@@ -103,13 +103,19 @@ impl<S: Subscription> InOrder<S> {
         }
     }
 
-    async fn ask_broker(&mut self) -> Option<ConsumerBacklog> {
+    pub(super) async fn ask_broker(&mut self) -> Option<ConsumerBacklog> {
         let pending = timeout(ASK_EVERY, self.subscription.pending())
             .await
             .ok()?
             .ok()?;
         self.answer = Some((pending, Instant::now()));
         Some(pending)
+    }
+
+    /// Whether the broker has not answered for so long that another process should try.
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.answer
+            .is_some_and(|(_, at)| at.elapsed() > UNREACHABLE)
     }
 
     fn next_page(&mut self, max: usize) -> Received {
@@ -128,10 +134,7 @@ impl<S: Subscription> InOrder<S> {
     async fn idle(&mut self) -> Received {
         let pending = self.ask_broker().await;
         let consumer = &self.consumer;
-        if self
-            .answer
-            .is_some_and(|(_, at)| at.elapsed() > UNREACHABLE)
-        {
+        if self.is_unreachable() {
             tracing::warn!(
                 consumer,
                 "the broker does not answer; another process can take over the ordered consumer"

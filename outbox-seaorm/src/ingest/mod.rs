@@ -6,6 +6,7 @@
 //! ```
 
 mod in_order;
+mod merged;
 mod source;
 mod subscription;
 mod transfer;
@@ -16,8 +17,8 @@ use outbox_core::{
     Broker, DeadKeyPolicy,
     broker::{
         BlockedMessage, BrokerError, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
-        DeadLetterBroker, FIRST_OF_ORDERED, FoundMessage, MessageQuery, Owner, PublishingBroker,
-        ServerInfo, SubscribingBroker, Subscription,
+        DeadLetterBroker, FIRST_OF_ORDERED, FoundMessage, Instance, MessageQuery, Owner,
+        PublishingBroker, ServerInfo, SubscribingBroker, Subscription,
     },
     store::{OrderedStore, Store},
 };
@@ -25,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 pub use self::subscription::{OrderedDelivery, OrderedSubscription};
-use self::{in_order::InOrder, source::Backfill, transfer::Transfer};
+use self::{in_order::InOrder, merged::Merged, source::Backfill, transfer::Transfer};
 use crate::{DatabaseBroker, SeaOrm, queue::broker_error};
 
 /// A broker whose ordered consumers get their messages through the database. The runtime wraps its broker in this type: you
@@ -122,8 +123,17 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         };
         let direct = broker.subscribe(&unordered).await?;
         let transfer = if spec.order.is_some() {
-            let source = InOrder::new(broker.subscribe(&unordered).await?, spec);
-            Some(Transfer::new(&self.store, &spec.name, source))
+            let streams = broker.subscribe(&unordered).await?.into_streams();
+            let sources: Vec<_> = streams
+                .into_iter()
+                .map(|it| InOrder::new(it, spec))
+                .collect();
+            Some(match <[_; 1]>::try_from(sources) {
+                Ok([source]) => Transfer::new(&self.store, &spec.name, source),
+                Err(sources) => {
+                    Transfer::new(&self.store, &spec.name, Merged::new(&spec.name, sources))
+                }
+            })
         } else if direct.pending().await?.needs_backfill {
             let source = Backfill(broker.subscribe(&unordered).await?);
             Some(Transfer::new(&self.store, &spec.name, source))
@@ -144,6 +154,19 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
             queue,
             transfer,
         })
+    }
+
+    async fn subscribe_instance(
+        &self,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> Result<Self::Subscription, BrokerError> {
+        let direct = self
+            .owned()
+            .await?
+            .subscribe_instance(spec, instance)
+            .await?;
+        Ok(OrderedSubscription::direct(direct, None))
     }
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {

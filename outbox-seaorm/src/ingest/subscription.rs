@@ -71,13 +71,7 @@ fn wrap<H, I>(
     deliveries: Vec<Delivered<H>>,
     handle: fn(H) -> Handle<I>,
 ) -> Vec<Delivered<OrderedDelivery<I>>> {
-    let wrap = |delivered: Delivered<H>| Delivered {
-        message: delivered.message,
-        origin: delivered.origin,
-        deliveries: delivered.deliveries,
-        replay: delivered.replay,
-        handle: OrderedDelivery(handle(delivered.handle)),
-    };
+    let wrap = |delivered: Delivered<H>| delivered.map_handle(|it| OrderedDelivery(handle(it)));
     deliveries.into_iter().map(wrap).collect()
 }
 
@@ -157,6 +151,10 @@ impl<S: Subscription> Subscription for OrderedSubscription<S> {
                 needs_backfill: broker.needs_backfill || queue.needs_backfill,
             })
         }
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.broker.problem()
     }
 }
 

@@ -238,6 +238,9 @@ async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, Store
     for (queue, ready, messages) in handed {
         queue.return_soon(ready.add(messages, claimed, false));
     }
+    for tail in store.inner.subscriptions.tails() {
+        tail.read.notify_one();
+    }
     if numbers.iter().any(|(_, last, delivered)| delivered < last) {
         store.inner.subscriptions.look();
         store.send_notification(Notification::Messages);

@@ -3,7 +3,7 @@
 //! | table | a row is |
 //! |---|---|
 //! | `outbox_stream` | the counter of the stream |
-//! | `outbox_stream_message` | a message within the retention, for consumers and handlers that are added later |
+//! | `outbox_stream_message` | a message within the retention, for consumers and handlers that are added later, and for those on every instance |
 //! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last one delivered |
 //! | `outbox_queue_backfill` | how far the stream is copied for one subject of a queue |
 //! | `outbox_queue_message` | a message in one queue. Each queue counts without gaps |
@@ -15,6 +15,7 @@
 //!
 //! All transactions lock in this order: lease, stream, queues by name, dead letter, messages, claims.
 
+mod any;
 mod backfill;
 mod blocked;
 mod claims;
@@ -39,6 +40,8 @@ mod source_gate;
 mod stored;
 mod stream;
 mod subscription;
+mod tail;
+mod tail_state;
 mod watermark;
 
 use std::time::Duration;
@@ -46,8 +49,8 @@ use std::time::Duration;
 use outbox_core::{
     broker::{
         BlockedMessage, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec,
-        DeadLetter, DeadLetterBroker, FoundMessage, MessageQuery, Owner, PublishingBroker,
-        SubscribingBroker,
+        DeadLetter, DeadLetterBroker, FoundMessage, Instance, MessageQuery, Owner,
+        PublishingBroker, SubscribingBroker,
     },
     error::StoreError,
     store::Store,
@@ -55,9 +58,13 @@ use outbox_core::{
 
 #[cfg(feature = "testing")]
 pub(crate) use self::search::all;
-use self::{consumer_queue::Queue, head::replays_of};
 pub use self::{
-    enqueue::DatabasePublisher, settle::DatabaseDelivery, subscription::DatabaseSubscription,
+    any::{DatabaseDelivery, DatabaseSubscription},
+    enqueue::DatabasePublisher,
+};
+use self::{
+    consumer_queue::Queue, head::replays_of, subscription::QueueSubscription,
+    tail::TailSubscription,
 };
 pub(crate) use self::{
     enqueue::add, error::broker_error, ready::Subscriptions, retention::delete_old,
@@ -132,7 +139,19 @@ impl SubscribingBroker for DatabaseBroker {
             subjects: spec.subjects.as_slice().into(),
             ..Queue::named(&self.store, self.store.service.qualify(&spec.name))
         };
-        Ok(DatabaseSubscription::new(queue, POLL))
+        Ok(DatabaseSubscription::of_queue(QueueSubscription::new(
+            queue, POLL,
+        )))
+    }
+
+    async fn subscribe_instance(
+        &self,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> Result<DatabaseSubscription, BrokerError> {
+        let tail = TailSubscription::open(&self.store, spec, instance).await;
+        tail.map(DatabaseSubscription::of_tail)
+            .map_err(broker_error)
     }
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
@@ -207,7 +226,10 @@ impl DeadLetterBroker for DatabaseBroker {
             ack_wait: spec.ack_wait,
             ..Queue::named(&self.store, name.map_err(broker_error)?)
         };
-        Ok(DatabaseSubscription::new(queue, POLL_REPLAYS))
+        Ok(DatabaseSubscription::of_queue(QueueSubscription::new(
+            queue,
+            POLL_REPLAYS,
+        )))
     }
 
     async fn dead_letter(&self, letter: &DeadLetter) -> Result<u64, BrokerError> {

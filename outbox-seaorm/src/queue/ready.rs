@@ -11,7 +11,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::stored::Taken;
+use super::{stored::Taken, tail_state::Tail};
 
 /// More messages are fetched than were asked for if the last ones were handled within this time.
 const QUICKLY: Duration = Duration::from_secs(1);
@@ -22,6 +22,7 @@ const AHEAD: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     ready: Mutex<Vec<Weak<Ready>>>,
+    tails: Mutex<Vec<Weak<Tail>>>,
     changes: watch::Sender<()>,
 }
 
@@ -63,6 +64,18 @@ impl Subscriptions {
     /// Changes when the queues may have new messages.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
+    }
+
+    pub(super) fn add_tail(&self, tail: &Arc<Tail>) {
+        let mut tails = self.tails.lock().unwrap_or_else(PoisonError::into_inner);
+        tails.retain(|tail| tail.strong_count() > 0);
+        tails.push(Arc::downgrade(tail));
+    }
+
+    /// The subscriptions of consumers that run on every instance.
+    pub(crate) fn tails(&self) -> Vec<Arc<Tail>> {
+        let tails = self.tails.lock().unwrap_or_else(PoisonError::into_inner);
+        tails.iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn add(&self, queue: &Arc<str>, ack_wait: Duration, ordered: bool) -> Arc<Ready> {

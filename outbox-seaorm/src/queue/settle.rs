@@ -231,9 +231,9 @@ impl Queue {
     }
 }
 
-/// Settles one delivery of a [`DatabaseBroker`](super::DatabaseBroker).
+/// Settles one delivery of a queue.
 #[derive(Debug)]
-pub struct DatabaseDelivery {
+pub(super) struct QueueDelivery {
     queue: Queue,
     settling: Settling,
     seq: i64,
@@ -242,7 +242,7 @@ pub struct DatabaseDelivery {
     _in_flight: InFlight,
 }
 
-impl DatabaseDelivery {
+impl QueueDelivery {
     pub(super) fn new(
         queue: Queue,
         settling: Settling,
@@ -275,7 +275,7 @@ pub(super) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, Sto
     Ok(true)
 }
 
-impl DeliveryHandle for DatabaseDelivery {
+impl DeliveryHandle for QueueDelivery {
     fn receipt(&self) -> Option<String> {
         Some(format!("{RECEIPT}{} {}", self.queue.name, self.seq))
     }

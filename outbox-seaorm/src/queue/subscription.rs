@@ -25,7 +25,7 @@ use super::{
     progress,
     ready::Ready,
     repair,
-    settle::{DatabaseDelivery, Settling},
+    settle::{QueueDelivery, Settling},
     stored::Taken,
 };
 use crate::db::notify::Listener;
@@ -41,9 +41,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// After so many fetches that had room only for redeliveries, one fetch takes only new messages.
 const MAX_STARVED: u8 = 2;
 
-/// The messages of one consumer in a [`DatabaseBroker`](super::DatabaseBroker).
+/// The messages of one queue.
 #[derive(Debug)]
-pub struct DatabaseSubscription {
+pub(super) struct QueueSubscription {
     queue: Queue,
     settling: Settling,
     ready: Arc<Ready>,
@@ -75,7 +75,7 @@ struct Looked {
     next_look: Instant,
 }
 
-impl DatabaseSubscription {
+impl QueueSubscription {
     pub(super) fn new(queue: Queue, poll: Duration) -> Self {
         let store = queue.store.clone();
         let ready =
@@ -113,7 +113,7 @@ impl DatabaseSubscription {
         &mut self,
         demand: usize,
         end: Option<Instant>,
-    ) -> Result<Vec<Delivered<DatabaseDelivery>>, BrokerError> {
+    ) -> Result<Vec<Delivered<QueueDelivery>>, BrokerError> {
         self.ready.ask(demand);
         loop {
             if self.fetching.as_ref().is_some_and(JoinHandle::is_finished) {
@@ -147,7 +147,7 @@ impl DatabaseSubscription {
         }
     }
 
-    fn deliver(&self, messages: Vec<Taken>) -> Vec<Delivered<DatabaseDelivery>> {
+    fn deliver(&self, messages: Vec<Taken>) -> Vec<Delivered<QueueDelivery>> {
         #[cfg(feature = "testing")]
         let messages = self.reordered(messages);
         let chain = |message: &WireMessage| {
@@ -155,7 +155,7 @@ impl DatabaseSubscription {
             ordered.then(|| chain(&self.queue.name, message)).flatten()
         };
         let deliver = |(seq, deliveries, stored, in_flight): Taken| Delivered {
-            handle: DatabaseDelivery::new(
+            handle: QueueDelivery::new(
                 self.queue.clone(),
                 self.settling.clone(),
                 seq,
@@ -256,13 +256,10 @@ async fn finished(
     looked.ok()
 }
 
-impl Subscription for DatabaseSubscription {
-    type Handle = DatabaseDelivery;
+impl Subscription for QueueSubscription {
+    type Handle = QueueDelivery;
 
-    async fn pull(
-        &mut self,
-        demand: usize,
-    ) -> Result<Vec<Delivered<DatabaseDelivery>>, BrokerError> {
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered<QueueDelivery>>, BrokerError> {
         self.next(demand, None).await
     }
 
@@ -270,14 +267,14 @@ impl Subscription for DatabaseSubscription {
         &mut self,
         demand: usize,
         within: Duration,
-    ) -> Result<Vec<Delivered<DatabaseDelivery>>, BrokerError> {
+    ) -> Result<Vec<Delivered<QueueDelivery>>, BrokerError> {
         self.next(demand, Some(Instant::now() + within)).await
     }
 
     async fn pull_waiting(
         &mut self,
         demand: usize,
-    ) -> Result<Vec<Delivered<DatabaseDelivery>>, BrokerError> {
+    ) -> Result<Vec<Delivered<QueueDelivery>>, BrokerError> {
         if self.fetching.is_none() && self.ready.is_empty() {
             self.ready.ask(demand);
             self.start_fetching(demand);
@@ -285,7 +282,7 @@ impl Subscription for DatabaseSubscription {
         self.next(demand, Some(Instant::now())).await
     }
 
-    async fn close(&mut self) -> Vec<Delivered<DatabaseDelivery>> {
+    async fn close(&mut self) -> Vec<Delivered<QueueDelivery>> {
         if self.fetching.is_some() {
             let _ = timeout(Duration::from_secs(1), finished(&mut self.fetching)).await;
         }

@@ -47,6 +47,11 @@ impl SeaOrm {
     ///
     /// [`StoreError`].
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
+        // Before the statement, which then sees what their handlers have published.
+        let tails = self.inner.subscriptions.tails();
+        let read_seq = tails.iter().map(|tail| tail.read_seq()).min();
+        let backlogs = tails.iter().map(|tail| tail.backlog());
+        let in_memory: u64 = backlogs.map(|it| it.pending + it.ack_pending).sum();
         let tables = self.tables();
         let outboxes: Vec<_> = tables
             .outboxes()
@@ -61,11 +66,14 @@ impl SeaOrm {
                WHERE c.queue = m.queue AND c.seq = m.seq)) AS messages, \
              (SELECT -MAX({}) FROM (\
                SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') \
-               UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due",
+               UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due, \
+             (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread",
             outboxes.join(" + "),
             tables.queue,
             tables.queue_message,
             self.age("due_at"),
+            tables.stream_message,
+            read_seq.unwrap_or(i64::MAX),
             held = tables.held,
             claim = tables.queue_claim,
         );
@@ -75,12 +83,17 @@ impl SeaOrm {
             .map(Row)
             .ok_or(DbErr::RecordNotFound(String::new()))
             .and_then(|row| {
+                let retries = tails.iter().filter_map(|tail| tail.next_due());
                 Ok(Unfinished {
                     events: row.get("events")?,
                     held: row.get("held")?,
-                    messages: row.get("messages")?,
+                    messages: row.get::<i64>("messages")?
+                        + row.get::<i64>("unread")?
+                        + i64::try_from(in_memory).unwrap_or_default(),
                     running: self.inner.in_flight.any(),
-                    next_due: row.get("next_due")?,
+                    next_due: retries
+                        .chain(row.get::<Option<Duration>>("next_due")?)
+                        .min(),
                 })
             });
         unfinished.map_err(|error| failed(LOOK, &error))

@@ -17,7 +17,9 @@ pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -
         for mut problem in process.status.problems.iter().cloned() {
             match &mut problem {
                 // These can concern only one host.
-                Problem::RelayError { error, .. } | Problem::ConsumerError { error, .. } => {
+                Problem::RelayError { error, .. }
+                | Problem::ConsumerError { error, .. }
+                | Problem::MessagesSkipped { error, .. } => {
                     *error = format!("{error} ({})", one_line(&process.description.host, 255));
                 }
                 Problem::Unknown { .. }

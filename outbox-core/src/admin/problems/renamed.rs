@@ -9,6 +9,7 @@ use crate::{
     broker::{Broker, SubscribingBroker},
     problem::Problem,
     store::{AdminStore, OrderedStore, Process, SubjectTraffic},
+    subject::overlaps,
     telemetry::one_line,
 };
 
@@ -33,6 +34,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             let is_current = new.last + RECENT > SystemTime::now();
             if replaced.is_empty()
                 || !is_current
+                || is_read_by_instances(&new.subject, processes)
                 || self.broker.has_consumer(&new.subject).await.ok()?
             {
                 continue;
@@ -49,6 +51,14 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         }
         None
     }
+}
+
+/// Whether a consumer that runs on every instance reads `subject`. A broker need not know such consumers.
+fn is_read_by_instances(subject: &str, processes: &[Process]) -> bool {
+    let live = processes.iter().filter(|process| process.is_live());
+    let consumers = live.flat_map(|process| &process.description.instance_consumers);
+    let mut filters = consumers.flat_map(|consumer| &consumer.subjects);
+    filters.any(|filter| overlaps(filter, subject))
 }
 
 /// The traffic of all processes, per subject.

@@ -1,0 +1,240 @@
+//! Decides which streams a consumer reads.
+//!
+//! It reads the streams that carry its subjects. It also reads each other stream in which it has a durable: that stream has the
+//! rest of a subject that has moved, or the subject of a handler that this build does not have.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use outbox_core::{
+    broker::{BrokerError, StartAt},
+    subject::covers,
+};
+use time::OffsetDateTime;
+use tokio::time::timeout;
+
+use super::reader::{Part, Reader};
+use crate::{
+    api::{ApiError, ConsumerInfo, StreamInfo},
+    recovery::{
+        moved::{carries, is_left, left_behind, moved_at},
+        position::server_time,
+    },
+    topology::{
+        Topology,
+        consumer_settings::{filters, recorded_subjects},
+        locate::Carriers,
+    },
+};
+
+/// How long the start waits for a stream that may have nothing to do with the consumer.
+const SEARCH: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) carriers: Carriers,
+    pub(super) parts: Vec<Part>,
+    /// Streams, each with the filter of a moved subject. The subject's new stream waits until they are read to their end.
+    pub(super) draining: Vec<(String, String)>,
+    /// Streams whose durable is no longer needed once the parts are open.
+    pub(super) obsolete: Vec<String>,
+    /// Streams that have not said whether they have a durable.
+    pub(super) silent: Vec<String>,
+}
+
+/// A durable of the consumer, and its stream.
+pub(super) struct Existing {
+    on: StreamInfo,
+    info: ConsumerInfo,
+}
+
+impl Reader {
+    pub(super) async fn plan(&self) -> Result<Plan, BrokerError> {
+        let provision = &self.provision;
+        let mut carriers = self.locate().await?;
+        if !carriers.missing.is_empty() {
+            // Perhaps the server came back empty.
+            provision.create_missing().await?;
+            carriers = self.locate().await?;
+        }
+        let mut plan = Plan {
+            carriers,
+            ..Plan::default()
+        };
+        let existing = self.search(&mut plan).await?;
+        let mut former = Vec::new();
+        for (stream, subjects) in plan.carriers.streams.clone() {
+            let mut part = Part {
+                stream,
+                subjects,
+                ..Part::default()
+            };
+            let followed = self
+                .follow_moves(&mut part, &existing, &mut plan, &mut former)
+                .await;
+            followed.map_err(|error| {
+                error.while_doing(format_args!(
+                    "look for subjects that have moved to stream `{}`",
+                    part.stream
+                ))
+            })?;
+            if part.since.is_none() && !existing.contains_key(&part.stream) {
+                self.start_beside(&mut part, &existing).await;
+            }
+            if !part.subjects.is_empty() {
+                plan.parts.push(part);
+            }
+        }
+        for (stream, Existing { on, info }) in existing {
+            if plan.parts.iter().any(|part| part.stream == stream) {
+                continue;
+            }
+            let filters = filters(&info.config);
+            let is_done = former.contains(&stream)
+                && plan.draining.is_empty()
+                && info.num_pending + info.num_ack_pending == 0
+                && !filters.iter().any(|filter| carries(&on, filter));
+            if is_done {
+                plan.obsolete.push(stream);
+            } else {
+                plan.parts.push(Part {
+                    stream,
+                    filters,
+                    ..Part::default()
+                });
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Finds the consumer's durables in all streams.
+    async fn search(&self, plan: &mut Plan) -> Result<BTreeMap<String, Existing>, BrokerError> {
+        let mut existing = BTreeMap::new();
+        // The original of a copy can have another consumer of the same name.
+        let reads_copy = plan
+            .carriers
+            .streams
+            .keys()
+            .any(|it| self.provision.copies(it));
+        if self.instance.is_some() || self.provision.topology == Topology::Verify || reads_copy {
+            return Ok(existing);
+        }
+        let mut streams = match self.scope.streams(&self.api).await {
+            Ok(streams) => streams,
+            Err(error) if error.is_denied() => return Ok(existing),
+            Err(error) => return Err(error.while_doing("list the streams")),
+        };
+        streams.retain(|stream| *stream != self.letters);
+        let looking: Vec<_> = streams
+            .iter()
+            .map(|stream| self.look_into(stream))
+            .collect();
+        let found = join_all(looking).await;
+        for (stream, found) in streams.into_iter().zip(found) {
+            let is_carrier = plan.carriers.streams.contains_key(&stream);
+            match found {
+                Some(Some(found)) => drop(existing.insert(stream, found)),
+                // Opening its durable tells more.
+                _ if is_carrier => {}
+                Some(None) => self.positions.forget(&stream, &self.name()),
+                None => plan.silent.push(stream),
+            }
+        }
+        Ok(existing)
+    }
+
+    /// The consumer's durable in a stream, if it has one. `None` if the stream does not answer.
+    pub(super) async fn look_into(&self, stream: &str) -> Option<Option<Existing>> {
+        let name = &self.name();
+        let looking = async {
+            let info = self.api.consumer(stream, name).await?;
+            let on = self.api.stream(stream).await?;
+            let copies = ["mirror", "sources"]
+                .iter()
+                .any(|field| on.config.get(*field).is_some_and(|it| !it.is_null()));
+            let is_own = self.scope.consumer(name, &info.config).is_some();
+            Ok::<_, ApiError>((is_own && !copies).then_some(Existing { on, info }))
+        };
+        match timeout(SEARCH, looking).await.ok()? {
+            Ok(found) => Some(found),
+            Err(error) => (error.is_missing() || error.is_denied()).then_some(None),
+        }
+    }
+
+    /// Finds the subjects of `part` that have come from other streams, and adds these streams to `former`. While they have unsettled
+    /// messages, the part does not get the subjects.
+    async fn follow_moves(
+        &self,
+        part: &mut Part,
+        existing: &BTreeMap<String, Existing>,
+        plan: &mut Plan,
+        former: &mut Vec<String>,
+    ) -> Result<(), ApiError> {
+        let own = existing
+            .get(&part.stream)
+            .map(|it| filters(&it.info.config));
+        let own = own.unwrap_or_default();
+        let (mut moved, mut since, mut waits) = (Vec::new(), Vec::new(), false);
+        for subject in &part.subjects {
+            if own.iter().any(|filter| covers(filter, subject)) {
+                continue;
+            }
+            for (stream, Existing { on, info }) in existing {
+                let Some(filter) = left_behind(on, info, subject) else {
+                    continue;
+                };
+                moved.push(subject.clone());
+                former.push(stream.clone());
+                since.push(moved_at(&self.api, stream, &filter).await?);
+                if is_left(&self.api, stream, info, std::slice::from_ref(&filter)).await? {
+                    tracing::warn!(
+                        "subject `{subject}` has moved from stream `{stream}` to stream `{}`; consumer `{}` handles the messages \
+                         that are left in `{stream}` first",
+                        part.stream,
+                        self.spec.name
+                    );
+                    plan.draining.push((stream.clone(), filter));
+                    waits = true;
+                }
+            }
+        }
+        if waits {
+            part.subjects.retain(|subject| !moved.contains(subject));
+        } else {
+            // Subjects can move one after the other, and the first one counts.
+            part.since = since.into_iter().min();
+        }
+        Ok(())
+    }
+
+    /// Chooses the start of a further durable of a consumer with [`StartAt::Now`]. An added handler gets only new messages. A stream
+    /// that was created after the consumer has only such messages.
+    async fn start_beside(&self, part: &mut Part, existing: &BTreeMap<String, Existing>) {
+        let first = existing
+            .values()
+            .map(|it| server_time(&it.info.created))
+            .min();
+        let is_known = self
+            .positions
+            .of(&part.stream, &self.name())
+            .settings()
+            .is_some();
+        let Some(first) = first.filter(|_| self.spec.start == StartAt::Now && !is_known) else {
+            return;
+        };
+        let lacks_all = |other: &Existing| {
+            recorded_subjects(&other.info.config).is_some_and(|recorded| {
+                part.subjects
+                    .iter()
+                    .all(|it| !recorded.contains(&it.as_str()))
+            })
+        };
+        part.is_added = existing.values().all(lacks_all);
+        if !part.is_added
+            && let Ok(on) = self.api.stream(&part.stream).await
+            && server_time(&on.created) > first
+        {
+            part.since = Some(OffsetDateTime::UNIX_EPOCH);
+        }
+    }
+}

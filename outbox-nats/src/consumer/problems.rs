@@ -1,0 +1,41 @@
+//! Why some streams of a consumer cannot be read.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// What a problem is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum About {
+    /// Subjects that no stream carries.
+    Subjects,
+    Stream(String),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Problems(Arc<Mutex<BTreeMap<About, String>>>);
+
+impl Problems {
+    /// Sets or ends a problem. A new one is logged.
+    pub(super) fn set(&self, consumer: &str, about: About, error: Option<String>) {
+        let mut problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(error) = error else {
+            problems.remove(&about);
+            return;
+        };
+        if problems.insert(about, error.clone()).is_none() {
+            tracing::warn!(
+                consumer,
+                error,
+                "the consumer cannot read all its streams; it continues with the others"
+            );
+        }
+    }
+
+    pub(super) fn text(&self) -> Option<String> {
+        let problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all: Vec<_> = problems.values().map(String::as_str).collect();
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+}

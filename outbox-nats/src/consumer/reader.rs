@@ -1,0 +1,170 @@
+//! Opens the durables of one consumer.
+
+use std::sync::Arc;
+
+use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, History, Instance, StartAt};
+use time::OffsetDateTime;
+
+use crate::{
+    api::{Api, Settings},
+    provision::Provision,
+    recovery::{position::Positions, transform::stored_filter},
+    scope::{Scope, holds_dead_letters},
+    subscription::{Changed, StreamSubscription},
+    topology::{
+        Topology,
+        consumer::Durable,
+        ensure::subjects,
+        locate::{Carriers, locate},
+    },
+};
+
+/// One consumer of a service. It has a durable of the same name in each stream that it reads.
+#[derive(Debug, Clone)]
+pub(crate) struct Reader {
+    pub(crate) api: Api,
+    pub(crate) provision: Arc<Provision>,
+    pub(crate) positions: Positions,
+    pub(crate) scope: Scope,
+    /// The name of the service's dead-letter stream.
+    pub(crate) letters: String,
+    pub(crate) spec: ConsumerSpec,
+    pub(crate) instance: Option<Instance>,
+}
+
+/// A stream that is to be read.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Part {
+    pub(super) stream: String,
+    /// The consumer's subjects that the stream carries.
+    pub(super) subjects: Vec<String>,
+    /// The filters of the existing durable, if the stream carries none of the consumer's subjects.
+    pub(super) filters: Vec<String>,
+    /// Since when the stream has messages for a consumer that is older than its durable there.
+    pub(super) since: Option<OffsetDateTime>,
+    /// A deploy has added all of `subjects` to the consumer.
+    pub(super) is_added: bool,
+}
+
+impl Reader {
+    /// The name of its durables.
+    pub(crate) fn name(&self) -> String {
+        let name = self.scope.durable(&self.spec.name);
+        match self.instance {
+            // The random part of the id.
+            Some(instance) => format!("{name}-{:012x}", instance.id.as_u128() & 0xffff_ffff_ffff),
+            None => name,
+        }
+    }
+
+    /// Its subjects on the server.
+    pub(super) fn subjects(&self) -> Vec<String> {
+        let subjects = self.spec.subjects.iter();
+        subjects
+            .map(|subject| self.scope.namespace.subject(subject))
+            .collect()
+    }
+
+    pub(crate) async fn locate(&self) -> Result<Carriers, BrokerError> {
+        let mut carriers = locate(&self.api, &self.provision.streams, &self.subjects()).await?;
+        carriers.streams.remove(&self.letters);
+        Ok(carriers)
+    }
+
+    /// The streams that this process reads, or would read.
+    pub(crate) async fn streams(&self) -> Result<Vec<String>, BrokerError> {
+        let mut streams = self.positions.streams_of(&self.name());
+        if streams.is_empty() {
+            streams.extend(self.locate().await?.streams.into_keys());
+        }
+        streams.sort_unstable();
+        Ok(streams)
+    }
+
+    /// Its durable for `subjects` in a stream with these settings.
+    pub(super) fn durable(
+        &self,
+        stream: &str,
+        subjects: &[String],
+        settings: &Settings,
+    ) -> Result<Durable, BrokerError> {
+        let spec = &self.spec;
+        let stored = subjects.iter().map(|subject| {
+            stored_filter(settings, subject).map_err(|why| {
+                let message = format!(
+                    "consumer `{}` cannot read stream `{stream}`: {why}",
+                    spec.name
+                );
+                BrokerError::new(BrokerErrorKind::Configuration, message)
+            })
+        });
+        // Only the start of such a consumer depends on whether a subject is new.
+        let records = spec.start == StartAt::Now && self.instance.is_none();
+        Ok(Durable {
+            filters: stored.collect::<Result<_, _>>()?,
+            stream: stream.to_owned(),
+            name: self.name(),
+            consumer: spec.name.clone(),
+            scope: self.scope.clone(),
+            all_subjects: if records { self.subjects() } else { Vec::new() },
+            ack_wait: spec.ack_wait,
+            start: spec.start,
+            replays: false,
+            instance: self.instance,
+            since: None,
+        })
+    }
+
+    /// Creates the durable of a part, or compares it with the code, and subscribes to it. `None` if the stream has no events.
+    pub(super) async fn open(
+        &self,
+        part: &Part,
+        changed: &Changed,
+    ) -> Result<Option<StreamSubscription>, BrokerError> {
+        if self.is_foreign(part).await? {
+            return Ok(None);
+        }
+        let settings = self.provision.inspect(&part.stream).await?;
+        let mut durable = self.durable(&part.stream, &part.subjects, &settings)?;
+        durable.filters.extend(part.filters.iter().cloned());
+        durable.since = part.since;
+        // Nobody can create the durable of an instance beforehand.
+        let topology = self
+            .instance
+            .map_or(self.provision.topology, |_| Topology::Ensure);
+        let history = if part.is_added {
+            History::Empty
+        } else {
+            self.spec.history
+        };
+        let position = self.positions.of(&durable.stream, &durable.name);
+        let info = Box::pin(durable.ensure(&self.api, topology, &position, history)).await?;
+        let (api, changed) = (self.api.clone(), Arc::clone(changed));
+        Ok(Some(StreamSubscription::new(
+            api, durable, position, &info, None, changed,
+        )))
+    }
+
+    /// Whether only a wildcard matches the stream, and the stream holds dead letters, another namespace, or data of NATS itself.
+    async fn is_foreign(&self, part: &Part) -> Result<bool, BrokerError> {
+        let has_wildcard = |subject: &String| subject.contains(['*', '>']);
+        if part.subjects.is_empty() || !part.subjects.iter().all(has_wildcard) {
+            return Ok(false);
+        }
+        let settings = match self.api.stream(&part.stream).await {
+            Ok(info) => info.config,
+            Err(error) if error.is_denied() => return Ok(false),
+            Err(error) => {
+                return Err(error.while_doing(format_args!(
+                    "read the settings of stream `{}`",
+                    part.stream
+                )));
+            }
+        };
+        let subjects = subjects(&settings);
+        let is_internal = !subjects.is_empty() && subjects.iter().all(|it| it.starts_with('$'));
+        Ok(is_internal
+            || holds_dead_letters(&settings)
+            || self.scope.namespace.other(&settings).is_some())
+    }
+}

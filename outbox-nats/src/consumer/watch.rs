@@ -1,0 +1,136 @@
+//! Notices that a consumer has to subscribe again, because it can read other streams than before.
+
+use std::time::Duration;
+
+use outbox_core::broker::{BrokerErrorKind, Instance};
+use tokio::time::sleep;
+
+use super::{
+    plan::Plan,
+    problems::{About, Problems},
+    reader::{Part, Reader},
+};
+use crate::{
+    recovery::moved::is_left, subscription::Changed, text::chain, topology::locate::no_stream,
+};
+
+/// How often the server is asked which streams carry the subjects.
+const EVERY: Duration = Duration::from_secs(10);
+/// The same while the consumer waits for a stream.
+const WAITING: Duration = Duration::from_secs(2);
+
+pub(super) struct Watch {
+    pub(super) reader: Reader,
+    pub(super) plan: Plan,
+    /// The parts that could not be opened.
+    pub(super) failed: Vec<Part>,
+    pub(super) problems: Problems,
+    pub(super) changed: Changed,
+}
+
+impl Watch {
+    /// Continues after a change. A standby of an ordered consumer does not subscribe again, and still reports the problems.
+    pub(super) async fn run(mut self) {
+        self.reader.instance = self.reader.instance.map(|it| Instance {
+            is_late: true,
+            ..it
+        });
+        loop {
+            let Plan {
+                carriers, draining, ..
+            } = &self.plan;
+            let waits =
+                !(carriers.missing.is_empty() && draining.is_empty() && self.failed.is_empty());
+            sleep(if waits { WAITING } else { EVERY }).await;
+            self.locate().await;
+            self.count_moved().await;
+            self.open_failed().await;
+            self.ask_silent().await;
+        }
+    }
+
+    fn change(&self, why: &str) {
+        let message = format!(
+            "consumer `{}` subscribes again, because {why}",
+            self.reader.spec.name
+        );
+        self.changed
+            .get_or_init(|| (BrokerErrorKind::Other, message));
+    }
+
+    pub(super) fn report_missing(&self) {
+        let Reader {
+            provision, spec, ..
+        } = &self.reader;
+        let missing = self.plan.carriers.missing.first();
+        let error = missing.map(|subject| no_stream(&provision.streams, subject).to_string());
+        self.problems.set(&spec.name, About::Subjects, error);
+    }
+
+    async fn locate(&mut self) {
+        if self.plan.carriers.denied {
+            return;
+        }
+        let Ok(carriers) = self.reader.locate().await else {
+            return;
+        };
+        let before = std::mem::replace(&mut self.plan.carriers, carriers);
+        for (stream, subjects) in &self.plan.carriers.streams {
+            let known = before.streams.get(stream).map_or(&[][..], Vec::as_slice);
+            if let Some(subject) = subjects.iter().find(|subject| !known.contains(subject)) {
+                self.change(&format!("stream `{stream}` now carries `{subject}`"));
+            }
+        }
+        self.report_missing();
+    }
+
+    async fn count_moved(&mut self) {
+        let (api, name) = (&self.reader.api, self.reader.name());
+        for (stream, filter) in &self.plan.draining {
+            let left = match api.consumer(stream, &name).await {
+                Ok(info) => is_left(api, stream, &info, std::slice::from_ref(filter))
+                    .await
+                    .unwrap_or(true),
+                Err(error) => !error.is_missing(),
+            };
+            if left {
+                return;
+            }
+        }
+        if !std::mem::take(&mut self.plan.draining).is_empty() {
+            self.change("it has handled the rest of a subject that has moved to another stream");
+        }
+    }
+
+    async fn open_failed(&mut self) {
+        for part in std::mem::take(&mut self.failed) {
+            let is_wanted =
+                part.subjects.is_empty() || self.plan.carriers.streams.contains_key(&part.stream);
+            let error = match is_wanted {
+                true => self.reader.open(&part, &self.changed).await.err(),
+                false => None,
+            };
+            let error = error.filter(|error| error.kind() != BrokerErrorKind::PositionLost);
+            let text = error.as_ref().map(|error| chain(error));
+            self.problems.set(
+                &self.reader.spec.name,
+                About::Stream(part.stream.clone()),
+                text,
+            );
+            match error {
+                Some(_) => self.failed.push(part),
+                None => self.change(&format!("stream `{}` has changed", part.stream)),
+            }
+        }
+    }
+
+    async fn ask_silent(&mut self) {
+        for stream in std::mem::take(&mut self.plan.silent) {
+            match self.reader.look_into(&stream).await {
+                Some(Some(_)) => self.change(&format!("it has a durable in stream `{stream}`")),
+                Some(None) => {}
+                None => self.plan.silent.push(stream),
+            }
+        }
+    }
+}

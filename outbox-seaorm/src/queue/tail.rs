@@ -1,0 +1,228 @@
+//! The subscription of one instance to the stream. It only reads, so it leaves no row behind and takes no lock.
+//!
+//! The stream's numbers are given under a lock, so they become visible in order. Reading from the last number on misses nothing.
+
+use std::{error::Error, sync::Arc, time::Duration};
+
+use outbox_core::{
+    broker::{ConsumerBacklog, ConsumerSpec, Delivered, Instance},
+    error::StoreError,
+    subject,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    message,
+    stored::Stored,
+    tail_state::{Tail, TailDelivery},
+};
+use crate::{SeaOrm, db::clock::duration_micros};
+
+const READ: &str = "read the stream for this instance";
+/// Messages of the stream that one read looks at.
+const PAGE: usize = 200;
+/// Bytes that one read returns, or one message.
+const PAGE_BYTES: i64 = 4 << 20;
+/// The shortest and the longest time between two looks for messages that other processes have stored.
+const POLL: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
+const AFTER_ERROR: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct TailSubscription {
+    store: SeaOrm,
+    tail: Arc<Tail>,
+    /// Changes when a test has moved its clock.
+    changes: watch::Receiver<()>,
+    _reading: AbortOnDropHandle<()>,
+}
+
+impl TailSubscription {
+    pub(super) async fn open(
+        store: &SeaOrm,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> Result<Self, StoreError> {
+        let start = match instance.is_late {
+            true => last_before(store, instance.started.elapsed()).await?,
+            false => numbers(store).await?.1,
+        };
+        let tail = Arc::new(Tail::new(start, store.inner.clock.clone()));
+        store.inner.subscriptions.add_tail(&tail);
+        let reading = tokio::spawn(follow(store.clone(), spec.clone(), Arc::clone(&tail)));
+        Ok(Self {
+            store: store.clone(),
+            tail,
+            changes: store.inner.subscriptions.changes(),
+            _reading: AbortOnDropHandle::new(reading),
+        })
+    }
+
+    /// Waits for messages. Cancel safe.
+    pub(super) async fn next(&mut self, demand: usize) -> Vec<Delivered<TailDelivery>> {
+        loop {
+            let taken = self.waiting(demand.max(1));
+            if !taken.is_empty() {
+                return taken;
+            }
+            let due = self.tail.next_due();
+            tokio::select! {
+                () = self.tail.added.notified() => {}
+                _ = self.changes.changed(), if due.is_some() => {}
+                () = sleep(due.unwrap_or_default().max(POLL.0)), if due.is_some() => {}
+            }
+        }
+    }
+
+    pub(super) fn waiting(&self, demand: usize) -> Vec<Delivered<TailDelivery>> {
+        self.tail.take(demand, &self.store.inner.in_flight)
+    }
+
+    pub(super) fn backlog(&self) -> ConsumerBacklog {
+        self.tail.backlog()
+    }
+
+    pub(super) fn error(&self) -> Option<String> {
+        self.tail.state.lock().error.clone()
+    }
+}
+
+/// Reads the stream, whenever the consumer has room. After an error, it continues at the same message.
+async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
+    let mut moved_at = Instant::now();
+    loop {
+        let read = read(&store, &spec, &tail).await;
+        let error = read.as_ref().err().map(|error| match error.source() {
+            Some(cause) => format!("{error}: {cause}"),
+            None => error.to_string(),
+        });
+        let before = std::mem::replace(&mut tail.state.lock().error, error.clone());
+        if let (None, Some(error)) = (before, error) {
+            tracing::warn!(
+                consumer = spec.name,
+                error,
+                "the stream cannot be read; the consumer continues when it can"
+            );
+        }
+        match read {
+            Ok(true) => moved_at = Instant::now(),
+            Ok(false) => {
+                let pause = (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1);
+                let _ = timeout(pause, tail.read.notified()).await;
+            }
+            Err(_) => sleep(AFTER_ERROR).await,
+        }
+    }
+}
+
+/// Reads the next page, if there is one and the consumer has room. Returns whether it did.
+async fn read(store: &SeaOrm, spec: &ConsumerSpec, tail: &Tail) -> Result<bool, StoreError> {
+    let (pruned_seq, last_seq) = numbers(store).await?;
+    let after = {
+        let mut state = tail.state.lock();
+        let possible = state.read_seq.max(pruned_seq).min(last_seq);
+        if possible != state.read_seq {
+            tracing::warn!(
+                consumer = spec.name,
+                "this instance can have missed messages: they were older than the retention, or the database was restored"
+            );
+        }
+        (state.read_seq, state.last_seq) = (possible, last_seq);
+        if possible == last_seq || !state.has_room() {
+            return Ok(false);
+        }
+        possible
+    };
+    let (messages, read_seq) = page(store, &spec.subjects, after, last_seq).await?;
+    let mut state = tail.state.lock();
+    state.unread.extend(messages);
+    state.read_seq = read_seq;
+    tail.added.notify_one();
+    Ok(true)
+}
+
+/// The next messages of these subjects, and the number that they reach.
+async fn page(
+    store: &SeaOrm,
+    subjects: &[String],
+    after: i64,
+    last: i64,
+) -> Result<(Vec<Stored>, i64), StoreError> {
+    let (table, dialect) = (&store.tables().stream_message, store.dialect());
+    let sql = format!(
+        "SELECT seq, subject, CAST({} AS {}) AS size FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",
+        dialect.payload_size(),
+        dialect.integer(),
+    );
+    let page = store.fetch(
+        READ,
+        store.sql(&sql, vec![after.into(), last.into()]),
+        |row| {
+            Ok((
+                row.get::<i64>("seq")?,
+                row.get::<String>("subject")?,
+                row.get::<i64>("size")?,
+            ))
+        },
+    );
+    let (mut wanted, mut reached, mut bytes) = (Vec::new(), last, 0);
+    for (seq, subject, size) in page.await? {
+        reached = seq;
+        if subjects
+            .iter()
+            .any(|filter| subject::matches(filter, &subject))
+        {
+            wanted.push(seq);
+            bytes += size;
+        }
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    let Some(&first) = wanted.first() else {
+        return Ok((Vec::new(), reached));
+    };
+    // Few different lengths, so that the driver prepares few statements.
+    wanted.resize(wanted.len().next_power_of_two(), first);
+    let sql = format!(
+        "SELECT {} FROM {table} WHERE seq IN ({}) ORDER BY seq",
+        message::stream_columns(store),
+        vec!["?"; wanted.len()].join(", ")
+    );
+    let values = wanted.into_iter().map(Into::into).collect();
+    let messages = store.fetch(READ, store.sql(&sql, values), message::read);
+    Ok((messages.await?, reached))
+}
+
+/// The last number that the stream has deleted, and the last one that it has given.
+async fn numbers(store: &SeaOrm) -> Result<(i64, i64), StoreError> {
+    let tables = store.tables();
+    // Without its row, the stream continues after its last message.
+    let sql = format!(
+        "SELECT COALESCE((SELECT pruned_seq FROM {stream} WHERE singleton = 1), 0) AS pruned_seq, \
+         COALESCE((SELECT last_seq FROM {stream} WHERE singleton = 1), (SELECT MAX(seq) FROM {}), 0) AS last_seq",
+        tables.stream_message,
+        stream = tables.stream
+    );
+    let numbers = store.fetch_one(READ, store.sql(&sql, vec![]), |row| {
+        Ok((row.get("pruned_seq")?, row.get("last_seq")?))
+    });
+    Ok(numbers.await?.unwrap_or_default())
+}
+
+/// The number of the last message that is older than `age`.
+async fn last_before(store: &SeaOrm, age: Duration) -> Result<i64, StoreError> {
+    let (pruned_seq, _) = numbers(store).await?;
+    let sql = format!(
+        "SELECT seq FROM {} WHERE {} > ? ORDER BY seq DESC LIMIT 1",
+        store.tables().stream_message,
+        store.age("stored_at")
+    );
+    // The statement can wait for a connection. A start that is too early only repeats what the application has loaded.
+    let values = vec![duration_micros(age + Duration::from_secs(10)).into()];
+    let last = store.fetch_one(READ, store.sql(&sql, values), |row| row.get("seq"));
+    Ok(last.await?.unwrap_or(pruned_seq))
+}
