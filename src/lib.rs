@@ -34,6 +34,10 @@ pub use outbox_core::{Cancellation, TimerRef};
 pub use outbox_macros::IntegrationEvent;
 pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 
+#[cfg(feature = "cron")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
+pub use outbox_core::Schedule;
+
 // Handling.
 pub use outbox_core::{
     Backoff, BoxError, Bytes, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
@@ -67,7 +71,7 @@ pub mod codec {
 pub mod error {
     pub use outbox_core::{
         BrokerConflict, ConsumerError, DispatchError, HandlerErrorKind, MissingVersions,
-        RuntimeError, Unavailable, VersionError,
+        RuntimeError, ScheduleError, Unavailable, VersionError,
         broker::{BrokerError, BrokerErrorKind},
         error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
     };
@@ -165,6 +169,7 @@ pub struct Readme;
 #[cfg(all(
     doctest,
     feature = "contracts",
+    feature = "cron",
     feature = "dashboard",
     feature = "nats",
     feature = "prost",

@@ -28,7 +28,8 @@ pub struct Envelope<T> {
     pub source: String,
     /// The ordering key. If the message is not a CloudEvent, its subject.
     pub key: Option<String>,
-    /// When the event's row was written, or when a delayed event was due, by the database's clock. For messages of
+    /// When the event's row was written, or when a delayed event was due, by the database's clock. For a recurring event:
+    /// the time of its period. For messages of
     /// other programs: their `ce-time`, or when the stream stored them.
     pub occurred_at: SystemTime,
     /// The id that all messages with the same original cause share. The first message has its own id here.

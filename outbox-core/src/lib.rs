@@ -39,6 +39,7 @@ mod problem;
 mod relay;
 mod route;
 mod runtime;
+mod schedule;
 mod serde_time;
 mod telemetry;
 mod text;
@@ -66,6 +67,10 @@ pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, Rela
 pub use runtime::{
     BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, ShutdownReport,
 };
+#[cfg(feature = "cron")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
+pub use schedule::Schedule;
+pub use schedule::ScheduleError;
 pub use store::{Cancellation, OpenTx, Store, TimerRef};
 
 /// What the macros expand to. No part of the public interface.

@@ -18,6 +18,8 @@ impl Test {
     /// Waits until no event and no message is left to process, including events that handlers publish. Jumps over delays and the
     /// pauses before retries. Some messages can have become [dead letters](Self::dead_letters).
     ///
+    /// This does not jump to the next period of a schedule, since a schedule never ends.
+    ///
     /// # Errors
     ///
     /// [`TestError::Unsettled`] says what still waits after 30 seconds, for example because no consumer handles it.
@@ -26,7 +28,8 @@ impl Test {
     }
 
     /// The same, but jumps forward by at most `time`. What is due later is left. Use this if a handler publishes its own next event with a
-    /// delay.
+    /// delay. The clock stops at each period of a schedule within `time`. A period takes up to a second, the relay's
+    /// [`idle_poll`](crate::RelayOptions::idle_poll).
     ///
     /// # Errors
     ///
@@ -34,7 +37,7 @@ impl Test {
     pub async fn settle_within(&self, time: Duration) -> Result<(), TestError> {
         let store = self.bus.store();
         let end = self.clock.now().checked_add(time);
-        let began = Instant::now();
+        let mut began = Instant::now();
         let mut last = (None, began);
         let mut quiet = 0;
         loop {
@@ -45,7 +48,12 @@ impl Test {
                 messages,
                 ..
             } = left;
-            if events + held + messages == 0 {
+            let is_late = |due: Duration| {
+                !due.is_zero() && end.is_some_and(|end| self.clock.now() + due > end)
+            };
+            let counts = |due: &Duration| due.is_zero() || end.is_some() && !is_late(*due);
+            let period = left.next_period.filter(counts);
+            if events + held + messages == 0 && period.is_none() {
                 return Ok(());
             }
             let state = Some((events, held, messages, left.running));
@@ -54,8 +62,11 @@ impl Test {
                 quiet = 0;
             }
             if !left.running && last.1.elapsed() > QUIET {
-                let is_late = |due| end.is_some_and(|end| self.clock.now() + due > end);
-                match left.next_due {
+                let next = left.next_due.into_iter().chain(period).min();
+                if next == period && period.is_some_and(|due| !due.is_zero()) {
+                    began = Instant::now();
+                }
+                match next {
                     Some(due) if is_late(due) => {
                         quiet += 1;
                         // What was ready has begun by now.

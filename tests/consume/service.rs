@@ -47,6 +47,8 @@ pub(super) enum Step {
     OptionalSql(String),
     /// The job's number is the next version of an entity.
     NextVersion,
+    /// Cancels the timer `job-` and the job's number, which has to be in time.
+    CancelTimer,
 }
 
 pub(super) fn sql(sql: &str) -> Step {
@@ -158,6 +160,10 @@ pub(super) async fn work(
                 }
             }
             Step::NextVersion => {}
+            Step::CancelTimer => {
+                let result = cx.cancel(tx, format!("job-{}", job.number)).await?;
+                assert!(result.is_cancelled());
+            }
         }
     }
     let later = PublishOptions::new().delay(Duration::from_hours(24 * 300));

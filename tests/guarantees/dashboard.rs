@@ -601,6 +601,7 @@ async fn messages_are_shown_and_changed_before_they_die() {
     let ids = [shop.order(1).await, shop.order(2).await].map(|id| format!("billing:{id}"));
     let tx = shop.bus.begin().await.unwrap();
     let delayed = PublishOptions::new().delay(Duration::from_secs(7230));
+    let delayed = delayed.name("grace-7");
     let scheduled = shop
         .bus
         .publish_with(
@@ -661,6 +662,7 @@ async fn messages_are_shown_and_changed_before_they_die() {
     ann.get("/messages?state=scheduled")
         .await
         .has("1 scheduled message")
+        .has("grace-7")
         .has("in 2 h");
     let page = format!("/message?id={scheduled}");
     let waiting = ann.get(&page).await;

@@ -44,6 +44,7 @@ mod replication;
 mod repositories;
 mod resending;
 mod rolling_deploy;
+mod schedules;
 pub(crate) mod server;
 mod several_brokers;
 mod sharing;

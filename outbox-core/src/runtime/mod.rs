@@ -31,6 +31,7 @@ use crate::{
     middleware::DeliveryLayer,
     pauses::Pauses,
     relay::{Relay, RelayOptions},
+    schedule::{Recurring, ScheduleError},
     store::{RelayStore, Store},
 };
 
@@ -75,6 +76,7 @@ pub struct Runtime<S: Store, B = <S as Store>::Broker> {
     targets: Vec<OtherTarget<S>>,
     consumers: Vec<(Consumer, SharedConsumerStatus)>,
     layers: Vec<Box<dyn DeliveryLayer>>,
+    schedules: Vec<Result<Recurring, ScheduleError>>,
     stop_timeout: Duration,
     inbox_retention: Duration,
     health: Health,
@@ -112,6 +114,7 @@ impl<S: Store> Bus<S> {
             targets: Vec::new(),
             consumers: Vec::new(),
             layers: Vec::new(),
+            schedules: Vec::new(),
             stop_timeout: Duration::from_secs(25),
             inbox_retention: Duration::from_secs(7 * 24 * 60 * 60),
             health: Health::default(),
@@ -126,6 +129,9 @@ pub enum RuntimeError {
     /// A consumer is not valid.
     #[error(transparent)]
     Consumer(#[from] ConsumerError),
+    /// A schedule is not valid.
+    #[error(transparent)]
+    Schedule(#[from] ScheduleError),
     /// [`Runtime::state`] was called twice with the same type.
     #[error(
         "`.state(..)` was called twice with type `{0}`, and handlers find their state by its type: wrap one value in a \
@@ -163,6 +169,7 @@ impl<S: Store, B> Runtime<S, B> {
             targets: self.targets,
             consumers: self.consumers,
             layers: self.layers,
+            schedules: self.schedules,
             stop_timeout: self.stop_timeout,
             inbox_retention: self.inbox_retention,
             health: self.health,
@@ -227,6 +234,26 @@ impl<S: Store, B> Runtime<S, B> {
         let status = SharedConsumerStatus::new(consumer.name());
         self.health.add_consumer(status.clone());
         self.consumers.push((consumer, status));
+        self
+    }
+
+    /// Publishes `event` once per period of `schedule`, however many processes of the service have this schedule. A handler
+    /// gets the time of the period from [`Context::occurred_at`](crate::Context::occurred_at).
+    ///
+    /// - If no process with the schedule runs for several periods, the first one is published late, and the others are skipped.
+    /// - If running processes have different schedules of one name, that of the process that started last counts.
+    /// - If no running process has the schedule, the other processes of the service cancel its next period.
+    ///
+    /// The start returns [`RuntimeError::Schedule`] if the schedule or the event is not valid, or if a name is used twice.
+    #[cfg(feature = "cron")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
+    #[allow(clippy::needless_pass_by_value, reason = "a builder takes values")]
+    pub fn schedule(
+        mut self,
+        schedule: crate::schedule::Schedule,
+        event: impl crate::event::IntegrationEvent,
+    ) -> Self {
+        self.schedules.push(schedule.with_event(&self.bus, &event));
         self
     }
 

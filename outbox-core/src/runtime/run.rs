@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{
     sync::oneshot,
     task::{JoinError, JoinSet},
@@ -22,6 +23,7 @@ use crate::{
     error::StoreErrorKind,
     policy::{Backoff, DeadKeyPolicy},
     relay::Relay,
+    schedule::Scheduler,
     store::{AdminStore, InboxStore, ProcessDescription, RelayStore, TargetDescription, this_host},
     telemetry::OutageLog,
 };
@@ -85,6 +87,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             built.push((consumer, status));
         }
         self.bus.check_targets()?;
+        let scheduler = Scheduler::new(&self.bus, self.schedules)?;
         let mut targets = HashSet::from([self.bus.target()]);
         for other in &self.targets {
             other.bus.check_targets()?;
@@ -121,6 +124,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             targets,
             consumers: shared.into_iter().map(|it| it.describe()).collect(),
             instance_consumers: own.into_iter().map(|it| it.describe()).collect(),
+            schedules: scheduler.describe(),
         };
         let registration = Registration::new(&self.bus, description);
         let requests = Requests::default();
@@ -179,6 +183,11 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             },
             () = shutdown.cancelled() => None,
         };
+        // Not earlier: a refused start must not change a schedule.
+        shutdown
+            .run_until_cancelled(scheduler.start().boxed())
+            .await;
+        background.spawn(scheduler.run());
         // After the consumers have subscribed, so that they get the events that wait in the outbox.
         if let Some(options) = self.relay {
             let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);

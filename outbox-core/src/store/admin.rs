@@ -16,6 +16,7 @@ use super::{
     message_key::MessageKey,
     processes::{Process, ProcessDescription, ProcessStore},
     replays::ReplayStore,
+    schedules::ScheduleStore,
 };
 use crate::{
     broker::{ServerInfo, StreamPosition},
@@ -185,7 +186,7 @@ impl Throughput {
 ///
 /// Each method returns an error if the database is unavailable or refuses a statement.
 #[allow(clippy::missing_errors_doc, reason = "the trait describes them")]
-pub trait AdminStore: ReplayStore + ProcessStore + ExpiryStore {
+pub trait AdminStore: ReplayStore + ProcessStore + ExpiryStore + ScheduleStore {
     /// As [`processes`](ProcessStore::processes), with the [status](Process::status) of this service's processes.
     fn processes_with_status(
         &self,

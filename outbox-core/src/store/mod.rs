@@ -5,7 +5,7 @@
 //! | to | implement |
 //! |---|---|
 //! | publish events | [`Store`] |
-//! | start a runtime | [`ProcessStore`] |
+//! | start a runtime | [`ProcessStore`], [`ScheduleStore`] |
 //! | run a relay | [`LeaseStore`], [`RelayStore`] |
 //! | run consumers | [`InboxStore`], [`AttemptStore`], [`SharedTransactionStore`], [`TombstoneStore`] |
 //! | show what waits, replay dead events, and remember what operators do | [`AdminStore`], [`AuditStore`], [`ReplayStore`], [`ExpiryStore`] |
@@ -15,7 +15,7 @@
 //!
 //! [`ConfirmedStore`] has defaults: for a store that cannot do this, write an empty `impl`.
 //!
-//! All times are computed by the database's clock; durations are passed, never instants.
+//! All times are computed by the database's clock; durations are passed, never instants. Only the periods of schedules are instants.
 
 mod admin;
 mod attempts;
@@ -36,6 +36,7 @@ mod publishing;
 mod relay;
 mod replays;
 mod row;
+mod schedules;
 mod shared_transaction;
 mod timers;
 mod tombstones;
@@ -75,6 +76,7 @@ pub use {
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     replays::{Replay, ReplayProgress, ReplayState, ReplayStore},
     row::{OutboxRecord, OutboxRow, Settled},
+    schedules::{PeriodState, ScheduleStore, StoredSchedule},
     shared_transaction::SharedTransactionStore,
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     tombstones::TombstoneStore,

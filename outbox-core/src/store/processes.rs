@@ -1,6 +1,7 @@
 //! The runtimes of all services in a database, as they describe themselves.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     time::{Duration, SystemTime},
 };
@@ -72,6 +73,8 @@ pub struct ProcessDescription {
     pub consumers: Vec<ConsumerDescription>,
     /// Its consumers that run [on every instance](crate::Consumer::on_every_instance). They end with the runtime.
     pub instance_consumers: Vec<ConsumerDescription>,
+    /// The names of its schedules, each with a hash of the expression, the time zone and the event.
+    pub schedules: BTreeMap<String, Uuid>,
 }
 
 /// A target of a runtime.

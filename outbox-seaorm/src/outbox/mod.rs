@@ -12,6 +12,7 @@ mod read;
 mod reinsert;
 mod requeue;
 mod rows;
+mod schedules;
 pub(crate) mod timer_names;
 mod timers;
 mod transaction;

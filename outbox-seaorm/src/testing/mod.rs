@@ -5,7 +5,7 @@ pub(crate) mod faults;
 
 use std::time::Duration;
 
-use outbox_core::{broker::WireMessage, error::StoreError};
+use outbox_core::{broker::WireMessage, error::StoreError, store::SCHEDULE_PREFIX};
 use sea_orm::DbErr;
 
 pub use self::faults::Faults;
@@ -24,7 +24,7 @@ const LOOK: &str = "look for unfinished work";
 pub struct Unfinished {
     /// Events in the outboxes.
     pub events: i64,
-    /// Events that are held, except dead ones and those that wait for a dead one.
+    /// Events that are held, except dead ones, those that wait for a dead one, and periods of schedules that are not due.
     pub held: i64,
     /// Messages that wait for their consumers, except those that wait for a dead one.
     pub messages: i64,
@@ -32,6 +32,8 @@ pub struct Unfinished {
     pub running: bool,
     /// How long until the next delayed event or retry is due.
     pub next_due: Option<Duration>,
+    /// How long until the next period of a schedule. Zero until the timer of the following period is set.
+    pub next_period: Option<Duration>,
 }
 
 impl SeaOrm {
@@ -57,16 +59,22 @@ impl SeaOrm {
             .outboxes()
             .map(|(_, table)| format!("(SELECT COUNT(*) FROM {table})"))
             .collect();
+        let counts = format!(
+            "(timer_name IS NULL OR SUBSTR(timer_name, 1, {}) <> '{SCHEDULE_PREFIX}' OR due_at <= {})",
+            SCHEDULE_PREFIX.len(),
+            self.now()
+        );
         let sql = format!(
-            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason <> 'dead' AND NOT EXISTS (\
+            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason <> 'dead' AND {counts} AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
                AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
                WHERE c.queue = m.queue AND c.seq = m.seq)) AS messages, \
              (SELECT -MAX({}) FROM (\
-               SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') \
+               SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {counts} \
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due, \
+             (SELECT -MAX({period_age}) FROM {schedule} WHERE state = 'set' AND {own}) AS next_period, \
              (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread",
             outboxes.join(" + "),
             tables.queue,
@@ -74,6 +82,9 @@ impl SeaOrm {
             self.age("due_at"),
             tables.stream_message,
             read_seq.unwrap_or(i64::MAX),
+            period_age = self.age("period_at"),
+            schedule = tables.schedule,
+            own = self.service.owns("service"),
             held = tables.held,
             claim = tables.queue_claim,
         );
@@ -94,6 +105,7 @@ impl SeaOrm {
                     next_due: retries
                         .chain(row.get::<Option<Duration>>("next_due")?)
                         .min(),
+                    next_period: row.get("next_period")?,
                 })
             });
         unfinished.map_err(|error| failed(LOOK, &error))

@@ -7,6 +7,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use maud::{Markup, html};
+use outbox_core::store::SCHEDULE_PREFIX;
 use serde::Deserialize;
 
 use crate::{
@@ -119,7 +120,10 @@ fn page(frame: &Frame, state: MessageState, filter: &Filter, messages: &[Pending
             "Each waits for an earlier message of its key, or for its stream.",
             "Waits for",
         ),
-        MessageState::Scheduled => ("They were published with a delay.", "Due"),
+        MessageState::Scheduled => (
+            "They were published with a delay, or are the next period of a schedule.",
+            "Due",
+        ),
     };
     let name = state.to_string();
     let tabs = STATES.map(|other| {
@@ -144,7 +148,11 @@ fn page(frame: &Frame, state: MessageState, filter: &Filter, messages: &[Pending
     let main = html! {
         section.verdict {
             h1 { (title) }
-            p { (meaning) @if !filter.is_empty() { " This list is filtered. " a href=(links::to_messages(urls, state, "")) { "Show all" } } }
+            p { (meaning) @if !filter.is_empty() { " This list is filtered. " a href=(links::to_messages(urls, state, "")) { "Show all" } }
+                @else if state == MessageState::Scheduled {
+                    " " a href=(filter.link(urls, "/messages", &[("state", &name), ("text", SCHEDULE_PREFIX)])) { "Show only schedules" }
+                }
+            }
             (filter.form(&frame.overview, messages.iter().map(|it| &*it.event_type), Some(("state", &name))))
             (links::tabs(&tabs))
         }

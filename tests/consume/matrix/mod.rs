@@ -11,3 +11,4 @@ mod headers;
 mod operators;
 mod options;
 mod tenants;
+mod timers;

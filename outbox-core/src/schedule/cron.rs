@@ -1,0 +1,128 @@
+//! Schedules by cron expression and time zone.
+
+use std::time::SystemTime;
+
+use croner::{
+    Cron,
+    parser::{CronParser, FixedTimeRule, Year},
+};
+use jiff::{Timestamp, tz::TimeZone};
+use uuid::Uuid;
+
+use super::recurring::{Recurring, ScheduleError};
+use crate::{
+    bus::{Bus, Provenance, PublishOptions},
+    envelope::TraceContext,
+    event::IntegrationEvent,
+    name,
+    store::Store,
+    telemetry::Chain,
+};
+
+/// When a recurring event is published. Pass it to [`Runtime::schedule`](crate::Runtime::schedule).
+///
+/// # Daylight saving time
+///
+/// A schedule with fixed times of day, such as `30 2 * * *` or `0 2,14 * * *`, has each of them once per day. A time that the
+/// clock skips moves to the end of the gap. A time that occurs twice counts the first time.
+///
+/// A schedule with `*` or a step in its seconds, minutes or hours, such as `*/15 * * * *`, follows the clock: it has no periods in
+/// the gap, and has periods in both passes of the repeated hour.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a schedule does nothing until it is passed to `Runtime::schedule`"]
+pub struct Schedule {
+    name: String,
+    expression: String,
+    time_zone: String,
+}
+
+impl Schedule {
+    /// A schedule with a cron expression: minute, hour, day of month, month, and day of week (0 and 7 are Sunday). An optional
+    /// sixth field in front has the seconds. `@daily`, `L` for the last day, and `MON#2` work, too.
+    ///
+    /// `name` identifies the schedule within the service, across deploys. It has 1 to 64 ASCII letters, digits, `-` and `_`.
+    pub fn cron(name: impl Into<String>, expression: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            expression: expression.into(),
+            time_zone: "UTC".to_owned(),
+        }
+    }
+
+    /// The IANA time zone of the expression, such as `Europe/Berlin`. Default: UTC, and never the zone of the host.
+    ///
+    /// The rules come from the host's time zone database. A host without one uses the copy in the program.
+    pub fn time_zone(mut self, name: impl Into<String>) -> Self {
+        self.time_zone = name.into();
+        self
+    }
+
+    /// Checks the schedule, and serialises its event.
+    pub(crate) fn with_event<S: Store>(
+        self,
+        bus: &Bus<S>,
+        event: &impl IntegrationEvent,
+    ) -> Result<Recurring, ScheduleError> {
+        let refuse = |why: String| ScheduleError::new(&self.name, why);
+        name::check(&self.name).map_err(|why| refuse(format!("its {why}")))?;
+        let (cron, zone) = self.parse().map_err(refuse)?;
+        // The periods are no part of the trace in which the runtime is built.
+        let options = PublishOptions::new().trace(TraceContext::new(None, None));
+        let record = bus.prepare().record(event, options, &Provenance::none());
+        let record = record.map_err(|error| refuse(error.to_string()))?;
+        let targets = bus.targets_of(&record.subject);
+        let targets = targets.map_err(|error| refuse(Chain(&error).to_string()))?;
+        let text: [&str; 8] = [
+            &self.expression,
+            &self.time_zone,
+            &targets.join(" "),
+            &record.event_type,
+            &record.version.to_string(),
+            &record.subject,
+            record.key.as_deref().unwrap_or_default(),
+            &record.headers,
+        ];
+        let definition = Uuid::new_v5(&Uuid::NAMESPACE_OID, text.join("\0").as_bytes());
+        Ok(Recurring {
+            name: self.name,
+            definition: Uuid::new_v5(&definition, &record.payload),
+            after: Box::new(move |time| after(&cron, &zone, time)),
+            targets: targets.into_iter().map(str::to_owned).collect(),
+            record,
+        })
+    }
+
+    fn parse(&self) -> Result<(Cron, TimeZone), String> {
+        let Self {
+            expression,
+            time_zone,
+            ..
+        } = self;
+        // With a year, a schedule would end, and a later start would be refused.
+        let parser = CronParser::builder()
+            .year(Year::Disallowed)
+            .fixed_time_rule(FixedTimeRule::NoWildcard);
+        let cron = parser.build().parse(expression).map_err(|error| {
+            format!("`{expression}` is not a cron expression such as `0 3 * * *`: {error}")
+        })?;
+        let zone = TimeZone::get(time_zone).map_err(|_| {
+            format!(
+                "the time zone `{time_zone}` is unknown; use an IANA name such as `Europe/Berlin`"
+            )
+        })?;
+        match after(&cron, &zone, SystemTime::now()) {
+            Some(_) => Ok((cron, zone)),
+            None => Err(format!(
+                "no date matches `{expression}`; check its day and month"
+            )),
+        }
+    }
+}
+
+fn after(cron: &Cron, zone: &TimeZone, time: SystemTime) -> Option<SystemTime> {
+    // Periods are whole seconds.
+    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+    let time = Timestamp::from_second(seconds.try_into().ok()?).ok()?;
+    let next = cron.find_next_occurrence(&time.to_zoned_datetime(zone.clone()), false);
+    next.ok()?.try_into().ok()
+}

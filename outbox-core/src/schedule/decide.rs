@@ -1,0 +1,47 @@
+//! What to do next for a schedule, without I/O.
+
+use std::time::{Duration, SystemTime};
+
+use super::recurring::Recurring;
+use crate::store::{PeriodState, StoredSchedule};
+
+/// How long after its last period a schedule that no process has is deleted. Until then, it can return and publish that period.
+const FORGET_AFTER: Duration = Duration::from_hours(7 * 24);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Set the timer of this period.
+    Set(SystemTime),
+    Withdraw,
+    Delete,
+    Wait(Duration),
+}
+
+/// For a schedule whose definition in this process is the one in effect.
+pub(super) fn own(schedule: &Recurring, stored: &StoredSchedule, now: SystemTime) -> Step {
+    let ahead = stored.period.duration_since(now).ok();
+    let ahead = ahead.filter(|ahead| !ahead.is_zero());
+    let after = &schedule.after;
+    let next = match (stored.state, ahead) {
+        (PeriodState::Set, Some(ahead)) if stored.definition == schedule.definition => {
+            return Step::Wait(ahead);
+        }
+        (PeriodState::Set, Some(_)) => return Step::Withdraw,
+        // The period has passed while no process had the schedule.
+        (PeriodState::Withdrawn, None) => Some(stored.period),
+        // An operator has published or cancelled the period before its time.
+        (PeriodState::Spent, Some(_)) if after(now) == Some(stored.period) => after(stored.period),
+        _ => after(now),
+    };
+    next.map_or(Step::Wait(Duration::MAX), Step::Set)
+}
+
+/// For a schedule that no live process has.
+pub(super) fn abandoned(stored: &StoredSchedule, now: SystemTime) -> Step {
+    let age = now.duration_since(stored.period).unwrap_or_default();
+    match stored.state {
+        PeriodState::Set => Step::Withdraw,
+        _ if age > FORGET_AFTER => Step::Delete,
+        _ => Step::Wait(Duration::MAX),
+    }
+}

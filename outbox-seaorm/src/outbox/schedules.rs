@@ -1,0 +1,193 @@
+//! The table of schedules. A change of a row and of its timer commit together.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::BoxFuture;
+use outbox_core::{
+    error::StoreError,
+    store::{OutboxRecord, PeriodState, SCHEDULE_PREFIX, ScheduleStore, StoredSchedule},
+};
+use sea_orm::{Statement, Value};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::timers::Timers;
+use crate::{
+    Clock, SeaOrm,
+    db::{clock::time_micros, system_transaction::SystemTransaction},
+    store::overdue,
+};
+
+const READ: &str = "read the schedules";
+const CHANGE: &str = "change a schedule";
+
+impl ScheduleStore for SeaOrm {
+    async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError> {
+        let sql = format!(
+            "SELECT name, definition, {} AS period_micros, state FROM {} WHERE {}",
+            self.dialect().micros("period_at"),
+            self.tables().schedule,
+            self.service.owns("service")
+        );
+        let schedules = self.fetch(READ, self.sql(&sql, vec![]), |row| {
+            Ok(StoredSchedule {
+                name: row.get("name")?,
+                definition: row.get("definition")?,
+                period: row.get("period_micros")?,
+                state: match row.get::<String>("state")?.as_str() {
+                    "set" => PeriodState::Set,
+                    "withdrawn" => PeriodState::Withdrawn,
+                    _ => PeriodState::Spent,
+                },
+            })
+        });
+        schedules.await
+    }
+
+    async fn add_schedule(&self, name: &str) -> Result<bool, StoreError> {
+        let sql = format!(
+            "INSERT INTO {} (service, name, definition, period_at, state) VALUES ({}, ?, ?, {}, 'spent')",
+            self.tables().schedule,
+            self.service.literal(),
+            self.time_parameter()
+        );
+        let values = vec![name.into(), Uuid::nil().into(), 0_i64.into()];
+        self.insert_new(CHANGE, self.sql(&sql, values)).await
+    }
+
+    async fn set_period(
+        &self,
+        old: &StoredSchedule,
+        definition: Uuid,
+        period: SystemTime,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<bool, StoreError> {
+        let new = StoredSchedule {
+            name: old.name.clone(),
+            definition,
+            period,
+            state: PeriodState::Set,
+        };
+        let Some(tx) = begin_change(self, old, &new).await? else {
+            return Ok(false);
+        };
+        let timers = Timers::new(self, tx.connection()?)?;
+        let ids = bounded(self, Box::pin(timers.set(targets, record, false))).await?;
+        let (held, time) = (&self.tables().held, self.time_parameter());
+        let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
+        let period = time_micros(period);
+        for id in ids {
+            let values = vec![period.into(), period.into(), id.into()];
+            tx.execute(self.sql(&sql, values)).await?;
+        }
+        tx.commit().await.map(|()| true)
+    }
+
+    async fn withdraw_period(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
+        let with = |state| StoredSchedule {
+            state,
+            ..old.clone()
+        };
+        let (spent, withdrawn) = (with(PeriodState::Spent), with(PeriodState::Withdrawn));
+        let Some(tx) = begin_change(self, old, &spent).await? else {
+            return Ok(false);
+        };
+        let timers = Timers::new(self, tx.connection()?)?;
+        let name = format!("{SCHEDULE_PREFIX}{}", old.name).into();
+        let result = bounded(self, Box::pin(timers.cancel(&name))).await?;
+        if result.is_cancelled() {
+            tx.execute(update(self, &spent, &withdrawn)).await?;
+        }
+        tx.commit().await.map(|()| true)
+    }
+
+    async fn delete_schedule(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
+        let (condition, values) = unchanged(self, old);
+        let sql = format!("DELETE FROM {} WHERE {condition}", self.tables().schedule);
+        let done = self.execute(CHANGE, self.sql(&sql, values)).await?;
+        Ok(done.rows_affected() > 0)
+    }
+
+    async fn current_time(&self) -> Result<SystemTime, StoreError> {
+        let sql = format!("SELECT {} AS micros", self.dialect().micros(&self.now()));
+        let now = self.fetch_one(READ, self.sql(&sql, vec![]), |row| row.get("micros"));
+        Ok(now.await?.unwrap_or(SystemTime::UNIX_EPOCH))
+    }
+
+    fn clock_moved(&self, longest: Duration) -> impl Future<Output = ()> + Send {
+        let watched = match &self.inner.clock {
+            Clock::Manual(clock) => Some((clock, clock.now())),
+            Clock::Database => None,
+        };
+        async move {
+            let Some((clock, before)) = watched else {
+                return sleep(longest).await;
+            };
+            let moved = async {
+                while clock.now() == before {
+                    sleep(Duration::from_millis(20)).await;
+                }
+            };
+            let _ = timeout(longest, moved).await;
+        }
+    }
+}
+
+/// Begins a transaction that has replaced `old` by `new`. `None` if another process was faster.
+async fn begin_change<'a>(
+    store: &'a SeaOrm,
+    old: &StoredSchedule,
+    new: &StoredSchedule,
+) -> Result<Option<SystemTransaction<'a>>, StoreError> {
+    let tx = SystemTransaction::begin(store, CHANGE).await?;
+    if tx.execute(update(store, old, new)).await? == 0 {
+        tx.rollback().await;
+        return Ok(None);
+    }
+    Ok(Some(tx))
+}
+
+fn update(store: &SeaOrm, old: &StoredSchedule, new: &StoredSchedule) -> Statement {
+    let (condition, old) = unchanged(store, old);
+    let sql = format!(
+        "UPDATE {} SET definition = ?, period_at = {}, state = '{}' WHERE {condition}",
+        store.tables().schedule,
+        store.time_parameter(),
+        state(new.state)
+    );
+    let new: [Value; 2] = [new.definition.into(), time_micros(new.period).into()];
+    store.sql(&sql, new.into_iter().chain(old).collect())
+}
+
+/// The condition that the row is still as it was read.
+fn unchanged(store: &SeaOrm, old: &StoredSchedule) -> (String, Vec<Value>) {
+    let condition = format!(
+        "{} AND name = ? AND definition = ? AND {} = ? AND state = '{}'",
+        store.service.owns("service"),
+        store.dialect().micros("period_at"),
+        state(old.state)
+    );
+    let values = vec![
+        old.name.as_str().into(),
+        old.definition.into(),
+        time_micros(old.period).into(),
+    ];
+    (condition, values)
+}
+
+const fn state(state: PeriodState) -> &'static str {
+    match state {
+        PeriodState::Set => "set",
+        PeriodState::Withdrawn => "withdrawn",
+        PeriodState::Spent => "spent",
+    }
+}
+
+async fn bounded<T>(
+    store: &SeaOrm,
+    work: BoxFuture<'_, Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let done = store.inner.connections.bounded(Duration::ZERO, work).await;
+    done.unwrap_or_else(|| Err(overdue(CHANGE)))
+}

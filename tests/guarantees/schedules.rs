@@ -1,0 +1,384 @@
+//! Recurring events.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use outbox::{
+    Broker, Bus, Context, HandlerError, IntegrationEvent, PublishOptions, Running, Schedule,
+    SeaOrm, State,
+    admin::{Action, MessageFilter, MessageState},
+    error::RuntimeError,
+    handler, handlers,
+    relay::Relay,
+    store::{Clock, ManualClock},
+    testing::Test,
+};
+use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
+use serde::{Deserialize, Serialize};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::shop::{DEADLINE, connect};
+
+const DAY: Duration = Duration::from_hours(24);
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.days.closed")]
+struct CloseDay(u8);
+
+/// `text` is the month, the day and the time in UTC, in a year that is always in the past.
+fn at(text: &str) -> SystemTime {
+    OffsetDateTime::parse(&format!("2025-{text}:00Z"), &Rfc3339)
+        .unwrap()
+        .into()
+}
+
+fn text(time: SystemTime) -> String {
+    let text = OffsetDateTime::from(time).format(&Rfc3339).unwrap();
+    text.replace("2025-", "").replace(":00Z", "")
+}
+
+fn nightly(expression: &str) -> Schedule {
+    Schedule::cron("nightly", expression)
+}
+
+struct Service {
+    _db: TestDatabase,
+    store: SeaOrm,
+    bus: Bus,
+    clock: ManualClock,
+}
+
+impl Service {
+    async fn open(db: TestDatabase, now: &str) -> Self {
+        let clock = ManualClock::new(at(now));
+        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone()));
+        let store = store.build().unwrap();
+        let bus = Bus::new("shop", store.clone());
+        bus.migrate().await.unwrap();
+        Self {
+            _db: db,
+            store,
+            bus,
+            clock,
+        }
+    }
+
+    /// Starts a process without a relay, so that the test decides when timers are taken.
+    async fn start(&self, schedule: Option<Schedule>, payload: u8) -> Running {
+        let mut runtime = self.bus.runtime().without_relay();
+        if let Some(schedule) = schedule {
+            runtime = runtime.schedule(schedule, CloseDay(payload));
+        }
+        runtime.start().await.unwrap()
+    }
+
+    /// Moves the clock from period to period.
+    async fn run_until(&self, end: &str) {
+        loop {
+            let ahead = eventually("the next timer", DEADLINE, async || {
+                let left = self.bus.store().unfinished().await.unwrap();
+                left.next_period.filter(|ahead| !ahead.is_zero())
+            });
+            let next = ahead.await + Duration::from_millis(1);
+            if self.clock.now() + next > at(end) {
+                return self.clock.set(at(end));
+            }
+            self.clock.advance(next);
+        }
+    }
+
+    /// Runs the relay once, and returns the times of all published events. A payload follows unless it is 0.
+    async fn published(&self) -> Vec<String> {
+        let relay = Relay::new(self.bus.clone(), self.bus.broker());
+        relay.dispatch_batch().await.unwrap();
+        let messages = self.bus.store().published().await.unwrap();
+        let describe = |message| {
+            let event = outbox_core::wire::incoming(message, SystemTime::now()).unwrap();
+            match &*event.payload {
+                b"0" => text(event.occurred_at),
+                other => format!(
+                    "{} {}",
+                    text(event.occurred_at),
+                    String::from_utf8_lossy(other)
+                ),
+            }
+        };
+        let mut times: Vec<_> = messages.iter().map(describe).collect();
+        times.sort();
+        times
+    }
+
+    async fn scheduled(&self) -> Vec<String> {
+        let (admin, all) = (self.bus.admin(), MessageFilter::default());
+        let messages = admin.messages(MessageState::Scheduled, &all).await.unwrap();
+        messages
+            .into_iter()
+            .filter_map(|message| message.name)
+            .collect()
+    }
+}
+
+type Periods = Arc<Mutex<Vec<String>>>;
+
+/// Rejects the first period.
+#[handler(consumer = "closing")]
+async fn close(_: CloseDay, periods: State<Periods>, cx: Context) -> Result<(), HandlerError> {
+    let mut periods = periods.lock().unwrap();
+    periods.push(text(cx.occurred_at()));
+    match periods.len() {
+        1 => Err(HandlerError::reject("the books do not balance")),
+        _ => Ok(()),
+    }
+}
+
+async fn three_processes_handle_each_period_once(service: Service, broker: impl Broker) {
+    let (periods, mut processes) = (Periods::default(), Vec::new());
+    for _ in 0..3 {
+        let runtime = service
+            .bus
+            .runtime()
+            .broker(broker.clone())
+            .state(Arc::clone(&periods));
+        let runtime = runtime.schedule(nightly("0 3 * * *"), CloseDay(0));
+        processes.push(runtime.consumer(handlers![close]).start().await.unwrap());
+    }
+    let handled = async |count| {
+        eventually("the periods", DEADLINE, async || {
+            periods.lock().unwrap().len() >= count
+        })
+        .await;
+    };
+    service.run_until("06-02T12:00").await;
+    handled(1).await;
+    // Further apart than any window for duplicates.
+    service.run_until("06-12T12:00").await;
+    handled(11).await;
+    // The inbox would hide a second timer.
+    assert_eq!(service.scheduled().await, ["schedule:nightly"]);
+    for process in processes {
+        process.stop().await.unwrap();
+    }
+    let mut periods = periods.lock().unwrap().clone();
+    periods.sort();
+    assert_eq!(
+        periods,
+        Vec::from_iter((2..=12).map(|day| format!("06-{day:02}T03:00")))
+    );
+}
+
+on_every_database! {
+    async fn a_schedule_runs_once_per_period_and_survives_a_dead_letter(db: TestDatabase) {
+        let service = Service::open(db, "06-01T12:00").await;
+        let broker = service.bus.broker();
+        three_processes_handle_each_period_once(service, broker).await;
+    }
+
+    async fn a_schedule_follows_deploys_and_downtime(db: TestDatabase) {
+        let service = Service::open(db, "06-01T12:00").await;
+        let other = Bus::new("billing", service.store.clone()).runtime().without_relay();
+        let other = other.start().await.unwrap();
+        let old = [service.start(Some(nightly("0 3 * * *")), 0).await, service.start(Some(nightly("0 3 * * *")), 0).await];
+        // A process in another role does not remove the schedule.
+        let web = service.start(None, 0).await;
+        service.run_until("06-03T12:00").await;
+
+        // The new release counts while the old one still runs. After a rollback, the old one counts again.
+        let new = service.start(Some(nightly("0 5 * * *")), 1).await;
+        service.run_until("06-05T12:00").await;
+        new.stop().await.unwrap();
+        let again = service.start(Some(nightly("0 3 * * *")), 0).await;
+        service.run_until("06-06T12:00").await;
+        let mut expected = vec!["06-02T03:00", "06-03T03:00", "06-04T05:00 1", "06-05T05:00 1", "06-06T03:00"];
+        assert_eq!(service.published().await, expected);
+
+        // The whole service is down for three periods.
+        for process in [web, again].into_iter().chain(old) {
+            process.stop().await.unwrap();
+        }
+        service.clock.set(at("06-09T12:00"));
+        let worker = service.start(Some(nightly("0 3 * * *")), 0).await;
+        expected.push("06-07T03:00");
+        assert_eq!(service.published().await, expected);
+
+        // A release without the schedule.
+        let web = service.start(None, 0).await;
+        worker.stop().await.unwrap();
+        service.clock.advance(Duration::from_secs(1));
+        eventually("no timer", DEADLINE, async || service.scheduled().await.is_empty()).await;
+        service.clock.set(at("06-12T12:00"));
+        assert_eq!(service.published().await, expected);
+
+        // It was only down.
+        let worker = service.start(Some(nightly("0 3 * * *")), 0).await;
+        service.run_until("06-13T12:00").await;
+        expected.extend(["06-10T03:00", "06-13T03:00"]);
+        assert_eq!(service.published().await, expected);
+        for process in [web, worker, other] {
+            process.stop().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_runs_once_per_period_over_jetstream() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
+    let nats = NatsServer::start().await;
+    three_processes_handle_each_period_once(service, connect(&nats).await).await;
+}
+
+/// Berlin skips 02:00 to 03:00 on 30 March at 01:00 UTC, and repeats that hour on 26 October from 01:00 UTC.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_is_right_at_both_changes_of_daylight_saving_time() {
+    let cases: [(_, _, _, &[&str]); 6] = [
+        (
+            "30 2 * * *",
+            "03-29T00:00",
+            "03-31T12:00",
+            &["03-29T01:30", "03-30T01:00", "03-31T00:30"],
+        ),
+        (
+            "30 2 * * *",
+            "10-25T00:00",
+            "10-27T12:00",
+            &["10-25T00:30", "10-26T00:30", "10-27T01:30"],
+        ),
+        (
+            "30 2,14 * * *",
+            "10-26T00:00",
+            "10-26T20:00",
+            &["10-26T00:30", "10-26T13:30"],
+        ),
+        // A process starts in the second pass.
+        ("30 2 * * *", "10-26T01:10", "10-27T12:00", &["10-27T01:30"]),
+        (
+            "30 * * * *",
+            "03-30T00:00",
+            "03-30T02:00",
+            &["03-30T00:30", "03-30T01:30"],
+        ),
+        (
+            "30 * * * *",
+            "10-26T00:00",
+            "10-26T03:00",
+            &["10-26T00:30", "10-26T01:30", "10-26T02:30"],
+        ),
+    ];
+    for (expression, start, end, expected) in cases {
+        let service = Service::open(Database::Sqlite.fresh().await, start).await;
+        let running = service
+            .start(Some(nightly(expression).time_zone("Europe/Berlin")), 0)
+            .await;
+        service.run_until(end).await;
+        assert_eq!(
+            service.published().await,
+            expected,
+            "{expression} from {start}"
+        );
+        running.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_runs_or_skips_one_period_of_a_schedule() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
+    let old = service.start(Some(nightly("0 3 * * *")), 0).await;
+    let (admin, all) = (service.bus.admin(), MessageFilter::default());
+    assert!(
+        admin
+            .act(Action::Reschedule(all.clone().into(), Duration::ZERO))
+            .await
+            .unwrap()
+    );
+    assert_eq!(service.published().await, ["06-02T03:00"]);
+    // A deploy before the period's time does not repeat it.
+    let new = service.start(Some(nightly("0 3 * * *")), 1).await;
+    assert!(admin.act(Action::Cancel(all.into())).await.unwrap());
+    service.run_until("06-04T12:00").await;
+    assert_eq!(service.published().await, ["06-02T03:00", "06-04T03:00 1"]);
+    old.stop().await.unwrap();
+    new.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_schedule_is_refused_at_the_start() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
+    for (schedule, expected) in [
+        (
+            nightly("0 25 * * *"),
+            "`0 25 * * *` is not a cron expression",
+        ),
+        (nightly("0 3 30 2 *"), "no date matches"),
+        (
+            nightly("@daily").time_zone("Europe/Bielefeld"),
+            "`Europe/Bielefeld` is unknown",
+        ),
+        (Schedule::cron("every night", "@daily"), "is not allowed"),
+        (Schedule::cron("first", "0 3 L * *"), "added twice"),
+    ] {
+        let runtime = service
+            .bus
+            .runtime()
+            .schedule(Schedule::cron("first", "0 3 * * MON#2"), CloseDay(0));
+        let error = runtime
+            .schedule(schedule, CloseDay(0))
+            .start()
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(error, RuntimeError::Schedule(_)) && error.to_string().contains(expected),
+            "{error}"
+        );
+    }
+    assert!(service.scheduled().await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_test_clock_drives_a_schedule() {
+    let db = Database::Sqlite.fresh().await;
+    let test = Test::new(db.connection.clone()).await.unwrap();
+    test.clock().set(at("06-01T12:00"));
+    let runtime = test
+        .bus()
+        .runtime()
+        .schedule(nightly("0 3 * * *"), CloseDay(0));
+    let running = runtime.start().await.unwrap();
+    let count = async || test.published::<CloseDay>().await.unwrap().len();
+    test.settle().await.unwrap();
+    assert_eq!(count().await, 0);
+    // The last period is exactly at the end.
+    test.settle_within(2 * DAY + Duration::from_hours(15))
+        .await
+        .unwrap();
+    assert_eq!(count().await, 3);
+
+    // A jump over a long delay is a downtime.
+    let (tx, later) = (
+        test.bus().begin().await.unwrap(),
+        PublishOptions::new().delay(300 * DAY),
+    );
+    test.bus()
+        .publish_with(&tx, &CloseDay(1), later)
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    test.settle().await.unwrap();
+    assert_eq!(count().await, 5);
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_follows_the_clock_of_the_database() {
+    let db = Database::Postgres.fresh().await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let running = bus.runtime().schedule(nightly("* * * * * *"), CloseDay(0));
+    let running = running.start().await.unwrap();
+    // Sooner than two of the checks that happen without a period.
+    eventually("three periods", Duration::from_secs(30), async || {
+        bus.store().published().await.unwrap().len() >= 3
+    })
+    .await;
+    running.stop().await.unwrap();
+}
