@@ -16,6 +16,7 @@ use outbox::{
     testing::Test,
 };
 use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
+use sea_orm::ConnectionTrait;
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -44,7 +45,7 @@ fn nightly(expression: &str) -> Schedule {
 }
 
 struct Service {
-    _db: TestDatabase,
+    db: TestDatabase,
     store: SeaOrm,
     bus: Bus,
     clock: ManualClock,
@@ -58,7 +59,7 @@ impl Service {
         let bus = Bus::new("shop", store.clone());
         bus.migrate().await.unwrap();
         Self {
-            _db: db,
+            db,
             store,
             bus,
             clock,
@@ -221,6 +222,25 @@ on_every_database! {
     }
 }
 
+/// Two processes have read the same state. The inbox would hide the second timer for some days.
+async fn only_one_process_sets_the_timer_of_a_period(kind: Database) {
+    use outbox_core::store::{OutboxRecord, ScheduleStore};
+    let service = Service::open(kind.fresh().await, "06-01T12:00").await;
+    let store = service.bus.store();
+    let mut record = OutboxRecord::new(uuid::Uuid::now_v7(), "a", "shop.a", "0");
+    record.name = Some("schedule:nightly".to_owned());
+    store.add_schedule("nightly").await.unwrap();
+    for period in ["06-02T03:00", "06-03T03:00"] {
+        let read = store.schedules().await.unwrap().remove(0);
+        let set = || store.set_period(&read, read.definition, at(period), &["default"], &record);
+        let (first, second) = tokio::join!(set(), set());
+        assert_ne!(first.unwrap(), second.unwrap());
+    }
+    assert_eq!(service.scheduled().await.len(), 2);
+}
+
+outbox_tests::test_on!(only_one_process_sets_the_timer_of_a_period: postgres, mariadb, mysql, sqlite);
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_runs_once_per_period_over_jetstream() {
     let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
@@ -299,6 +319,30 @@ async fn an_operator_runs_or_skips_one_period_of_a_schedule() {
     assert_eq!(service.published().await, ["06-02T03:00", "06-04T03:00 1"]);
     old.stop().await.unwrap();
     new.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_survives_a_dead_event() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
+    let running = service.start(Some(nightly("0 3 * * *")), 0).await;
+    let spoil = "UPDATE outbox_held SET headers = 'nonsense'";
+    service
+        .db
+        .connection
+        .execute_unprepared(spoil)
+        .await
+        .unwrap();
+    service.run_until("06-02T12:00").await;
+    assert!(service.published().await.is_empty());
+    let dead = service
+        .bus
+        .admin()
+        .dead_letters(&MessageFilter::default())
+        .await;
+    assert_eq!(dead.unwrap().len(), 1);
+    service.run_until("06-03T12:00").await;
+    assert_eq!(service.published().await, ["06-03T03:00"]);
+    running.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -46,6 +46,7 @@ async fn fill(db: &TestDatabase, rows: u32) {
         ),
         format!("INSERT INTO outbox_event ({event}) SELECT {occurred} {all}"),
         held("scheduled", "shop"),
+        format!("INSERT INTO outbox_timer (id, held_id) SELECT {id}, n {all}"),
         held("dead", "depot"),
         format!("INSERT INTO outbox_stream_message (seq, {message}) SELECT n, {stored} {all}"),
         format!(
@@ -171,6 +172,17 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
         "held without key": store.held_from(TARGET, &HeldFrom::Number(0), 100),
         "held with key": store.held_from(TARGET, &keys, 100),
         "lowest held": store.lowest_held(TARGET, &["k"]),
+        "set, replace and cancel timers": async {
+            let tx = only.begin().await.expect("begin");
+            let mut timer = record(None);
+            (timer.delay, timer.name) = (Some(MINUTE), Some("grace".to_owned()));
+            store.set_timer(&tx, &[TARGET], &timer).await?;
+            store.set_timer(&tx, &[TARGET], &timer).await?;
+            assert!(store.cancel_timer(&tx, &timer.id.into()).await?.is_cancelled());
+            let result = store.cancel_timer(&tx, &"grace".into()).await;
+            tx.commit().await.expect("commit");
+            result
+        },
         "pending": subscription.pending(),
         "pull and acknowledge": async {
             subscription.pull(1).await?[0].handle.ack().await

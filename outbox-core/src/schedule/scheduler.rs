@@ -16,7 +16,7 @@ use crate::{
     bus::Bus,
     error::StoreError,
     store::{AdminStore, Process, StoredSchedule},
-    telemetry::OutageLog,
+    telemetry::{Chain, OutageLog},
 };
 
 /// How often the schedules are compared with those of the other processes.
@@ -68,6 +68,11 @@ impl<S: AdminStore> Scheduler<S> {
                 Ok(pause) => {
                     outage.worked("runtime");
                     pause
+                }
+                // Other tasks report an outage, and no period of this process is at stake.
+                Err(error) if self.schedules.is_empty() => {
+                    tracing::debug!(error = %Chain(&error), "the schedules could not be checked");
+                    CHECK_EVERY
                 }
                 Err(error) => {
                     outage.failed("runtime", &error);
