@@ -55,7 +55,7 @@ impl<S: AdminStore> Scheduler<S> {
     /// Called before the relay starts, so that it does not publish a schedule that this release has removed. After an error,
     /// [`run`](Self::run) tries again.
     pub(crate) async fn start(&self) {
-        let settled = async { while let Ok(Duration::ZERO) = self.reconcile().await {} };
+        let settled = async { while self.reconcile().await.is_ok_and(|pause| pause.is_zero()) {} };
         let _ = timeout(START_TIMEOUT, settled).await;
     }
 
