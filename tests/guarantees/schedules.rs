@@ -1,13 +1,10 @@
 //! Recurring events.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use outbox::{
     Broker, Bus, Context, HandlerError, IntegrationEvent, PublishOptions, Running, Schedule,
-    SeaOrm, State,
+    SeaOrm,
     admin::{Action, MessageFilter, MessageState},
     error::RuntimeError,
     handler, handlers,
@@ -16,11 +13,11 @@ use outbox::{
     testing::Test,
 };
 use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
-use sea_orm::ConnectionTrait;
+use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::shop::{DEADLINE, connect};
+use super::shop::{DEADLINE, connect, numbers};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -121,51 +118,49 @@ impl Service {
     }
 }
 
-type Periods = Arc<Mutex<Vec<String>>>;
-
-/// Rejects the first period.
+/// Rejects the first period, and records the minutes since then for the others.
 #[handler(consumer = "closing")]
-async fn close(_: CloseDay, periods: State<Periods>, cx: Context) -> Result<(), HandlerError> {
-    let mut periods = periods.lock().unwrap();
-    periods.push(text(cx.occurred_at()));
-    match periods.len() {
-        1 => Err(HandlerError::reject("the books do not balance")),
-        _ => Ok(()),
+async fn close(_: CloseDay, tx: &DatabaseTransaction, cx: Context) -> Result<(), HandlerError> {
+    let minutes = cx
+        .occurred_at()
+        .duration_since(at("06-02T03:00"))?
+        .as_secs()
+        / 60;
+    if minutes == 0 {
+        return Err(HandlerError::reject("the books do not balance"));
     }
+    tx.execute_unprepared(&format!("INSERT INTO closed VALUES ({minutes})"))
+        .await?;
+    Ok(())
 }
 
 async fn three_processes_handle_each_period_once(service: Service, broker: impl Broker) {
-    let (periods, mut processes) = (Periods::default(), Vec::new());
+    let db = &service.db.connection;
+    db.execute_unprepared("CREATE TABLE closed (number BIGINT NOT NULL)")
+        .await
+        .unwrap();
+    let mut processes = Vec::new();
     for _ in 0..3 {
-        let runtime = service
-            .bus
-            .runtime()
-            .broker(broker.clone())
-            .state(Arc::clone(&periods));
+        let runtime = service.bus.runtime().broker(broker.clone());
         let runtime = runtime.schedule(nightly("0 3 * * *"), CloseDay(0));
         processes.push(runtime.consumer(handlers![close]).start().await.unwrap());
     }
-    let handled = async |count| {
-        eventually("the periods", DEADLINE, async || {
-            periods.lock().unwrap().len() >= count
-        })
-        .await;
-    };
     service.run_until("06-02T12:00").await;
-    handled(1).await;
-    // Further apart than any window for duplicates.
+    let (admin, all) = (service.bus.admin().broker(broker), MessageFilter::default());
+    eventually("the dead letter", DEADLINE, async || {
+        !admin.dead_letters(&all).await.unwrap().is_empty()
+    })
+    .await;
     service.run_until("06-12T12:00").await;
-    handled(11).await;
-    // The inbox would hide a second timer.
+    let closed = async || numbers(db, "SELECT number FROM closed ORDER BY number").await;
+    eventually("ten periods", DEADLINE, async || closed().await.len() >= 10).await;
     assert_eq!(service.scheduled().await, ["schedule:nightly"]);
     for process in processes {
         process.stop().await.unwrap();
     }
-    let mut periods = periods.lock().unwrap().clone();
-    periods.sort();
     assert_eq!(
-        periods,
-        Vec::from_iter((2..=12).map(|day| format!("06-{day:02}T03:00")))
+        closed().await,
+        Vec::from_iter((1..=10).map(|day| day * 24 * 60))
     );
 }
 
