@@ -282,3 +282,35 @@ async fn what_needs_shared_state_is_refused_on_every_instance() {
         );
     }
 }
+
+/// An instance would take the messages of the stream's consumer.
+#[tokio::test]
+async fn a_work_queue_is_refused_on_every_instance() {
+    use async_nats::jetstream::stream::{Config, RetentionPolicy};
+    let cell = Cell {
+        broker: Broker::JetStream,
+        mode: Mode::Plain,
+        database: Database::Sqlite,
+    };
+    let world = World::open(cell).await;
+    let nats = world.nats.as_ref().unwrap();
+    nats.jetstream.delete_stream("SHOP").await.unwrap();
+    let queue = Config {
+        name: "SHOP".to_owned(),
+        subjects: vec!["shop.>".to_owned()],
+        retention: RetentionPolicy::WorkQueue,
+        ..Config::default()
+    };
+    nats.jetstream.create_stream(queue).await.unwrap();
+    let runtime = world
+        .bus
+        .runtime()
+        .state(Cache::default())
+        .consumer(cache());
+    let refused = runtime.broker(nats.broker.clone()).start().await;
+    let error = outbox_tests::chain(&refused.map(drop).unwrap_err());
+    assert!(
+        error.contains("runs on every instance, and stream `SHOP` is a work queue"),
+        "{error}"
+    );
+}

@@ -1,8 +1,11 @@
 //! A consumer whose two handlers read two streams.
 
 use async_nats::jetstream;
-use outbox::{IntegrationEvent, JetStream};
-use outbox_tests::{Database, create_stream, eventually, nats_cluster};
+use outbox::{
+    IntegrationEvent, JetStream,
+    admin::{Action, Component},
+};
+use outbox_tests::{Database, Operate, create_stream, eventually, nats_cluster};
 
 use super::{
     cell::{Broker, Cell, Mode},
@@ -155,10 +158,23 @@ async fn a_missing_stream_is_a_problem_and_delays_no_other() {
         2
     );
 
+    // A pause holds for both streams.
+    let (admin, worker) = (world.bus.admin(), || {
+        Component::Consumer("worker".to_owned())
+    });
+    let admin = admin.broker(world.nats.as_ref().unwrap().broker.clone());
+    admin.act(Action::Pause(worker())).await.unwrap();
+    world.until_stuck(&running, "paused").await;
+    world.publish(&of_one_key([61])).await;
+    world.publish(&redos([62])).await;
+    assert_eq!(world.consumers().await[0].pending, 2);
+    admin.act(Action::Resume(worker())).await.unwrap();
+    world.until_effects(62).await;
+
     jetstream(&world).delete_stream("REDOS").await.unwrap();
     world.until_stuck(&running, missing).await;
-    world.publish(&of_one_key([61])).await;
-    world.until_effects(61).await;
+    world.publish(&of_one_key([63])).await;
+    world.until_effects(63).await;
     running.stop().await.unwrap();
 }
 
