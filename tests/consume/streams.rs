@@ -164,7 +164,8 @@ async fn a_missing_stream_is_a_problem_and_delays_no_other() {
     });
     let admin = admin.broker(world.nats.as_ref().unwrap().broker.clone());
     admin.act(Action::Pause(worker())).await.unwrap();
-    world.until_stuck(&running, "paused").await;
+    let is_paused = async || running.health().report().consumers[0].paused;
+    world.until("the pause", is_paused).await;
     world.publish(&of_one_key([61])).await;
     world.publish(&redos([62])).await;
     assert_eq!(world.consumers().await[0].pending, 2);
