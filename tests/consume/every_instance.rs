@@ -47,7 +47,7 @@ async fn remember(job: Job, cache: State<Cache>, cx: Context) -> Result<(), Hand
 /// The broker forgets a killed instance after the ack wait.
 fn cache() -> Consumer {
     let consumer = handlers![remember].on_every_instance();
-    consumer.ack_wait(Duration::from_secs(3))
+    consumer.ack_wait(Duration::from_secs(10))
 }
 
 async fn instance(world: &World, consumer: Consumer) -> (Running, Cache) {

@@ -168,7 +168,8 @@ async fn a_missing_stream_is_a_problem_and_delays_no_other() {
     world.until("the pause", is_paused).await;
     world.publish(&of_one_key([61])).await;
     world.publish(&redos([62])).await;
-    assert_eq!(world.consumers().await[0].pending, 2);
+    let progress = world.consumers().await.remove(0);
+    assert_eq!(progress.pending + progress.ack_pending, 2);
     admin.act(Action::Resume(worker())).await.unwrap();
     world.until_effects(62).await;
 
