@@ -1,54 +1,64 @@
-//! The shop is killed at each step. Afterwards, each order has one shipment.
+//! Ordering and stock run in one process, which is killed at each step. Afterwards, each order has one reservation.
+
+use std::{num::NonZeroU16, time::Duration};
 
 use outbox::{
-    BoxError, Bus, Runtime, handlers,
+    BoxError, Bus, Runtime,
     testing::{Scenario, crash_everywhere},
 };
-use sea_orm::{DatabaseConnection, EntityTrait, PaginatorTrait};
+use sea_orm::{DatabaseConnection, EntityTrait};
 use shop::{
-    entities::{create_tables, order, search_entry, shipment},
-    orders::{NewOrder, place_order},
-    search::{index_order, index_shipment},
-    shipping::create_shipment,
+    database::create_table,
+    events::Status,
+    ordering::{
+        self,
+        commands::{NewOrder, place},
+        order,
+    },
+    stock::{self, product},
 };
 
-struct Shipping;
+struct OnePiano;
 
-impl Scenario for Shipping {
+impl Scenario for OnePiano {
     async fn prepare(&self, db: &DatabaseConnection) -> Result<(), BoxError> {
-        Ok(create_tables(db).await?)
+        create_table(db, order::Entity).await?;
+        Ok(product::create_catalog(db).await?)
     }
 
     fn service(&self, bus: &Bus) -> Runtime {
-        let runtime = bus.runtime().consumer(handlers![create_shipment]);
-        runtime.consumer(handlers![index_order, index_shipment])
+        let runtime = bus.runtime().consumer(ordering::handlers::consumer());
+        runtime.consumer(stock::handlers::consumer())
     }
 
     async fn act(&self, bus: &Bus) -> Result<(), BoxError> {
-        let (customer, item) = ("ada".to_owned(), "kettle".to_owned());
         let order = NewOrder {
-            customer,
-            item,
-            cents: 4990,
+            item: "piano".to_owned(),
+            quantity: NonZeroU16::MIN,
+            card: "valid".to_owned(),
         };
-        place_order(bus, order).await?;
+        place(bus, order, Duration::from_mins(10)).await?;
         Ok(())
     }
 
     async fn check(&self, db: &DatabaseConnection) -> Result<(), BoxError> {
-        let orders = order::Entity::find().count(db).await?;
-        let shipments = shipment::Entity::find().count(db).await?;
-        let found = search_entry::Entity::find().count(db).await?;
-        if (shipments, found) != (orders, orders) {
-            return Err(format!("{orders} orders, {shipments} shipments, {found} found").into());
-        }
+        let orders = order::Entity::find().all(db).await?;
+        let pianos = product::Entity::find_by_id("piano")
+            .one(db)
+            .await?
+            .ok_or("no pianos")?;
+        assert!(
+            orders.iter().all(|order| order.status == Status::Reserved),
+            "{orders:?}"
+        );
+        assert_eq!(usize::try_from(pianos.available)?, 3 - orders.len());
         Ok(())
     }
 }
 
 #[tokio::test]
-async fn a_crash_loses_and_repeats_no_shipment() -> Result<(), BoxError> {
-    let places = crash_everywhere(&Shipping).await?;
+async fn a_crash_loses_and_repeats_no_reservation() -> Result<(), BoxError> {
+    let places = crash_everywhere(&OnePiano).await?;
     assert!(places > 20, "{places}");
     Ok(())
 }

@@ -4,40 +4,35 @@ use std::panic::catch_unwind;
 
 use outbox::{IntegrationEvent, testing::golden};
 use serde::{Deserialize, Serialize};
-use shop::events::{OrderPlaced, ShipmentCreated};
-use uuid::Uuid;
+use shop::events::{OrderConfirmed, StockReserved};
 
 #[test]
 fn stored_events_can_be_read() {
-    golden(&OrderPlaced {
-        order_id: Uuid::nil(),
-        customer: "ada".to_owned(),
+    golden(&OrderConfirmed {
+        order_id: 7,
         item: "kettle".to_owned(),
-        cents: 4990,
+        quantity: 2,
     });
-    golden(&ShipmentCreated {
-        order_id: Uuid::nil(),
-        tracking: "T1".to_owned(),
+    golden(&StockReserved {
+        order_id: 7,
+        cents: 4990,
     });
 }
 
-/// Careless changes of `ShipmentCreated`.
-mod changed {
-    use super::*;
+/// A careless change of `StockReserved`.
+#[derive(Default, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.stock.reserved")]
+struct WithoutField {
+    order_id: i64,
+}
 
-    #[derive(Serialize, Deserialize, IntegrationEvent)]
-    #[event(subject = "shop.shipments.created")]
-    pub(super) struct WithoutField {
-        pub(super) order_id: Uuid,
-    }
-
-    #[derive(Serialize, Deserialize, IntegrationEvent)]
-    #[event(subject = "shop.shipments.created")]
-    pub(super) struct WithNewField {
-        pub(super) order_id: Uuid,
-        pub(super) tracking: String,
-        pub(super) carrier: String,
-    }
+/// Another one.
+#[derive(Default, Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.stock.reserved")]
+struct WithNewField {
+    order_id: i64,
+    cents: i64,
+    currency: String,
 }
 
 #[test]
@@ -52,25 +47,14 @@ fn a_change_that_breaks_readers_is_found() {
             .downcast::<String>()
             .unwrap()
     };
-    let gone = problem(|| {
-        golden(&changed::WithoutField {
-            order_id: Uuid::nil(),
-        })
-    });
+    let gone = problem(|| golden(&WithoutField::default()));
     assert!(
-        gone.contains("field `tracking`, is gone") && gone.contains("OUTBOX_ACCEPT=1"),
+        gone.contains("field `cents`, is gone") && gone.contains("OUTBOX_ACCEPT=1"),
         "{gone}"
     );
-    let unreadable = problem(|| {
-        let (tracking, carrier) = (String::new(), String::new());
-        golden(&changed::WithNewField {
-            order_id: Uuid::nil(),
-            tracking,
-            carrier,
-        });
-    });
+    let unreadable = problem(|| golden(&WithNewField::default()));
     assert!(
-        unreadable.contains("cannot read") && unreadable.contains("carrier"),
+        unreadable.contains("cannot read") && unreadable.contains("currency"),
         "{unreadable}"
     );
 }

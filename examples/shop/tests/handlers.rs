@@ -1,152 +1,133 @@
 //! How a service tests its handlers and its publishing, without a server.
 
-use std::{error::Error, fs};
+use std::{error::Error, num::NonZeroU16, time::Duration};
 
-use outbox::{Bus, Context, Running, State, error::HandlerErrorKind, testing::Test};
-use sea_orm::{Database, DatabaseConnection, EntityTrait, PaginatorTrait};
+use outbox::{Bus, Context, State, error::HandlerErrorKind, testing::Test};
+use sea_orm::{Database, DatabaseConnection, EntityTrait};
 use shop::{
-    billing::charge_customer,
-    entities::{create_tables, payment, shipment},
-    events::{OrderPlaced, ShipmentCreated},
-    orders::{NewOrder, place_order},
-    payments::{LOST_ANSWER, PaymentProvider},
-    shipping::create_shipment,
-    with_consumers,
+    database::create_table,
+    events::{OrderConfirmed, PaymentDue, Status, StatusChanged, StockRefused, StockReserved},
+    ordering::{
+        self,
+        commands::{NewOrder, cancel, place},
+        order,
+    },
+    payment::{client::Provider, handlers::charge_card},
+    stock::{self, handlers::reserve, product},
 };
-use tempfile::TempDir;
-use uuid::Uuid;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+
+const GRACE_PERIOD: Duration = Duration::from_mins(10);
 
 // ----- A handler is a function -----
 
 #[tokio::test]
-async fn a_shipment_is_published_with_its_tracking_number() -> Result {
-    let bus = Bus::new("shop", database().await?);
+async fn the_last_pieces_are_reserved_once() -> Result {
+    let bus = Bus::new("stock", database().await?);
     let tx = bus.begin().await?;
     let cx = Context::test();
 
-    create_shipment(order_placed(4990), &tx, cx.clone()).await?;
+    reserve(pianos(1, 3), &tx, cx.clone()).await?;
+    reserve(pianos(2, 1), &tx, cx.clone()).await?;
 
-    let shipment = shipment::Entity::find()
-        .one(&tx)
-        .await?
-        .ok_or("no shipment")?;
-    let published = cx.published::<ShipmentCreated>();
-    assert_eq!(published.len(), 1);
-    assert_eq!(published[0].tracking, shipment.tracking);
+    assert_eq!(cx.published::<StockReserved>()[0].cents, 3 * 2_499_000);
+    assert_eq!(cx.published::<StockRefused>()[0].order_id, 2);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_declined_card_rejects_the_message() -> Result {
-    let dir = tempfile::tempdir()?;
-    let provider = State(PaymentProvider::new(dir.path()));
+async fn a_payment_waits_while_the_provider_is_down() -> Result {
+    let nobody = State(Provider::new("http://127.0.0.1:1".to_owned()));
+    let due = PaymentDue {
+        order_id: 1,
+        card: "valid".to_owned(),
+        cents: 4990,
+    };
 
-    let result = charge_customer(order_placed(200_000), provider, Context::test()).await;
+    let result = charge_card(due, nobody, Context::test()).await;
 
     let error = result.err().ok_or("the card was charged")?;
-    assert_eq!(error.kind(), HandlerErrorKind::Reject);
+    assert_eq!(error.kind(), HandlerErrorKind::Unavailable);
     Ok(())
 }
 
-// ----- What a service publishes -----
+// ----- A whole service, with a clock that jumps over delays -----
 
 #[tokio::test]
-async fn an_order_is_published() -> Result {
+async fn an_order_can_be_cancelled_only_in_its_grace_period() -> Result {
     let test = Test::new(database().await?).await?;
-    let running = test.bus().runtime().start().await?;
+    let running = test
+        .bus()
+        .runtime()
+        .consumer(ordering::handlers::consumer())
+        .start()
+        .await?;
+    let early = place(test.bus(), a_kettle(), GRACE_PERIOD).await?.id;
+    let late = place(test.bus(), a_kettle(), GRACE_PERIOD).await?.id;
 
-    let order_id = place_order(test.bus(), new_order(4990)).await?;
+    test.settle_within(GRACE_PERIOD / 2).await?;
+    cancel(test.bus(), early).await?;
+    test.settle().await?;
+    cancel(test.bus(), late).await?;
     test.settle().await?;
 
-    let published = test.published::<OrderPlaced>().await?;
-    assert_eq!(published.len(), 1);
-    assert_eq!(published[0].order_id, order_id);
+    let changes = test.published::<StatusChanged>().await?;
+    let statuses = |id| -> Vec<_> {
+        let of_order = changes.iter().filter(|change| change.order_id == id);
+        of_order.map(|change| change.status).collect()
+    };
+    assert_eq!(statuses(early), [Status::Placed, Status::Cancelled]);
+    assert_eq!(statuses(late), [Status::Placed, Status::Confirmed]);
     running.stop().await?;
     Ok(())
 }
 
-// ----- The whole path -----
-
 #[tokio::test]
-async fn an_order_that_is_delivered_twice_is_shipped_once() -> Result {
-    let shop = Shop::start().await?;
-    shop.test.deliver_twice(true);
-    place_order(shop.test.bus(), new_order(4990)).await?;
-    shop.test.settle().await?;
-    assert_eq!(shipment::Entity::find().count(&shop.db).await?, 1);
+async fn a_late_and_repeated_event_reserves_once() -> Result {
+    let db = database().await?;
+    let test = Test::new(db.clone()).await?;
+    let running = test
+        .bus()
+        .runtime()
+        .consumer(stock::handlers::consumer())
+        .start()
+        .await?;
+    test.deliver_twice(true);
+    test.disconnect_broker(true);
+
+    let tx = test.bus().begin().await?;
+    test.bus().publish(&tx, &pianos(1, 1)).await?;
+    tx.commit().await?;
+    assert_eq!(test.bus().admin().backlog().await?.pending, 1);
+    test.disconnect_broker(false);
+    test.settle().await?;
+
+    let left = product::Entity::find_by_id("piano").one(&db).await?;
+    assert_eq!(left.map(|product| product.available), Some(2));
+    running.stop().await?;
     Ok(())
-}
-
-#[tokio::test]
-async fn an_order_is_shipped_after_an_outage_of_the_broker() -> Result {
-    let shop = Shop::start().await?;
-    shop.test.disconnect_broker(true);
-    place_order(shop.test.bus(), new_order(4990)).await?;
-    assert_eq!(shop.test.bus().admin().backlog().await?.pending, 1);
-    shop.test.disconnect_broker(false);
-    shop.test.settle().await?;
-    assert_eq!(shipment::Entity::find().count(&shop.db).await?, 1);
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_lost_answer_charges_the_card_once() -> Result {
-    let shop = Shop::start().await?;
-    place_order(shop.test.bus(), new_order(LOST_ANSWER)).await?;
-    shop.test.settle().await?;
-    assert_eq!(payment::Entity::find().count(&shop.db).await?, 1);
-    let mut charges = fs::read_dir(shop.payments.path().join("charges"))?;
-    let charge = charges.next().ok_or("no charge")??;
-    assert!(charges.next().is_none());
-    let requests = fs::read_to_string(charge.path())?;
-    assert_eq!(requests.lines().count(), 2);
-    Ok(())
-}
-
-/// The shop in one process.
-struct Shop {
-    db: DatabaseConnection,
-    test: Test,
-    payments: TempDir,
-    _running: Running,
-}
-
-impl Shop {
-    async fn start() -> Result<Self> {
-        let (db, payments) = (database().await?, tempfile::tempdir()?);
-        let test = Test::new(db.clone()).await?;
-        let runtime = test.bus().runtime();
-        let runtime = runtime.state(PaymentProvider::new(payments.path()));
-        Ok(Self {
-            db,
-            test,
-            payments,
-            _running: with_consumers(runtime).start().await?,
-        })
-    }
 }
 
 async fn database() -> Result<DatabaseConnection> {
     let db = Database::connect("sqlite::memory:").await?;
-    create_tables(&db).await?;
+    create_table(&db, order::Entity).await?;
+    product::create_catalog(&db).await?;
     Ok(db)
 }
 
-fn new_order(cents: i64) -> NewOrder {
+fn a_kettle() -> NewOrder {
     NewOrder {
-        customer: "ada".to_owned(),
         item: "kettle".to_owned(),
-        cents,
+        quantity: NonZeroU16::MIN,
+        card: "valid".to_owned(),
     }
 }
 
-fn order_placed(cents: i64) -> OrderPlaced {
-    OrderPlaced {
-        order_id: Uuid::now_v7(),
-        customer: "ada".to_owned(),
-        item: "kettle".to_owned(),
-        cents,
+fn pianos(order_id: i64, quantity: i32) -> OrderConfirmed {
+    OrderConfirmed {
+        order_id,
+        item: "piano".to_owned(),
+        quantity,
     }
 }

@@ -1,0 +1,51 @@
+//! Neither handler checks whether it has seen an order before. The inbox does that.
+
+use outbox::{Consumer, Context, HandlerError, handler, handlers};
+use sea_orm::{
+    ColumnTrait, DatabaseTransaction, DbErr, EntityTrait, ExprTrait, QueryFilter, QuerySelect,
+    sea_query::Expr,
+};
+
+use super::product::{Column, Entity};
+use crate::events::{OrderAbandoned, OrderConfirmed, StockRefused, StockReserved};
+
+pub fn consumer() -> Consumer {
+    handlers![reserve, release]
+}
+
+#[handler(consumer = "reservations")]
+pub async fn reserve(
+    event: OrderConfirmed,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let OrderConfirmed {
+        order_id,
+        item,
+        quantity,
+    } = event;
+    // Orders are handled side by side. The lock keeps two of them from taking the last piece.
+    let product = Entity::find_by_id(&item).lock_exclusive().one(tx).await?;
+    let Some(product) = product.filter(|product| product.available >= quantity) else {
+        cx.publish(tx, &StockRefused { order_id }).await?;
+        return Ok(());
+    };
+    add(tx, &item, -quantity).await?;
+    let cents = product.cents * i64::from(quantity);
+    cx.publish(tx, &StockReserved { order_id, cents }).await?;
+    Ok(())
+}
+
+#[handler(consumer = "reservations")]
+pub async fn release(event: OrderAbandoned, tx: &DatabaseTransaction) -> Result<(), DbErr> {
+    add(tx, &event.item, event.quantity).await
+}
+
+async fn add(tx: &DatabaseTransaction, item: &str, pieces: i32) -> Result<(), DbErr> {
+    Entity::update_many()
+        .col_expr(Column::Available, Expr::col(Column::Available).add(pieces))
+        .filter(Column::Name.eq(item))
+        .exec(tx)
+        .await?;
+    Ok(())
+}
