@@ -1,8 +1,8 @@
 //! Delayed events that a transaction cancels or replaces.
 
-use std::time::Duration;
+use std::{future::poll_fn, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, PublishOptions, RelayOptions, SeaOrm,
     Transaction,
@@ -163,6 +163,25 @@ on_every_database! {
         assert_eq!(timers.count("outbox_held WHERE target = 'analytics'").await, 2);
     }
 
+    /// Each thread polls without a pause, so that it gets the connection between two statements of the other one.
+    async fn concurrent_calls_of_one_transaction_leave_one_timer(db: TestDatabase) {
+        let timers = Timers::open(db).await;
+        let tx = Arc::new(timers.bus.begin().await.unwrap());
+        for number in 0..20 {
+            let calls = [(); 2].map(|()| {
+                let (bus, tx) = (timers.bus.clone(), Arc::clone(&tx));
+                let mut call = Box::pin(async move { set_in(&bus, &tx, &number.to_string(), number).await });
+                tokio::spawn(poll_fn(move |cx| {
+                    cx.waker().wake_by_ref();
+                    call.as_mut().poll(cx)
+                }))
+            });
+            try_join_all(calls).await.unwrap();
+        }
+        Arc::into_inner(tx).unwrap().commit().await.unwrap();
+        assert_eq!(timers.count("outbox_held").await, 20);
+    }
+
     /// Writers replace one name, and cancel due timers while the relay takes them.
     async fn a_timer_is_either_cancelled_or_published(db: TestDatabase) {
         let timers = Timers::open(db).await;
@@ -277,6 +296,31 @@ async fn the_relay_skips_a_timer_that_is_cancelled_after_its_search(kind: Databa
 }
 
 test_on!(the_relay_skips_a_timer_that_is_cancelled_after_its_search: postgres, mariadb, mysql);
+
+/// The default of these databases is REPEATABLE READ.
+async fn an_id_finds_the_current_timer_behind_a_snapshot(kind: Database) {
+    let timers = Timers::open(kind.fresh().await).await;
+    let bus = &timers.bus;
+    let taken = [set(bus, "", 1).await, set(bus, "taken", 2).await];
+    let open = bus.begin().await.unwrap();
+    open.execute_unprepared("SELECT COUNT(*) FROM outbox_held")
+        .await
+        .unwrap();
+    timers.clock.advance(HOUR);
+    assert_eq!(timers.published().await, [1, 2]);
+    for id in taken {
+        assert!(!bus.cancel(&open, id).await.unwrap().is_cancelled());
+    }
+    let later = async { [set(bus, "", 3).await, set(bus, "later", 4).await] };
+    for id in timeout(AT_ONCE, later).await.expect("no gap is locked") {
+        assert!(bus.cancel(&open, id).await.unwrap().is_cancelled());
+        assert!(!bus.cancel(&open, id).await.unwrap().is_cancelled());
+    }
+    open.commit().await.unwrap();
+    timers.assert_nothing_is_left().await;
+}
+
+test_on!(an_id_finds_the_current_timer_behind_a_snapshot: mariadb, mysql);
 
 /// After a deadlock, each statement would commit alone.
 async fn an_ended_transaction_cancels_no_timer(kind: Database) {

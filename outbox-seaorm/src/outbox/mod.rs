@@ -14,6 +14,7 @@ mod requeue;
 mod rows;
 mod schedules;
 pub(crate) mod timer_names;
+mod timer_turns;
 mod timers;
 mod transaction;
 

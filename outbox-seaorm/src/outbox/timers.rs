@@ -10,12 +10,12 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{Cancellation, OutboxRecord, TimerRef},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement};
 use uuid::Uuid;
 
 use super::{
     insert::{check, check_backend, ended, insert_copy, is_open},
-    timer_names,
+    timer_names, timer_turns,
 };
 use crate::{
     SeaOrm,
@@ -68,6 +68,7 @@ impl<'a> Timers<'a> {
             }
             return Ok(Vec::new());
         };
+        let _turn = timer_turns::wait(self.tx).await;
         let slots = self.lock_name(name).await?;
         if replace {
             self.delete_rows(&rows_of(&slots, name)).await?;
@@ -89,6 +90,7 @@ impl<'a> Timers<'a> {
     }
 
     pub(super) async fn cancel(&self, timer: &TimerRef) -> Result<Cancellation, StoreError> {
+        let _turn = timer_turns::wait(self.tx).await;
         let (rows, slots) = match timer {
             TimerRef::Name(name) => {
                 let slots = self.lock_name(name).await?;
@@ -148,17 +150,27 @@ impl<'a> Timers<'a> {
     /// The ids and names of the rows of a message. This takes no lock, because it would lock gaps on MySQL.
     async fn find(&self, message_id: Uuid) -> Result<Vec<(i64, Option<String>)>, StoreError> {
         let store = self.store;
-        let sql = format!(
-            "SELECT id, timer_name, {} AS is_open FROM {} WHERE message_id = ? AND reason = 'scheduled' AND {}",
-            store.dialect().in_transaction("1"),
+        let from = format!(
+            "FROM {} WHERE message_id = ? AND reason = 'scheduled' AND {}",
             store.tables().held,
             store.service.owns("service")
         );
+        let is_open = store.dialect().in_transaction("1");
+        let sql = format!("SELECT id, timer_name, {is_open} AS is_open {from}");
         self.check_open().await?;
-        let found = self.fetch(store.sql(&sql, vec![message_id.into()]), |row| {
-            Ok((row.get("id")?, row.get("timer_name")?))
-        });
-        let mut rows: Vec<(i64, Option<String>)> = found.await?;
+        let statement = store.sql(&sql, vec![message_id.into()]);
+        let read = |row: Row<'_>| Ok((row.get("id")?, row.get("timer_name")?));
+        let mut rows: Vec<(i64, Option<String>)> = self.fetch(statement, read).await?;
+        // MySQL's snapshot can be older than the timer. Another connection finds the rows, and the transaction can lock them.
+        // In a shared pool, the callers could have all connections.
+        if rows.is_empty()
+            && store.dialect().backend() == DbBackend::MySql
+            && !store.inner.connections.shared()
+        {
+            let sql = format!("SELECT id, timer_name {from}");
+            let statement = store.sql(&sql, vec![message_id.into()]);
+            rows = store.fetch(CHANGE, statement, read).await?;
+        }
         rows.sort();
         Ok(rows)
     }
