@@ -110,6 +110,13 @@ pub enum Problem {
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
+    /// A schedule has no timer for its next period, because its statements fail or because no process has set one.
+    ScheduleStalled {
+        schedule: String,
+        error: String,
+        #[serde(with = "serde_time")]
+        since: Option<SystemTime>,
+    },
     /// The stream of a subject takes no events.
     SubjectUnavailable {
         target: String,
@@ -316,6 +323,9 @@ impl Problem {
             Self::NoRelay { target, .. } => {
                 format!("no relay is active for target `{target}`, so its events are not published")
             }
+            Self::ScheduleStalled { schedule, .. } => {
+                format!("schedule `{schedule}` does not continue")
+            }
             Self::SubjectUnavailable { subject, .. } => {
                 format!("`{subject}` is unavailable and its events wait")
             }
@@ -405,6 +415,7 @@ impl Problem {
             | Self::ConsumerFailing { error, .. }
             | Self::ProcessesFailing { error, .. }
             | Self::RelayError { error, .. }
+            | Self::ScheduleStalled { error, .. }
             | Self::SubjectUnavailable { error, .. }
             | Self::ConsumerError { error, .. }
             | Self::EventsRefused { error, .. }
@@ -430,6 +441,7 @@ impl Problem {
             | Self::ProcessSilent { since, .. }
             | Self::ConsumerFailing { since, .. }
             | Self::NoRelay { since, .. }
+            | Self::ScheduleStalled { since, .. }
             | Self::ConsumerInactive { since, .. }
             | Self::EventsRefused { since, .. }
             | Self::HandlerSlow { since, .. }
@@ -505,6 +517,7 @@ impl Problem {
                 subject: detail, ..
             }
             | Self::Settings { error: detail } => detail.split(|c: char| c.is_ascii_digit()).next(),
+            Self::ScheduleStalled { schedule, .. } => Some(schedule.as_str()),
             _ => None,
         };
         (self.code(), self.component(), detail)

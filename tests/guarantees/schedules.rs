@@ -8,6 +8,7 @@ use outbox::{
     admin::{Action, MessageFilter, MessageState},
     error::RuntimeError,
     handler, handlers,
+    health::Problem,
     relay::Relay,
     store::{Clock, ManualClock},
     testing::Test,
@@ -307,13 +308,58 @@ async fn an_operator_runs_or_skips_one_period_of_a_schedule() {
             .unwrap()
     );
     assert_eq!(service.published().await, ["06-02T03:00"]);
-    // A deploy before the period's time does not repeat it.
-    let new = service.start(Some(nightly("0 3 * * *")), 1).await;
+    service.run_until("06-02T12:00").await;
     assert!(admin.act(Action::Cancel(all.into())).await.unwrap());
+    // Deploys before the period's time do not bring it back.
+    let mut processes = vec![old];
+    for payload in [1, 2] {
+        processes.push(service.start(Some(nightly("0 3 * * *")), payload).await);
+    }
     service.run_until("06-04T12:00").await;
-    assert_eq!(service.published().await, ["06-02T03:00", "06-04T03:00 1"]);
-    old.stop().await.unwrap();
-    new.stop().await.unwrap();
+    assert_eq!(service.published().await, ["06-02T03:00", "06-04T03:00 2"]);
+    for process in processes {
+        process.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_does_not_continue_is_a_problem() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
+    let running = service.start(Some(nightly("0 3 * * *")), 0).await;
+    let sql = async |sql| service.db.connection.execute_unprepared(sql).await.unwrap();
+    let overview = async || service.bus.admin().overview().await.problems;
+    let says = |problems: Vec<Problem>, code: &str, text: &str| {
+        let mut problems = problems.iter();
+        problems.any(|it| it.code() == code && it.to_string().contains(text))
+    };
+    let health = || running.health().report().problems;
+
+    // Its statements fail.
+    sql("CREATE TRIGGER deny BEFORE INSERT ON outbox_timer BEGIN SELECT RAISE(ABORT, 'denied'); END").await;
+    service.clock.set(at("06-02T03:00"));
+    eventually("the cause", DEADLINE, async || {
+        [health(), overview().await]
+            .into_iter()
+            .all(|problems| says(problems, "schedule-stalled", "denied"))
+    })
+    .await;
+    sql("DROP TRIGGER deny").await;
+    eventually("the recovery", DEADLINE, async || {
+        !says(health(), "schedule-stalled", "")
+    })
+    .await;
+
+    // The service is down, and another relay publishes the last period.
+    running.stop().await.unwrap();
+    assert!(!says(overview().await, "schedule-stalled", ""));
+    service.clock.set(at("06-03T03:02"));
+    assert_eq!(service.published().await, ["06-02T03:00", "06-03T03:00"]);
+    assert!(says(overview().await, "schedule-stalled", "`nightly`"));
+
+    // Its process was killed a minute ago, and had no other work.
+    sql("UPDATE outbox_process SET stopped_at = NULL, heartbeat_at = heartbeat_at - 60000000")
+        .await;
+    assert!(says(overview().await, "process-silent", ""));
 }
 
 #[tokio::test(flavor = "multi_thread")]

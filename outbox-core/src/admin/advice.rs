@@ -121,6 +121,10 @@ impl Problem {
                 "Start a process with a relay for this target. If one runs, check that it can write to the database.",
                 Show(View::Processes),
             ),
+            Self::ScheduleStalled { .. } => (
+                "Correct what the error names, or start a process with this schedule. Its periods are skipped until then.",
+                Show(View::Processes),
+            ),
             Self::SubjectUnavailable { .. } => (
                 "Check that the relay can reach the broker, and that the stream exists and has room. The relay then publishes the events.",
                 Show(View::Messages(M::Blocked, None)),

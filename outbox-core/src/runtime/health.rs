@@ -49,6 +49,7 @@ struct State {
     database_setting: Option<String>,
     /// Problems of the whole service, which the database and the broker show.
     service: Vec<Problem>,
+    schedules: Vec<Problem>,
     samples: Samples,
 }
 
@@ -237,6 +238,10 @@ impl Health {
         }
     }
 
+    pub(super) fn schedule_problems(&self, problems: Vec<Problem>) {
+        self.lock().schedules = problems;
+    }
+
     pub(super) fn wrong_setting(&self, error: String) {
         self.lock().settings.push(Problem::Settings { error });
     }
@@ -249,7 +254,7 @@ impl Health {
 impl State {
     /// The problems of the runtime itself and of the backlogs.
     fn problems(&self) -> Vec<Problem> {
-        let mut problems = [self.service.as_slice(), &self.settings].concat();
+        let mut problems = [self.service.as_slice(), &self.settings, &self.schedules].concat();
         let limit = self.database_setting.clone();
         problems.extend(limit.map(|error| Problem::Settings { error }));
         if !self.running {

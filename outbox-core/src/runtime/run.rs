@@ -187,7 +187,8 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         shutdown
             .run_until_cancelled(scheduler.start().boxed())
             .await;
-        background.spawn(scheduler.run());
+        let health = self.health.clone();
+        background.spawn(scheduler.run(move |problems| health.schedule_problems(problems)));
         // After the consumers have subscribed, so that they get the events that wait in the outbox.
         if let Some(options) = self.relay {
             let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);

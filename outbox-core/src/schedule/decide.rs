@@ -29,8 +29,10 @@ pub(super) fn own(schedule: &Recurring, stored: &StoredSchedule, now: SystemTime
         (PeriodState::Set, Some(_)) => return Step::Withdraw,
         // The period has passed while no process had the schedule.
         (PeriodState::Withdrawn, None) => Some(stored.period),
-        // An operator has published or cancelled the period before its time.
-        (PeriodState::Spent, Some(_)) if after(now) == Some(stored.period) => after(stored.period),
+        // An operator has published or cancelled the period before its time. Only this row remembers that, so it stays until then.
+        (PeriodState::Spent, Some(ahead)) if after(now) == Some(stored.period) => {
+            return Step::Wait(ahead);
+        }
         _ => after(now),
     };
     next.map_or(Step::Wait(Duration::MAX), Step::Set)

@@ -15,8 +15,9 @@ use super::{
 use crate::{
     bus::Bus,
     error::StoreError,
+    problem::Problem,
     store::{AdminStore, Process, StoredSchedule},
-    telemetry::{Chain, OutageLog},
+    telemetry::{Chain, OutageLog, one_line},
 };
 
 /// How often the schedules are compared with those of the other processes.
@@ -25,6 +26,23 @@ const CHECK_EVERY: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(1);
 /// How long the start waits for the first timers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// Errors are a problem when they have lasted this long.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+
+struct Failure {
+    /// `None` if the error concerns all schedules.
+    schedule: Option<String>,
+    error: StoreError,
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        Self {
+            schedule: None,
+            error,
+        }
+    }
+}
 
 pub(crate) struct Scheduler<S: AdminStore> {
     bus: Bus<S>,
@@ -59,23 +77,33 @@ impl<S: AdminStore> Scheduler<S> {
         let _ = timeout(START_TIMEOUT, settled).await;
     }
 
-    pub(crate) async fn run(self) {
+    /// Calls `report` with the current problems.
+    pub(crate) async fn run(self, report: impl Fn(Vec<Problem>)) {
+        let mut failing_since = None;
         let mut outage = OutageLog::new("setting the timers of schedules");
         loop {
             // Before the reads, so that no move of a test's clock is missed.
             let moved = self.bus.store().clock_moved(CHECK_EVERY);
+            let began = SystemTime::now();
             let pause = match self.reconcile().await {
                 Ok(pause) => {
                     outage.worked("runtime");
+                    if failing_since.take().is_some() {
+                        report(Vec::new());
+                    }
                     pause
                 }
                 // Other tasks report an outage, and no period of this process is at stake.
-                Err(error) if self.schedules.is_empty() => {
+                Err(Failure { error, .. }) if self.schedules.is_empty() => {
                     tracing::debug!(error = %Chain(&error), "the schedules could not be checked");
                     CHECK_EVERY
                 }
-                Err(error) => {
-                    outage.failed("runtime", &error);
+                Err(failure) => {
+                    outage.failed("runtime", &failure.error);
+                    let since = *failing_since.get_or_insert(began);
+                    if since.elapsed().is_ok_and(|time| time >= REPORT_AFTER) {
+                        report(self.problems(failure, since));
+                    }
                     RETRY
                 }
             };
@@ -83,8 +111,22 @@ impl<S: AdminStore> Scheduler<S> {
         }
     }
 
+    fn problems(&self, failure: Failure, since: SystemTime) -> Vec<Problem> {
+        let error = one_line(&Chain(&failure.error).to_string(), 1000);
+        let names = match failure.schedule {
+            Some(name) => vec![name],
+            None => self.schedules.iter().map(|it| it.name.clone()).collect(),
+        };
+        let stalled = |schedule| Problem::ScheduleStalled {
+            schedule,
+            error: error.clone(),
+            since: Some(since),
+        };
+        names.into_iter().map(stalled).collect()
+    }
+
     /// Takes one step for each schedule, and returns the time until the next step.
-    async fn reconcile(&self) -> Result<Duration, StoreError> {
+    async fn reconcile(&self) -> Result<Duration, Failure> {
         let store = self.bus.store();
         // In this order: a process registers before it changes a schedule, so its change is not undone here.
         let stored = store.schedules().await?;
@@ -96,16 +138,22 @@ impl<S: AdminStore> Scheduler<S> {
         let now = store.current_time().await?;
         let mut pauses = Vec::new();
         for schedule in &stored {
-            pauses.push(self.step(schedule, &processes, now).await);
+            pauses.push((&schedule.name, self.step(schedule, &processes, now).await));
         }
         for schedule in &self.schedules {
             if stored.iter().all(|it| it.name != schedule.name) {
                 let added = store.add_schedule(&schedule.name).await;
-                pauses.push(added.map(|_| Duration::ZERO));
+                pauses.push((&schedule.name, added.map(|_| Duration::ZERO)));
             }
         }
         let mut pauses = pauses.into_iter();
-        pauses.try_fold(CHECK_EVERY, |least, pause| Ok(least.min(pause?)))
+        pauses.try_fold(CHECK_EVERY, |least, (name, pause)| match pause {
+            Ok(pause) => Ok(least.min(pause)),
+            Err(error) => Err(Failure {
+                schedule: Some(name.clone()),
+                error,
+            }),
+        })
     }
 
     async fn step(

@@ -74,7 +74,8 @@ impl SeaOrm {
              (SELECT -MAX({}) FROM (\
                SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {counts} \
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due, \
-             (SELECT -MAX({period_age}) FROM {schedule} WHERE state = 'set' AND {own}) AS next_period, \
+             (SELECT -MAX({period_age}) FROM {schedule} \
+               WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
              (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread",
             outboxes.join(" + "),
             tables.queue,
@@ -83,6 +84,7 @@ impl SeaOrm {
             tables.stream_message,
             read_seq.unwrap_or(i64::MAX),
             period_age = self.age("period_at"),
+            now = self.now(),
             schedule = tables.schedule,
             own = self.service.owns("service"),
             held = tables.held,

@@ -23,7 +23,7 @@ fn every_problem(letter: &str, message: uuid::Uuid) -> Vec<Problem> {
             "code": code, "consumer": "shipping", "component": { "consumer": "shipping" }, "target": "default",
             "dead_letter": letter, "message_id": message, "count": 1, "paused": true, "error": "", "what": "", "subject": "",
             "by": "", "holder": "", "old": "", "new": "", "host": "", "looks_removed": true, "since": null, "at": "2030-01-01T00:00:00Z",
-            "in_application": false, "total": 2,
+            "in_application": false, "total": 2, "schedule": "",
         });
         serde_json::from_value(fields).unwrap_or_else(|error| panic!("{code}: {error}"))
     };

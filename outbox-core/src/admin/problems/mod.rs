@@ -6,6 +6,7 @@ mod outbox;
 mod paused;
 mod processes;
 mod renamed;
+mod schedules;
 mod thresholds;
 
 use std::time::SystemTime;
@@ -92,6 +93,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             &overview.processes,
             &self.store().targets(),
         ));
+        // After the reports of the processes, which know the cause.
+        found.extend(self.stalled_schedules().await?);
         if overview.dead_messages.is_some() {
             found.extend(self.renamed_subject(&overview.processes).await);
         }

@@ -19,6 +19,7 @@ pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -
                 // These can concern only one host.
                 Problem::RelayError { error, .. }
                 | Problem::ConsumerError { error, .. }
+                | Problem::ScheduleStalled { error, .. }
                 | Problem::MessagesSkipped { error, .. } => {
                     *error = format!("{error} ({})", one_line(&process.description.host, 255));
                 }
@@ -83,8 +84,14 @@ pub(super) fn silent_process(processes: &[Process]) -> Option<&Process> {
     let is_missed = |process: &&Process| {
         let mut consumers = process.description.consumers.iter();
         let is_run = |name| heard.iter().any(|other| other.consumer(name).is_some());
+        let mut schedules = process.description.schedules.keys();
+        let is_kept = |name: &String| {
+            let mut others = heard.iter();
+            others.any(|other| other.description.schedules.contains_key(name))
+        };
         has_relay(process) && !heard.iter().any(|other| has_relay(other))
             || !consumers.all(|it| is_run(&it.name))
+            || !schedules.all(is_kept)
     };
     silent
         .into_iter()
