@@ -7,38 +7,9 @@ use outbox_core::broker::{
     SubscribingBroker, Subscription,
 };
 use outbox_nats::JetStreamDelivery;
-use outbox_tests::NatsServer;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use outbox_tests::{NatsServer, publish_raw};
 
-use super::{publish, publisher, shop, spec, text};
-
-/// Publishes without any client library in the way.
-async fn publish_raw(url: &str, subject: &[u8], headers: &[u8], payload: &[u8]) {
-    let address = url.strip_prefix("nats://").expect("a NATS URL");
-    let mut stream = BufReader::new(TcpStream::connect(address).await.expect("connect"));
-    let mut info = String::new();
-    stream.read_line(&mut info).await.expect("INFO");
-    let mut out =
-        b"CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n".to_vec();
-    let total = headers.len() + payload.len();
-    if headers.is_empty() {
-        out.extend(b"PUB ");
-        out.extend(subject);
-        out.extend(format!(" {total}\r\n").bytes());
-    } else {
-        out.extend(b"HPUB ");
-        out.extend(subject);
-        out.extend(format!(" {} {total}\r\n", headers.len()).bytes());
-    }
-    out.extend(headers);
-    out.extend(payload);
-    out.extend(b"\r\nPING\r\n");
-    stream.write_all(&out).await.expect("write");
-    let mut answer = String::new();
-    stream.read_line(&mut answer).await.expect("an answer");
-    assert_eq!(answer, "PONG\r\n");
-}
+use super::{SOON, publish, publisher, shop, spec, text};
 
 fn give_up(delivered: &Delivered<JetStreamDelivery>) -> DeadLetter {
     DeadLetter {
@@ -229,4 +200,34 @@ async fn an_unreadable_message_breaks_one_connection() {
     }
     let pending = subscription.pending().await.expect("pending");
     assert_eq!((pending.pending, pending.ack_pending), (0, 0));
+}
+
+/// An ordered consumer holds the first message, and then only asks for those that wait.
+#[tokio::test]
+async fn a_pull_of_waiting_messages_goes_on_after_a_lost_connection() {
+    let server = NatsServer::start().await;
+    let url = server.nats().url();
+    let broker = shop().connect(url).await.expect("connect");
+    let mut subscription = broker
+        .subscribe(&spec("c", &["shop.a"]))
+        .await
+        .expect("subscribe");
+    publish_raw(url, b"shop.a", b"", b"good").await;
+    publish_raw(url, b"shop.a", b"NATS/1.0\r\nname: \xe4\r\n\r\n", b"bad").await;
+    assert_eq!(
+        text(&subscription.pull(1).await.expect("a pull")[0]),
+        "good"
+    );
+    let next = async {
+        loop {
+            if let Some(delivered) = subscription.pull_waiting(1).await.expect("a pull").pop() {
+                return text(&delivered).to_owned();
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert_eq!(
+        tokio::time::timeout(SOON, next).await.expect("in time"),
+        "bad"
+    );
 }

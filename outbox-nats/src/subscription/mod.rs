@@ -232,6 +232,10 @@ impl Subscription for StreamSubscription {
         demand: usize,
     ) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
         self.check_unchanged()?;
+        // An ordered consumer that misses messages makes only this call, also after a lost connection.
+        if self.api.client.current().is_some() {
+            self.listen().await?;
+        }
         let missing = demand.saturating_sub(self.arrived.len() + self.ready.len());
         if missing > 0 {
             self.timing.no_wait = true;
