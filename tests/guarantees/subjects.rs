@@ -61,6 +61,8 @@ async fn each_subject_takes_its_route_and_a_wrong_value_writes_nothing() {
 #[tokio::test]
 async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
     const SUBJECTS: i64 = 100_000;
+    /// These have no stream at first. They are twice as many as the relay keeps in memory.
+    const EARLY: usize = 8_000;
     let metrics = Metrics::default();
     let _guard = metrics::set_default_local_recorder(&metrics);
     let (db, nats) = (Database::Postgres.fresh().await, NatsServer::start().await);
@@ -70,8 +72,9 @@ async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
     let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let events = Vec::from_iter((0..SUBJECTS).map(|number| placed(format!("tenant-{number}"))));
+    let (early, late) = events.split_at(EARLY);
     let tx = bus.begin().await.unwrap();
-    bus.publish_all(&tx, &events).await.unwrap();
+    bus.publish_all(&tx, early).await.unwrap();
     bus.publish(&tx, &MailSent).await.unwrap();
     bus.publish(&tx, &placed("acme")).await.unwrap();
     tx.commit().await.unwrap();
@@ -112,6 +115,9 @@ async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
     let mut config = stream.cached_info().config.clone();
     config.subjects = vec!["shop.>".to_owned()];
     jetstream.update_stream(config).await.unwrap();
+    let tx = bus.begin().await.unwrap();
+    bus.publish_all(&tx, late).await.unwrap();
+    tx.commit().await.unwrap();
     stored(SUBJECTS + 2).await;
     let traffic = running.health().report().relay.unwrap().published;
     assert!(traffic.len() <= 2, "{} subjects", traffic.len());

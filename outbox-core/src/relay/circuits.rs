@@ -39,6 +39,8 @@ struct Circuit {
     until: Instant,
     /// Failures without a success in between.
     rounds: u32,
+    /// The `sent` number of its first row that timed out.
+    silent_since: Option<u64>,
     /// Rows that wait for it, in their order.
     queue: VecDeque<i64>,
     /// Those that timed out. They are tried last, as one of them may be the cause.
@@ -112,6 +114,22 @@ impl Circuits {
         self.answered.get(subject).is_some_and(|last| *last > sent)
     }
 
+    /// Whether another subject of the row's filter has timed out, and the row's subject has not answered since.
+    pub(super) fn needs_probe(&self, row: &OutboxRow) -> bool {
+        let silent = self.open.values().filter_map(|circuit| {
+            let since = circuit.silent_since?;
+            (circuit.filter == row.subject_filter()).then_some(since)
+        });
+        silent
+            .max()
+            .is_some_and(|since| !self.answered_since(&row.subject, since))
+    }
+
+    /// A subject that has no circuit does not answer any more.
+    pub(super) fn forget_answer(&mut self, subject: &str) {
+        self.answered.remove(subject);
+    }
+
     /// A row that is to try a circuit.
     pub(super) fn next_trial(&mut self, now: Instant) -> Option<i64> {
         let mut half_open = self
@@ -183,8 +201,14 @@ impl Circuits {
         Some(circuit.queue)
     }
 
-    /// A publish failed, and the event is not the cause. The row waits.
-    pub(super) fn failed(&mut self, row: &OutboxRow, timed_out: bool, reason: &str, now: Instant) {
+    /// A publish failed, and the event is not the cause. The row waits. After a time-out, `timed_out` has its `sent` number.
+    pub(super) fn failed(
+        &mut self,
+        row: &OutboxRow,
+        timed_out: Option<u64>,
+        reason: &str,
+        now: Instant,
+    ) {
         let (seq, subject, filter) = (row.seq, row.subject.as_str(), row.subject_filter());
         if !self.is_open(subject) && self.count(filter) == 0 {
             tracing::warn!(
@@ -202,6 +226,7 @@ impl Circuits {
                 since: now,
                 until: now,
                 rounds: 0,
+                silent_since: None,
                 queue: VecDeque::new(),
                 late: VecDeque::new(),
                 trials: Vec::new(),
@@ -214,7 +239,8 @@ impl Circuits {
             reason.clone_into(&mut circuit.reason);
         }
         circuit.allowed = 1;
-        if timed_out {
+        circuit.silent_since = circuit.silent_since.or(timed_out);
+        if timed_out.is_some() {
             circuit.late.push_back(seq);
         } else {
             circuit.queue.push_back(seq);

@@ -16,6 +16,7 @@ mod lease;
 mod loss_check;
 mod options;
 mod poll;
+mod probes;
 mod resend;
 mod returning;
 mod scheduler;

@@ -18,8 +18,10 @@ use crate::store::{HeldFrom, HeldHead, HeldReason};
 
 /// The pause between two walks if nothing else starts one.
 const WALK_EVERY: Duration = Duration::from_secs(5);
-/// The pause lasts this many times as long as the walk before it, at least.
+/// The pause lasts this many times as long as the walk before it, up to [`LONGEST_PAUSE`].
 const WALK_SHARE: u32 = 20;
+/// A walk is slow if it returns many rows. A row whose subject has no circuit waits for the next walk.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// The pause if nothing was held. If this relay holds a row meanwhile, the next walk begins within [`WALK_EVERY`].
 const WALK_EVERY_IF_EMPTY: Duration = Duration::from_secs(60);
 /// Rows of one key that come back together.
@@ -55,6 +57,8 @@ pub(super) struct Returning {
     walk: Option<(HeldFrom, Instant)>,
     /// When the next walk begins; `None` during one after which none is wanted yet.
     walk_at: Option<Instant>,
+    /// The rows that came back are not sent yet. More of them would only be held again, and never be tried.
+    pub(super) walk_paused: bool,
     /// What the walk has seen.
     seen: Held,
     /// What is held at most. Rows that were published with a delay do not count.
@@ -70,6 +74,7 @@ impl Returning {
             keys: Vec::new(),
             walk: None,
             walk_at: Some(now),
+            walk_paused: false,
             seen: Held::Nothing,
             held: Held::Keys,
         }
@@ -111,7 +116,8 @@ impl Returning {
 
     /// When there is something to look for, if not now.
     pub(super) fn next(&self) -> Instant {
-        self.walk_at.map_or(self.due_at, |at| at.min(self.due_at))
+        let walk_at = self.walk_at.filter(|_| !self.walk_paused);
+        walk_at.map_or(self.due_at, |at| at.min(self.due_at))
     }
 
     /// What to look for now.
@@ -124,6 +130,9 @@ impl Returning {
         }
         if let Some(key) = self.keys.pop() {
             return Some(Search::Key(key));
+        }
+        if self.walk_paused {
+            return None;
         }
         if self.walk.is_none() && self.walk_at.is_none_or(|at| now >= at) {
             self.walk_at = None;
@@ -220,7 +229,7 @@ impl Returning {
                 let took = now.saturating_duration_since(*began);
                 let pause = match self.seen {
                     Held::Nothing => WALK_EVERY_IF_EMPTY,
-                    Held::Rows | Held::Keys => WALK_EVERY.max(took * WALK_SHARE),
+                    Held::Rows | Held::Keys => (took * WALK_SHARE).clamp(WALK_EVERY, LONGEST_PAUSE),
                 };
                 // What became free behind the walk is looked for by the next one, which begins at once.
                 self.walk_at.get_or_insert(now + pause);

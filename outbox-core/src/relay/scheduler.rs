@@ -28,7 +28,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{circuits::Circuits, options::RelayOptions};
+use super::{circuits::Circuits, options::RelayOptions, probes::Probes};
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
@@ -54,6 +54,8 @@ struct Row {
     sent: u64,
     /// It timed out while later rows of its subject were confirmed.
     timed_out: bool,
+    /// It came back from the held table.
+    returned: bool,
 }
 
 /// An ordering key of which rows are in memory, or on their way to the held table.
@@ -106,6 +108,7 @@ pub(super) struct Scheduler {
     /// How often the connection ended while only this row was in flight.
     lost_connections: HashMap<i64, u32>,
     pub(super) circuits: Circuits,
+    pub(super) probes: Probes,
     sent: u64,
     confirmed: Vec<Settled>,
     moves: VecDeque<Move>,
@@ -134,6 +137,7 @@ impl Scheduler {
             doubtful: HashSet::new(),
             lost_connections: HashMap::new(),
             circuits: Circuits::default(),
+            probes: Probes::new(options.window),
             sent: 0,
             confirmed: Vec::new(),
             moves: VecDeque::new(),
@@ -206,6 +210,7 @@ impl Scheduler {
                 key: key.clone(),
                 sent: 0,
                 timed_out: false,
+                returned: returned.contains(&seq),
             };
             self.rows.insert(seq, row);
             let Some(name) = key else {
@@ -246,11 +251,15 @@ impl Scheduler {
         }
         while let Some(seq) = self.ready.pop_front() {
             let row = self.rows.get(&seq)?;
-            if !self.circuits.keep(&row.data.subject, seq) {
+            if self.circuits.keep(&row.data.subject, seq) {
+                continue;
+            }
+            if !self.circuits.needs_probe(&row.data) {
                 return Some(seq);
             }
+            self.probes.push(seq, &row.data.subject, row.returned);
         }
-        None
+        self.probes.next()
     }
 
     /// A row that is to be published.
@@ -279,6 +288,7 @@ impl Scheduler {
 
     /// The broker confirmed a row.
     pub(super) fn confirmed(&mut self, seq: i64, receipt: &PublishAck, now: Instant) {
+        self.end_probe(seq);
         self.stream_answered(seq, now);
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;
@@ -302,6 +312,7 @@ impl Scheduler {
 
     /// The broker did not confirm a row.
     pub(super) fn failed(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
+        self.end_probe(seq);
         let Some(row) = self.rows.get_mut(&seq) else {
             return;
         };
@@ -332,10 +343,10 @@ impl Scheduler {
                 if !self.circuits.is_open(subject)
                     && !self.circuits.has_room_for(row.data.subject_filter())
                 {
-                    self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
-                    return;
+                    self.circuits.forget_answer(subject);
+                    return self.hold_until_walk(seq);
                 }
-                let late = kind == FailureKind::TimedOut;
+                let late = (kind == FailureKind::TimedOut).then_some(row.sent);
                 self.circuits
                     .failed(&row.data, late, &failure.to_string(), now);
             }
@@ -360,6 +371,16 @@ impl Scheduler {
         *times += 1;
         let pause = CONNECTION_PAUSE.delay(*times);
         self.retry_after(pause, seq, error, now);
+    }
+
+    /// The result of a probe decides about the other rows of its subject, so they are looked at again.
+    fn end_probe(&mut self, seq: i64) {
+        if self.probes.ended(seq)
+            && let Some(row) = self.rows.get(&seq)
+        {
+            let others = self.probes.take_subject(&row.data.subject);
+            self.ready.extend(others);
+        }
     }
 
     fn stream_answered(&mut self, seq: i64, now: Instant) {
@@ -449,6 +470,15 @@ impl Scheduler {
         }
     }
 
+    /// Holds a row whose subject has no circuit. A search for its key would return it at once, again and again.
+    fn hold_until_walk(&mut self, seq: i64) {
+        let name = self.rows.get(&seq).and_then(|row| row.key.as_ref());
+        if let Some(key) = name.and_then(|name| self.keys.get_mut(name)) {
+            key.held_stay = false;
+        }
+        self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
+    }
+
     /// Whether later rows of its key wait for a row that is held for this reason.
     fn blocks(&self, reason: HeldReason) -> bool {
         reason != HeldReason::Dead || self.dead_blocks
@@ -494,6 +524,7 @@ impl Scheduler {
     }
 
     fn remove(&mut self, seq: i64) -> Option<Row> {
+        self.probes.ended(seq);
         let row = self.rows.remove(&seq)?;
         self.bytes = self.bytes.saturating_sub(row.data.size());
         Some(row)
@@ -502,11 +533,15 @@ impl Scheduler {
     /// Called when memory is full and nothing is ready: rows that cannot go now move to the held table, so that others
     /// find a place. A few stay to try each circuit with. If that is not enough, none stay.
     pub(super) fn make_room(&mut self, now: Instant) {
+        let quarter = self.capacity / 4;
+        for seq in self.probes.take_all_but(quarter / 4, quarter) {
+            self.hold_until_walk(seq);
+        }
         for few in TRIALS {
             for seq in self.circuits.take_all_but(few) {
                 self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
             }
-            for seq in self.circuits.waiting() {
+            for seq in self.waiting() {
                 if let Some(name) = self.rows.get(&seq).and_then(|row| row.key.clone()) {
                     self.shorten(&name, 0);
                 }
@@ -524,14 +559,24 @@ impl Scheduler {
         for name in names {
             self.shorten(&name, KEY_QUEUE);
         }
-        let waiting = self.circuits.waiting();
+        let waiting = self.waiting();
         let rows = waiting.iter().filter_map(|seq| self.rows.get(seq));
         let bytes = rows.map(|row| row.data.size()).sum();
         if !self.is_at_most_half(waiting.len(), bytes) {
             for seq in self.circuits.take_all(now) {
                 self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
             }
+            for seq in self.probes.take_all_but(0, 0) {
+                self.hold_until_walk(seq);
+            }
         }
+    }
+
+    /// The rows that wait for a circuit, or to be sent as a probe.
+    fn waiting(&self) -> Vec<i64> {
+        let mut waiting = self.circuits.waiting();
+        waiting.extend(self.probes.waiting());
+        waiting
     }
 
     /// Whether so many rows take less than half of the memory.

@@ -32,6 +32,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             self.returning.wanted(now);
         }
         self.returning.free(self.scheduler.take_free_keys());
+        self.returning.walk_paused = self.scheduler.probes.has_returned();
         if let Some(at) = self.scheduler.take_next_due() {
             self.returning.due(at);
         }

@@ -25,8 +25,8 @@ use crate::{
     policy::Backoff,
     store::{
         Cancellation, ConfirmedStore, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease,
-        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef,
-        UnitOfWork, WatermarkProbe,
+        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, SUBJECT_FILTER, Settled,
+        Store, TimerRef, UnitOfWork, WatermarkProbe,
     },
 };
 use bytes::Bytes;
@@ -432,7 +432,7 @@ impl Publisher for Pub {
             if silent {
                 return Err(PublishFailure::new(FailureKind::TimedOut, "no answer"));
             }
-            if m.subject == "good" || open.load(Ordering::SeqCst) {
+            if m.subject.ends_with("good") || open.load(Ordering::SeqCst) {
                 let mut confirmed = confirmed.lock().unwrap();
                 confirmed.entry(id).or_insert_with(Instant::now);
                 Ok(receipt(if m.subject == "good" { "G" } else { "S" }))
@@ -952,6 +952,79 @@ async fn a_full_stream_with_many_subjects_stops_no_other() {
         assert!(waited < Duration::from_secs(1), "{waited:?}");
         let moved = store.0.moved.load(Ordering::SeqCst);
         assert!(moved < 10 * events as usize, "moved {moved} times");
+    }
+}
+
+/// An event whose subject has a field. Every second one has a key.
+fn of_tenant(seq: i64, tenant: &str, ids: u128) -> OutboxRow {
+    let key = (seq % 2 == 0).then(|| format!("k{seq}"));
+    OutboxRow {
+        id: Uuid::from_u128(ids + seq as u128),
+        headers: format!("{SUBJECT_FILTER}: shop.*\n"),
+        ..row(seq, key.as_deref(), &format!("shop.{tenant}"), 10)
+    }
+}
+
+/// R8: the stream of thousands of tenants never answers. Only the first time-out delays other events.
+#[tokio::test(start_paused = true)]
+async fn a_silent_stream_with_many_subjects_stops_no_other() {
+    const TENANTS: i64 = 5_000;
+    let store = Fake::default();
+    for seq in 1..=TENANTS {
+        store.insert(of_tenant(seq, &seq.to_string(), SILENT));
+    }
+    let behind = [TENANTS + 1, TENANTS + 2];
+    for seq in behind {
+        store.insert(of_tenant(seq, "good", 0));
+    }
+    let publisher = Pub {
+        delay: Duration::from_millis(1),
+        ..Pub::default()
+    };
+    let confirmed = Arc::clone(&publisher.confirmed);
+    let (options, status) = Default::default();
+    let mut engine = engine(&store, publisher, options, status);
+    let stop = CancellationToken::new();
+    let is_confirmed = |seq: i64| confirmed.lock().unwrap().contains_key(&(seq as u128));
+    let others = async {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        for seq in 10_000..10_100 {
+            store.insert(row(seq, None, "good", 10));
+            tokio::time::sleep(Duration::from_millis(1500)).await;
+            assert!(is_confirmed(seq), "event {seq} waits");
+        }
+    };
+    tokio::select! {
+        end = engine.run(&stop) => panic!("{end:?}"),
+        () = others => {}
+    }
+    assert_eq!(behind.map(is_confirmed), [true; 2]);
+}
+
+/// R5 and R12: more tenants fail than a filter has circuits. Their events are tried again after a pause that has a limit.
+#[tokio::test(start_paused = true)]
+async fn events_without_a_circuit_are_tried_again_after_a_pause() {
+    // A slow broker makes the walk over the held rows slow.
+    for (delay, seconds, tries) in [(1, 20, 2..10), (4_000, 180, 3..10)] {
+        let store = Fake::default();
+        for seq in 1..=2_000 {
+            store.insert(of_tenant(seq, &seq.to_string(), 0));
+        }
+        let publisher = Pub {
+            delay: Duration::from_millis(delay),
+            ..Pub::default()
+        };
+        let sent = Arc::clone(&publisher.sent);
+        let options = RelayOptions::default().max_buffered_rows(2_000);
+        let mut engine = engine(&store, publisher, options, SharedStatus::default());
+        let (stop, time) = (CancellationToken::new(), Duration::from_secs(seconds));
+        assert!(tokio::time::timeout(time, engine.run(&stop)).await.is_err());
+        let sent = sent.lock().unwrap();
+        assert!(sent.len() < 2_000 * tries.end, "{} were sent", sent.len());
+        for id in [999, 1000].map(Uuid::from_u128) {
+            let count = sent.iter().filter(|it| **it == id).count();
+            assert!(tries.contains(&count), "{id} was sent {count} times");
+        }
     }
 }
 
