@@ -8,13 +8,16 @@ use serde_json::{Value, value::RawValue};
 use uuid::Uuid;
 
 use crate::{
-    broker::{ORDERING_KEY, StreamPosition, WireMessage},
+    broker::{SPEC_VERSION, StreamPosition, WireMessage},
     media_type::essence,
-    wire::{self, CONTENT_TYPE, SPEC_VERSION, header},
+    wire::{self, CONTENT_TYPE, header},
 };
 
 /// The attributes that each CloudEvent has.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
+
+/// The most bytes of headers that a conversion makes. JetStream stores no dead letter with over 64 KiB of headers.
+const MAX_HEADERS: usize = 60 * 1024;
 
 /// The members of a JSON object. Numbers in raw values keep all their digits.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
@@ -25,22 +28,22 @@ type Members<'a> = BTreeMap<String, &'a RawValue>;
 /// - A CloudEvent in [structured mode](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md) is converted to
 ///   binary mode. It is recognised by its four required attributes, because some SDKs send no headers.
 /// - A message that is not a CloudEvent gets an id: from its `Nats-Msg-Id`, or from its sequence and the time at which it was
-///   stored. The time tells a recreated stream from the old one. Its subject becomes its ordering key.
+///   stored. The time tells a recreated stream from the old one.
 pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
-    if header(message, SPEC_VERSION).is_some() {
+    let has_attributes = header(message, SPEC_VERSION).is_some();
+    // A message in structured mode may repeat its attributes as headers.
+    if (!has_attributes || wire::claims_structured_mode(message))
+        && let Some(binary) = to_binary_mode(message)
+    {
+        *message = binary;
         return;
     }
-    if let Some(binary) = to_binary_mode(message) {
-        *message = binary;
+    if has_attributes {
         return;
     }
     let given = header(message, "nats-msg-id").filter(|id| !id.is_empty());
     let given = given.map(|id| wire::message_id(&message.subject, id));
     message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
-    if message.ordering_key().is_none() {
-        let key = wire::encode(&message.subject).into_owned();
-        message.headers.append(ORDERING_KEY, key);
-    }
 }
 
 /// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. Databases keep microseconds.
@@ -92,7 +95,7 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
             .headers
             .append(format!("ce-{name}"), wire::encode(&value).into_owned());
     }
-    Some(binary)
+    (binary.headers.size() <= MAX_HEADERS).then_some(binary)
 }
 
 /// The event's payload. `None` if it is invalid base64.

@@ -28,7 +28,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use uuid::Uuid;
 
 use crate::{
-    broker::{ORDERING_KEY, WireMessage},
+    broker::{ORDERING_KEY, SPEC_VERSION, WireMessage},
     codec::{Codec, Reason},
     envelope::{Envelope, TraceContext},
     error::DecodeError,
@@ -38,7 +38,6 @@ use crate::{
     store::{OutboxRow, SUBJECT_FILTER},
 };
 
-pub(crate) const SPEC_VERSION: &str = "ce-specversion";
 pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// The only header of a message whose own headers a broker could not read. Its value has them in base64.
 pub const RAW_HEADERS: &str = "outbox-raw-headers";
@@ -243,10 +242,10 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
         ));
     }
     let content_type = header(message, CONTENT_TYPE).unwrap_or("application/octet-stream");
-    if essence(content_type) == "application/cloudevents+json" {
+    if claims_structured_mode(message) {
         return Err(DecodeError::headers(
             "the message is not a valid CloudEvent in structured mode: its body must be a JSON object with the strings \
-             `specversion`, `id`, `source` and `type`, and `data_base64` must be base64",
+             `specversion`, `id`, `source` and `type`, `data_base64` must be base64, and the attributes must fit into 60 KiB",
         ));
     }
     let id = message
@@ -258,7 +257,7 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
         version: 1,
         subject: message.subject.clone(),
         source: message.subject.clone(),
-        key: attribute(message, ORDERING_KEY)?,
+        key: attribute(message, ORDERING_KEY)?.or_else(|| Some(message.subject.clone())),
         occurred_at: stored_at,
         correlation_id: id.to_string(),
         causation_id: None,
@@ -267,6 +266,11 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
         headers: own_headers(message),
         payload: message.payload.clone(),
     })
+}
+
+/// Whether the content type says that the body is a whole CloudEvent.
+pub(crate) fn claims_structured_mode(message: &WireMessage) -> bool {
+    header(message, CONTENT_TYPE).is_some_and(|it| essence(it) == "application/cloudevents+json")
 }
 
 /// The attributes of CloudEvents, or else the W3C headers that OpenTelemetry's libraries add.

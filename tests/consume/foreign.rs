@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use outbox::{
     Bytes, Consumer, Envelope, HandlerError, Headers, Json, State, handler, handlers, testing::Test,
 };
-use outbox_tests::{Database, create_stream};
+use outbox_tests::{Database, create_stream, publish_raw};
 use serde_json::json;
 
 use super::{
@@ -236,6 +236,46 @@ mod a_replay_keeps_the_id_and_an_unusual_subject {
     }
 }
 
+/// What outbox adds to a message must not make its dead letter too large for NATS.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_at_the_limits_of_nats_is_a_dead_letter_and_is_replayed_unchanged() {
+    let audit = Audit::open(Broker::JetStream, Database::Sqlite).await;
+    let note = "x".repeat(100_000);
+    let event = json!({"specversion": "1.0", "id": "1", "source": "a", "type": "b", "note": note});
+    let messages = [
+        ("shop.attribute", event.to_string()),
+        ("shop.control\u{1}", String::new()),
+        ("shop.largest", "x".repeat(1 << 20)),
+    ];
+    let world = &audit.world;
+    let url = world.nats.as_ref().unwrap().server.nats().url();
+    for (subject, payload) in &messages {
+        publish_raw(url, subject.as_bytes(), b"", payload.as_bytes()).await;
+    }
+    let running = audit.start(handlers![second_time]).await;
+    world
+        .until("dead letters", async || {
+            world.dead_letters().await.len() == 3
+        })
+        .await;
+    for letter in world.dead_letters().await {
+        world.replay(&letter).await;
+    }
+    world
+        .until("the replays", async || {
+            audit.calls.lock().unwrap().len() == 6
+        })
+        .await;
+    world.finish(running, [], &[]).await;
+    for (subject, payload) in messages {
+        let calls = audit.calls.lock().unwrap();
+        let same = calls
+            .iter()
+            .filter(|(_, it)| it.subject == subject && it.payload == payload);
+        assert_eq!(same.count(), 2, "{subject}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn structured_cloud_events_are_read_as_binary_ones() {
     let audit = Audit::open(Broker::JetStream, Database::Sqlite).await;
@@ -256,6 +296,17 @@ async fn structured_cloud_events_are_read_as_binary_ones() {
     let world = &audit.world;
     world.send("shop.jobs.added", &claim, job.clone()).await;
     world.send("shop.jobs.added", &[], job).await;
+    // The attributes may be repeated as headers.
+    let both = [
+        claim[0],
+        ("ce-specversion", "1.0"),
+        ("ce-id", "7"),
+        ("ce-source", "urn:a b"),
+        ("ce-type", "other"),
+    ];
+    world
+        .send("shop.other", &both, event("7", "other", r#""data":7"#))
+        .await;
     for (id, more) in [
         ("2", r#""data_base64":"/wA=""#),
         ("3", r#""datacontenttype":"text/plain","data":"text""#),
@@ -288,6 +339,7 @@ async fn structured_cloud_events_are_read_as_binary_ones() {
         audit.take(),
         [
             "everything 123456789012345678901234567890",
+            "everything 7",
             "everything \\xff\\x00",
             "everything text",
             "typed 1"

@@ -10,7 +10,7 @@ mod progress;
 mod publishing;
 mod subscribing;
 
-pub(crate) use message::ORDERING_KEY;
+pub(crate) use message::{ORDERING_KEY, SPEC_VERSION};
 pub use {
     dead_letter_id::{DeadLetterId, InvalidDeadLetterId},
     dead_letters::{DeadLetter, DeadLetterBroker, DeadReason, FIRST_OF_ORDERED},

@@ -1,6 +1,7 @@
 //! A dead letter as a message: the original with a few headers more.
 
 use async_nats::HeaderMap;
+use base64::{Engine, engine::general_purpose::STANDARD};
 use outbox_core::{
     Headers,
     broker::{DeadLetter, DeadReason, WireMessage},
@@ -19,6 +20,8 @@ pub(super) const STREAM: &str = "outbox-stream";
 pub(super) const SEQUENCE: &str = "outbox-sequence";
 pub(super) const STORED_AT: &str = "outbox-stored-at";
 pub(super) const SUBJECT: &str = "outbox-subject";
+/// The subject in base64, if [`SUBJECT`] does not have it exactly.
+const RAW_SUBJECT: &str = "outbox-raw-subject";
 pub(super) const MESSAGE_ID: &str = "outbox-message-id";
 pub(super) const REASON: &str = "outbox-reason";
 pub(super) const ERROR: &str = "outbox-error";
@@ -52,7 +55,11 @@ pub(super) fn identity(place: &Place, message: &WireMessage) -> Headers {
     headers.append(STREAM, place.stream.clone());
     headers.append(SEQUENCE, place.sequence.to_string());
     headers.append(STORED_AT, time(place.stored_at));
-    headers.append(SUBJECT, one_line(&message.subject, MAX_SUBJECT));
+    let subject = one_line(&message.subject, MAX_SUBJECT);
+    if subject != message.subject && message.subject.len() <= MAX_SUBJECT {
+        headers.append(RAW_SUBJECT, STANDARD.encode(&message.subject));
+    }
+    headers.append(SUBJECT, subject);
     if let Some(id) = message.id {
         headers.append(MESSAGE_ID, id.to_string());
     }
@@ -109,11 +116,14 @@ pub(super) fn read(place: Place, headers: &Headers, message: WireMessage) -> Dea
 
 /// The original message: identified by `headers`, with the headers and body of `content`.
 pub(super) fn original(headers: &Headers, content: &Headers, payload: bytes::Bytes) -> WireMessage {
+    let raw_subject = headers
+        .get(RAW_SUBJECT)
+        .and_then(|raw| String::from_utf8(STANDARD.decode(raw).ok()?).ok());
     WireMessage {
         id: headers
             .get(MESSAGE_ID)
             .and_then(|id| Uuid::try_parse(id).ok()),
-        subject: headers.get(SUBJECT).unwrap_or_default().to_owned(),
+        subject: raw_subject.unwrap_or_else(|| headers.get(SUBJECT).unwrap_or_default().to_owned()),
         headers: originals(content),
         payload,
     }

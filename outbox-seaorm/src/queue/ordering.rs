@@ -57,7 +57,7 @@ pub(super) async fn advance(
 ) -> Result<Advance, StoreError> {
     let name = queue.name.as_ref();
     let sql = format!(
-        "SELECT seq, headers FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
+        "SELECT seq, subject, headers FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
         queue.store.tables().queue_message
     );
     let room = usize::try_from(room).unwrap_or_default();
@@ -71,6 +71,7 @@ pub(super) async fn advance(
         let values = vec![name.into(), (last + 1).into(), to.into()];
         let messages = tx.fetch(queue.store.sql(&sql, values), |row| {
             let message = WireMessage {
+                subject: row.get("subject")?,
                 headers: message::headers(&row.get::<String>("headers")?),
                 ..WireMessage::default()
             };
