@@ -45,6 +45,11 @@ fn row(process: &Process) -> [Text; 8] {
     let description = &process.description;
     let joined = |names: Vec<&str>| optional((!names.is_empty()).then(|| names.join(", ")));
     let relays = description.targets.iter().filter(|target| target.relay);
+    let shared = description.consumers.iter().map(|it| &*it.name);
+    let own = description.instance_consumers.iter();
+    let own: Vec<_> = own
+        .map(|it| format!("{} (every instance)", it.name))
+        .collect();
     let current = process
         .status
         .problems
@@ -61,7 +66,7 @@ fn row(process: &Process) -> [Text; 8] {
         plain(format::time(process.started_at)),
         plain(format!("{} ago", format::duration(process.heartbeat_age))),
         joined(relays.map(|target| &*target.name).collect()),
-        joined(description.consumers.iter().map(|it| &*it.name).collect()),
+        joined(shared.chain(own.iter().map(String::as_str)).collect()),
         match current {
             Some(problem) => problems::code(problem) + plain(format!(": {problem}")),
             None => optional(

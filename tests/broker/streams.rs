@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use outbox::JetStream;
+use async_nats::jetstream::stream::{Config, Source};
+use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
-    ConsumerSpec, DeadLetterBroker, History, StartAt, SubscribingBroker, Subscription,
+    ConsumerSpec, DeadLetterBroker, History, Instance, StartAt, SubscribingBroker, Subscription,
 };
 use outbox_tests::{NatsServer, create_stream, eventually};
 
@@ -129,15 +130,11 @@ async fn a_changed_wildcard_gets_only_the_messages_that_it_has_missed() {
             );
             Vec::from_iter(page.into_iter().map(|(message, _)| message.subject))
         };
-        // One filter serves both builds, until a message comes that no handler takes.
-        let second = spec("c", &["shop.a.*"]);
-        assert_eq!(backfill(&second).await, ["shop.a.old", "shop.b.old"]);
-        assert!(
-            broker
-                .unsubscribe(&second, "shop.b.old")
-                .await
-                .expect("unsubscribed")
-        );
+        // One wider filter serves both builds. The messages that neither of them takes are acknowledged.
+        assert_eq!(backfill(&spec("c", &["shop.a.*"])).await, ["shop.a.old"]);
+        let both = spec("c", &["shop.*.new", "shop.a.*"]);
+        let unsubscribed = broker.unsubscribe(&both, "shop.b.old").await;
+        assert!(unsubscribed.expect("an answer"));
         assert_eq!(backfill(&spec("c", &["shop.>"])).await, ["shop.b.old"]);
     }
 }
@@ -182,4 +179,144 @@ async fn one_of_several_subjects_moves_to_another_stream() {
     })
     .await;
     assert_eq!(message.payload, "a2");
+}
+
+/// A canary adds a handler for another stream, and is rolled back. The process that stays has to settle that stream's messages.
+#[tokio::test]
+async fn a_running_process_finds_the_durable_of_another_build() {
+    let server = NatsServer::start().await;
+    let jetstream = server.nats().jetstream().await;
+    create_stream(&jetstream, "A", &["a"]).await;
+    let (broker, old) = (connect(&server).await, spec("c", &["a"]));
+    let mut subscription = broker.subscribe(&old).await.expect("subscribe");
+    create_stream(&jetstream, "B", &["b"]).await;
+    let (canary, new) = (connect(&server).await, spec("c", &["a", "b"]));
+    drop(canary.subscribe(&new).await.expect("subscribe"));
+    publish(&publisher(&broker).await, "b", "left").await;
+    handle_until(&broker, &old, &mut subscription, &["left"]).await;
+    assert!(broker.unsubscribe(&old, "b").await.expect("an answer"));
+    assert_eq!(streams_of(&broker).await, ["A"]);
+}
+
+#[tokio::test]
+async fn the_rest_of_a_moved_subject_is_read_with_verify() {
+    let server = NatsServer::start().await;
+    let jetstream = server.nats().jetstream().await;
+    create_stream(&jetstream, "OLD", &["a"]).await;
+    let (broker, spec) = (connect(&server).await, spec("c", &["a"]));
+    let publisher = publisher(&broker).await;
+    drop(broker.subscribe(&spec).await.expect("subscribe"));
+    publish(&publisher, "a", "old").await;
+
+    // An operator moves the subject, and copies the durable.
+    let old = jetstream.get_stream("OLD").await.expect("the stream");
+    let mut config = old.cached_info().config.clone();
+    config.subjects = vec!["other".to_owned()];
+    jetstream.update_stream(config).await.expect("changed");
+    create_stream(&jetstream, "NEW", &["a"]).await;
+    let durable = old.consumer_info("shop_c").await.expect("the durable");
+    let created = jetstream.create_consumer_on_stream(durable.config, "NEW");
+    created.await.expect("created");
+    publish(&publisher, "a", "new").await;
+
+    let broker = JetStream::builder().topology(Topology::Verify);
+    let broker = broker.connect(server.nats().url()).await.expect("connect");
+    let broker = broker.owned_by(&owner("shop", "one"));
+    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
+    assert_eq!(subscription.pending().await.expect("a backlog").pending, 2);
+    handle_until(&broker, &spec, &mut subscription, &["old", "new"]).await;
+}
+
+/// A plain message has another id in each stream, so the inbox would not drop the copy.
+#[tokio::test]
+async fn a_wildcard_does_not_read_the_copies_in_a_stream_with_sources() {
+    for server in servers().await {
+        let jetstream = server.nats().jetstream().await;
+        create_stream(&jetstream, "ORDERS", &["shop.orders.>"]).await;
+        let source = Source {
+            name: "ORDERS".to_owned(),
+            ..Source::default()
+        };
+        let archive = Config {
+            name: "ARCHIVE".to_owned(),
+            subjects: vec!["shop.notes.>".to_owned()],
+            sources: Some(vec![source]),
+            ..Config::default()
+        };
+        let archive = jetstream.create_stream(archive).await.expect("created");
+        let broker = connect(&server).await;
+        let publisher = publisher(&broker).await;
+        for subject in ["shop.orders.new", "shop.notes.new", "shop.notes.old"] {
+            publish(&publisher, subject, subject).await;
+        }
+        eventually("the copy", SOON, async || {
+            archive.get_info().await.expect("its state").state.messages == 3
+        })
+        .await;
+        let spec = spec("c", &["shop.*.new"]);
+        let subscription = broker.subscribe(&spec).await.expect("subscribe");
+        assert_eq!(subscription.pending().await.expect("a backlog").pending, 2);
+    }
+}
+
+/// An operator has created the tenant's stream, so it records no namespace.
+#[tokio::test]
+async fn a_leading_wildcard_reads_no_other_namespace_and_no_data_of_nats() {
+    let server = NatsServer::start().await;
+    let jetstream = server.nats().jetstream().await;
+    create_stream(&jetstream, "ALL", &["shop.>", "tenant.shop.>"]).await;
+    create_stream(&jetstream, "KV_settings", &["$KV.settings.>"]).await;
+    let tenant = JetStream::builder().namespace("tenant");
+    let tenant = tenant.connect(server.nats().url()).await.expect("connect");
+    publish(&publisher(&tenant).await, "shop.a", "theirs").await;
+    let broker = connect(&server).await;
+    publish(&publisher(&broker).await, "shop.a", "ours").await;
+    let stored = jetstream.publish("$KV.settings.a", "setting".into()).await;
+    stored.expect("sent").await.expect("stored");
+    for (name, subject, first) in [
+        ("all", ">", "ours"),
+        ("tenant", "tenant.>", "theirs"),
+        ("settings", "$KV.settings.>", "setting"),
+    ] {
+        let spec = spec(name, &[subject]);
+        let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
+        let seen = handle_until(&broker, &spec, &mut subscription, &[first]).await;
+        assert_eq!(seen, [first]);
+    }
+}
+
+/// The server deletes the durable of an instance that is paused for longer than its ack wait.
+#[tokio::test]
+async fn a_long_pause_of_an_instance_repeats_no_handled_message() {
+    for server in servers().await {
+        let jetstream = server.nats().jetstream().await;
+        create_stream(&jetstream, "A", &["a"]).await;
+        let broker = connect(&server).await;
+        let publisher = publisher(&broker).await;
+        let spec = ConsumerSpec {
+            start: StartAt::Now,
+            ..spec("c", &["a"])
+        };
+        let instance = Instance {
+            id: uuid::Uuid::nil(),
+            started: std::time::Instant::now(),
+            is_late: false,
+        };
+        for text in ["before", "after"] {
+            let subscription = broker.subscribe_instance(&spec, &instance).await;
+            let mut subscription = subscription.expect("subscribe");
+            publish(&publisher, "a", text).await;
+            let seen = handle_until(&broker, &spec, &mut subscription, &[text]).await;
+            assert_eq!(seen, [text]);
+            eventually("the acknowledgement", SOON, async || {
+                let stream = jetstream.get_stream("A").await.expect("the stream");
+                let durable = stream.consumer_info("shop_c-000000000000").await;
+                durable.expect("the durable").num_ack_pending == 0
+            })
+            .await;
+            subscription.close().await;
+            let deleted = jetstream.delete_consumer_from_stream("shop_c-000000000000", "A");
+            deleted.await.expect("deleted");
+        }
+    }
 }

@@ -135,6 +135,23 @@ async fn an_ordered_consumer_keeps_the_order_of_a_key_across_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_ordered_consumer_keeps_the_order_when_a_stream_comes_and_goes() {
+    let world = open(Mode::Ordered, Database::Sqlite).await;
+    let running = world.start_consumer(Mode::Ordered.larger_consumer()).await;
+    world.publish(&of_one_key([1])).await;
+    world.until_effects(1).await;
+    create_stream(jetstream(&world), "REDOS", &[Redo::SUBJECT]).await;
+    world.publish(&redos([2])).await;
+    world.publish(&of_one_key([3])).await;
+    world.until_effects(3).await;
+    jetstream(&world).delete_stream("REDOS").await.unwrap();
+    world.publish(&of_one_key([4])).await;
+    world.until_effects(4).await;
+    assert_eq!(world.effects().await, [1, 2, 3, 4]);
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_stream_is_a_problem_and_delays_no_other() {
     let world = open(Mode::WithoutTransaction, Database::Postgres).await;
     let consumer = Mode::WithoutTransaction.larger_consumer().concurrency(2);
@@ -180,9 +197,9 @@ async fn a_missing_stream_is_a_problem_and_delays_no_other() {
     running.stop().await.unwrap();
 }
 
-/// The only server of one stream is killed. Both an ordinary and an ordered consumer continue with the other stream.
+/// The only server of one stream is killed. An ordinary consumer continues with the other stream. Ordered ones wait, and say so.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_without_its_server_delays_no_other() {
+async fn a_stream_without_its_server_delays_only_ordered_consumers() {
     let mut world = open(Mode::Plain, Database::Sqlite).await;
     let servers = nats_cluster().await;
     let nats = world.nats.as_mut().unwrap();
@@ -210,15 +227,28 @@ async fn a_stream_without_its_server_delays_no_other() {
 
     servers[2].kill();
     world.publish(&of_one_key([2])).await;
-    world.until_effects(4).await;
-    world.until_stuck(&running, "`REDOS`").await;
+    world.until_effects(3).await;
+    let late = Mode::Ordered.larger_consumer().named("late");
+    let late = world.start_consumer(late).await;
+    for (running, name) in [
+        (&running, "`worker`"),
+        (&running, "`ordered`"),
+        (&late, "`late`"),
+    ] {
+        let names_both = |problem: &String| problem.contains(name) && problem.contains("`REDOS`");
+        let is_reported = async || problems(running).iter().any(names_both);
+        world.until("a problem in health", is_reported).await;
+    }
+    assert_eq!(world.effects().await, [1, 1, 2]);
 
     servers[2].restart().await;
+    world.until_effects(6).await;
     eventually("clean health", DEADLINE, async || {
-        problems(&running).is_empty()
+        problems(&running).is_empty() && problems(&late).is_empty()
     })
     .await;
     world.publish(&redos([3])).await;
-    world.until_effects(6).await;
+    world.until_effects(9).await;
     running.stop().await.unwrap();
+    late.stop().await.unwrap();
 }

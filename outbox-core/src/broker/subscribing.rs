@@ -404,11 +404,17 @@ pub trait Subscription: Send + 'static {
 
     /// Returns one subscription per stream that this one reads. An ordered consumer merges their messages by time. Call it before
     /// the first [`pull`](Self::pull). The default suits a single stream.
-    fn into_streams(self) -> Vec<Self>
+    ///
+    /// If a further stream can have messages for the consumer, [`pending`](Self::pending) and the next pull of each result have to fail.
+    ///
+    /// # Errors
+    ///
+    /// One of the streams cannot be read. The consumer waits, because that stream can have the earliest message.
+    fn into_streams(self) -> Result<Vec<Self>, BrokerError>
     where
         Self: Sized,
     {
-        vec![self]
+        Ok(vec![self])
     }
 }
 

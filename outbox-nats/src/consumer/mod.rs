@@ -3,6 +3,7 @@
 //! `plan` chooses the streams, and `reader` opens their durables. A stream that cannot be opened is a problem, and the others are
 //! read. When `watch` finds that the plan is out of date, the next pull fails, and the caller subscribes again.
 
+mod new_streams;
 mod plan;
 mod problems;
 mod pulls;
@@ -20,6 +21,7 @@ use tokio::{sync::Mutex, task::JoinSet, time::timeout};
 
 pub(crate) use self::reader::Reader;
 use self::{
+    new_streams::NewStreams,
     problems::{About, Problems},
     pulls::{Deliveries, Pulls, Stream},
     watch::Watch,
@@ -32,6 +34,8 @@ use crate::{
 
 /// How long several streams have to deliver the messages that wait in them.
 const ROUND_TRIP: Duration = Duration::from_millis(3);
+/// How long closing waits for the position of an instance.
+const LAST_POSITION: Duration = Duration::from_millis(500);
 
 /// The deliveries of one consumer, from all its streams.
 ///
@@ -45,6 +49,11 @@ pub struct JetStreamSubscription {
     problems: Problems,
     /// Ends the watch when it is dropped.
     watch: Arc<JoinSet<()>>,
+    /// Why a stream is not among `streams`.
+    unopened: Option<BrokerError>,
+    new_streams: Option<Arc<NewStreams>>,
+    /// It is one of the results of `into_streams`.
+    is_merged: bool,
 }
 
 impl JetStreamSubscription {
@@ -54,6 +63,8 @@ impl JetStreamSubscription {
         let is_running = !reader.positions.streams_of(&name).is_empty();
         let mut plan = Box::pin(reader.plan()).await?;
         let (changed, parts) = (Changed::default(), std::mem::take(&mut plan.parts));
+        let in_parts = parts.iter().map(|part| &part.stream);
+        let known = in_parts.chain(&plan.obsolete).cloned().collect();
         let opening: Vec<_> = parts
             .iter()
             .map(|part| Box::pin(reader.open(part, &changed)))
@@ -97,7 +108,9 @@ impl JetStreamSubscription {
                 }
             }
         }
+        let new_streams = NewStreams::of(&reader, &plan.carriers, &changed);
         let watch = Watch {
+            known,
             reader,
             plan,
             failed,
@@ -110,6 +123,8 @@ impl JetStreamSubscription {
         Ok(Self {
             problems,
             watch: Arc::new(task),
+            unopened: errors.pop(),
+            new_streams: new_streams.map(Arc::new),
             ..Self::of(streams)
         })
     }
@@ -130,6 +145,9 @@ impl JetStreamSubscription {
             queries,
             problems: Problems::default(),
             watch: Arc::default(),
+            unopened: None,
+            new_streams: None,
+            is_merged: false,
         }
     }
 
@@ -201,32 +219,50 @@ impl Subscription for JetStreamSubscription {
         let closed = join_all(closing).await;
         let mut rest = self.pulls.take(usize::MAX);
         rest.extend(closed.into_iter().flatten());
+        // The server deletes the durable of an instance during a long pause. The next one starts at the last known position.
+        let own = self
+            .queries
+            .iter()
+            .filter(|it| it.durable.instance.is_some());
+        let asking: Vec<_> = own.cloned().map(BacklogQuery::ask).collect();
+        let _ = timeout(LAST_POSITION, join_all(asking)).await;
         rest
     }
 
     fn pending(
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
-        sum(self.queries.clone(), self.problems.clone())
+        let backlog = sum(self.queries.clone(), self.problems.clone());
+        let new_streams = self.new_streams.clone().filter(|_| self.is_merged);
+        async move {
+            if let Some(new_streams) = new_streams {
+                Box::pin(new_streams.check()).await?;
+            }
+            backlog.await
+        }
     }
 
     fn problem(&self) -> Option<String> {
         self.problems.text()
     }
 
-    fn into_streams(self) -> Vec<Self> {
+    fn into_streams(self) -> Result<Vec<Self>, BrokerError> {
+        if let Some(error) = self.unopened {
+            let message = "an ordered consumer waits until it can read all its streams";
+            return Err(BrokerError::new(error.kind(), message).with_source(error));
+        }
         let single = |(stream, query): (Stream, BacklogQuery)| Self {
             streams: vec![stream],
             pulls: Pulls::new(1, query.durable.ack_wait),
             queries: vec![query],
             problems: self.problems.clone(),
             watch: Arc::clone(&self.watch),
+            unopened: None,
+            new_streams: self.new_streams.clone(),
+            is_merged: true,
         };
-        self.streams
-            .into_iter()
-            .zip(self.queries)
-            .map(single)
-            .collect()
+        let streams = self.streams.into_iter().zip(self.queries);
+        Ok(streams.map(single).collect())
     }
 }
 

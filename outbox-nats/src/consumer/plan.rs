@@ -21,8 +21,7 @@ use crate::{
         position::server_time,
     },
     topology::{
-        Topology,
-        consumer_settings::{filters, recorded_subjects},
+        consumer_settings::{recorded_subjects, subscribed},
         locate::Carriers,
     },
 };
@@ -89,7 +88,7 @@ impl Reader {
             if plan.parts.iter().any(|part| part.stream == stream) {
                 continue;
             }
-            let filters = filters(&info.config);
+            let filters = subscribed(&info.config);
             let is_done = former.contains(&stream)
                 && plan.draining.is_empty()
                 && info.num_pending + info.num_ack_pending == 0
@@ -107,24 +106,29 @@ impl Reader {
         Ok(plan)
     }
 
-    /// Finds the consumer's durables in all streams.
-    async fn search(&self, plan: &mut Plan) -> Result<BTreeMap<String, Existing>, BrokerError> {
-        let mut existing = BTreeMap::new();
+    /// The streams in which the consumer can have a durable.
+    pub(super) async fn streams_to_search(
+        &self,
+        carriers: &Carriers,
+    ) -> Result<Vec<String>, BrokerError> {
         // The original of a copy can have another consumer of the same name.
-        let reads_copy = plan
-            .carriers
-            .streams
-            .keys()
-            .any(|it| self.provision.copies(it));
-        if self.instance.is_some() || self.provision.topology == Topology::Verify || reads_copy {
-            return Ok(existing);
+        let reads_copy = carriers.streams.keys().any(|it| self.provision.copies(it));
+        if self.instance.is_some() || carriers.denied || reads_copy {
+            return Ok(Vec::new());
         }
         let mut streams = match self.scope.streams(&self.api).await {
             Ok(streams) => streams,
-            Err(error) if error.is_denied() => return Ok(existing),
+            Err(error) if error.is_denied() => Vec::new(),
             Err(error) => return Err(error.while_doing("list the streams")),
         };
         streams.retain(|stream| *stream != self.letters);
+        Ok(streams)
+    }
+
+    /// Finds the consumer's durables in all streams.
+    async fn search(&self, plan: &mut Plan) -> Result<BTreeMap<String, Existing>, BrokerError> {
+        let mut existing = BTreeMap::new();
+        let streams = self.streams_to_search(&plan.carriers).await?;
         let looking: Vec<_> = streams
             .iter()
             .map(|stream| self.look_into(stream))
@@ -172,7 +176,7 @@ impl Reader {
     ) -> Result<(), ApiError> {
         let own = existing
             .get(&part.stream)
-            .map(|it| filters(&it.info.config));
+            .map(|it| subscribed(&it.info.config));
         let own = own.unwrap_or_default();
         let (mut moved, mut since, mut waits) = (Vec::new(), Vec::new(), false);
         for subject in &part.subjects {

@@ -25,11 +25,7 @@ impl Problems {
             return;
         };
         if problems.insert(about, error.clone()).is_none() {
-            tracing::warn!(
-                consumer,
-                error,
-                "the consumer cannot read all its streams; it continues with the others"
-            );
+            tracing::warn!(consumer, error, "the consumer cannot read all its streams");
         }
     }
 

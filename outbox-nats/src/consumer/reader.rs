@@ -16,6 +16,7 @@ use crate::{
         consumer::Durable,
         ensure::subjects,
         locate::{Carriers, locate},
+        sources::without_copies,
     },
 };
 
@@ -71,6 +72,16 @@ impl Reader {
         Ok(carriers)
     }
 
+    /// Lets the next pull fail. Returns the text of its error.
+    pub(super) fn subscribe_again(&self, changed: &Changed, why: &str) -> String {
+        let name = &self.spec.name;
+        let message = format!("consumer `{name}` subscribes again, because {why}");
+        changed
+            .get_or_init(|| (BrokerErrorKind::Other, message))
+            .1
+            .clone()
+    }
+
     /// The streams that this process reads, or would read.
     pub(crate) async fn streams(&self) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.positions.streams_of(&self.name());
@@ -89,6 +100,10 @@ impl Reader {
         settings: &Settings,
     ) -> Result<Durable, BrokerError> {
         let spec = &self.spec;
+        let subjects = match self.provision.copies(stream) {
+            true => subjects.to_vec(),
+            false => without_copies(settings, subjects),
+        };
         let stored = subjects.iter().map(|subject| {
             stored_filter(settings, subject).map_err(|why| {
                 let message = format!(
@@ -163,8 +178,9 @@ impl Reader {
         };
         let subjects = subjects(&settings);
         let is_internal = !subjects.is_empty() && subjects.iter().all(|it| it.starts_with('$'));
-        Ok(is_internal
-            || holds_dead_letters(&settings)
-            || self.scope.namespace.other(&settings).is_some())
+        let is_of_others = is_internal || self.scope.namespace.other(&settings).is_some();
+        // A subject such as `$KV.settings.>` asks for this stream.
+        let is_named = part.subjects.iter().any(|it| !it.starts_with(['*', '>']));
+        Ok(holds_dead_letters(&settings) || is_of_others && !is_named)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_core::broker::{BrokerErrorKind, Instance};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     plan::Plan,
@@ -18,8 +18,13 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(10);
 /// The same while the consumer waits for a stream.
 const WAITING: Duration = Duration::from_secs(2);
+/// The longest time between two searches in all streams, which take one request per stream. The first ones come sooner, since the
+/// processes of a deploy start one after the other.
+const SEARCH: Duration = Duration::from_secs(60);
 
 pub(super) struct Watch {
+    /// The streams whose durables the plan has dealt with.
+    pub(super) known: Vec<String>,
     pub(super) reader: Reader,
     pub(super) plan: Plan,
     /// The parts that could not be opened.
@@ -35,6 +40,7 @@ impl Watch {
             is_late: true,
             ..it
         });
+        let (mut searched, mut pause) = (Instant::now(), EVERY);
         loop {
             let Plan {
                 carriers, draining, ..
@@ -45,17 +51,16 @@ impl Watch {
             self.locate().await;
             self.count_moved().await;
             self.open_failed().await;
+            if searched.elapsed() >= pause {
+                self.list_others().await;
+                (searched, pause) = (Instant::now(), SEARCH.min(pause * 2));
+            }
             self.ask_silent().await;
         }
     }
 
     fn change(&self, why: &str) {
-        let message = format!(
-            "consumer `{}` subscribes again, because {why}",
-            self.reader.spec.name
-        );
-        self.changed
-            .get_or_init(|| (BrokerErrorKind::Other, message));
+        self.reader.subscribe_again(&self.changed, why);
     }
 
     pub(super) fn report_missing(&self) {
@@ -75,11 +80,8 @@ impl Watch {
             return;
         };
         let before = std::mem::replace(&mut self.plan.carriers, carriers);
-        for (stream, subjects) in &self.plan.carriers.streams {
-            let known = before.streams.get(stream).map_or(&[][..], Vec::as_slice);
-            if let Some(subject) = subjects.iter().find(|subject| !known.contains(subject)) {
-                self.change(&format!("stream `{stream}` now carries `{subject}`"));
-            }
+        if let Some(why) = self.plan.carriers.added_to(&before) {
+            self.change(&why);
         }
         self.report_missing();
     }
@@ -121,6 +123,15 @@ impl Watch {
                 Some(_) => self.failed.push(part),
                 None => self.change(&format!("stream `{}` has changed", part.stream)),
             }
+        }
+    }
+
+    /// Another build can have created a durable in another stream. After its rollback, no other process would read that durable.
+    async fn list_others(&mut self) {
+        let carriers = &self.plan.carriers;
+        if let Ok(mut streams) = self.reader.streams_to_search(carriers).await {
+            streams.retain(|it| !self.known.contains(it) && !carriers.streams.contains_key(it));
+            self.plan.silent = streams;
         }
     }
 

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::{backfill_state::BackfillState, position::floor};
 use crate::{
     api::{Api, ConsumerInfo, Stored, origin},
+    namespace,
     text::chain,
     topology::{Topology, consumer::Durable, consumer_settings::filters},
     wire,
@@ -164,8 +165,10 @@ impl Durable {
                         .delivered
                         .iter()
                         .any(|old| matches(old, &stored.subject));
+                let is_foreign = self.matches_any_namespace(&stored.subject)
+                    && stored.headers().get(namespace::HEADER).is_some();
                 let message = wire::from_stored(stored, &self.scope.namespace);
-                if !is_known && message.headers.get(wire::MARKER).is_none() {
+                if !is_known && !is_foreign && message.headers.get(wire::MARKER).is_none() {
                     page.push((message, origin));
                 }
             }

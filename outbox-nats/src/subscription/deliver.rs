@@ -7,7 +7,7 @@ use outbox_core::broker::Delivered;
 use super::{Delivery, JetStreamDelivery, StreamSubscription};
 use crate::{
     api::{Api, origin},
-    namespace::Namespace,
+    namespace::{self, Namespace},
     text::one_line,
     wire,
 };
@@ -20,8 +20,8 @@ impl StreamSubscription {
             let Some(message) = self.arrived.front() else {
                 break;
             };
-            if let Some(reply) = message.reply.clone().filter(|_| is_marker(message)) {
-                // If the acknowledgement is lost, the marker is redelivered.
+            if let Some(reply) = message.reply.clone().filter(|_| self.is_skipped(message)) {
+                // If the acknowledgement is lost, the message is redelivered.
                 let _ = self.api.settle(&reply, Bytes::from_static(b"+ACK")).await;
                 self.arrived.pop_front();
                 continue;
@@ -39,12 +39,15 @@ impl StreamSubscription {
         let count = self.ready.len().min(demand);
         self.ready.drain(..count).collect()
     }
-}
 
-/// Whether the server stored this itself, in place of the last message of a subject.
-fn is_marker(message: &Message) -> bool {
-    let headers = message.headers.as_ref();
-    headers.is_some_and(|headers| headers.get(wire::MARKER).is_some())
+    /// Whether the server stored this itself, in place of the last message of a subject, or it belongs to another namespace.
+    fn is_skipped(&self, message: &Message) -> bool {
+        message.headers.as_ref().is_some_and(|headers| {
+            headers.get(wire::MARKER).is_some()
+                || headers.get(namespace::HEADER).is_some()
+                    && self.durable.matches_any_namespace(&message.subject)
+        })
+    }
 }
 
 /// Makes a delivery of a message; `None` if it is none.

@@ -4,14 +4,14 @@ use std::{fmt, time::Duration};
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind, History, Instance, StartAt},
-    subject::{covers, overlaps},
+    subject::{covers, matches, overlaps, union},
 };
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::{
     Topology,
-    consumer_settings::{filters, mark, record_subjects, recorded_subjects},
+    consumer_settings::{filters, mark, record_subjects, recorded_subjects, subscribe, subscribed},
     diff::{self, Difference, differences},
     disjoint::disjoint,
     start::Start,
@@ -90,7 +90,7 @@ impl Durable {
         // Delayed retries count as pending: a limit would let them stop everybody else.
         settings.insert("max_ack_pending".to_owned(), json!(-1));
         settings.insert("replay_policy".to_owned(), json!("instant"));
-        settings.insert("filter_subjects".to_owned(), json!(disjoint(&self.filters)));
+        subscribe(&mut settings, &self.filters);
         self.stamp(&mut settings);
         settings
     }
@@ -116,9 +116,19 @@ impl Durable {
 
     /// A filter that the code needs and the durable on the server does not have.
     pub(crate) fn missing_filter(&self, info: &ConsumerInfo) -> Option<&String> {
-        let theirs = filters(&info.config);
+        let theirs = subscribed(&info.config);
         let mut ours = self.filters.iter();
         ours.find(|filter| !theirs.iter().any(|other| covers(other, filter)))
+    }
+
+    /// Whether a message of `subject` comes only because a filter begins with a wildcard, which also matches each namespace.
+    pub(crate) fn matches_any_namespace(&self, subject: &str) -> bool {
+        let mut matching = self
+            .filters
+            .iter()
+            .filter(|it| matches(it, subject))
+            .peekable();
+        matching.peek().is_some() && matching.all(|it| it.starts_with(['*', '>']))
     }
 
     /// Reads the durable from the server, and checks its owner.
@@ -146,10 +156,9 @@ impl Durable {
         // A subject that has moved here is not new to the consumer.
         let backfills = (self.start == StartAt::Beginning || self.since.is_some()) && !self.replays;
         BackfillState::read(old)
-            .with_filters(&filters(old), new, backfills)
+            .with_filters(&subscribed(old), new, backfills)
             .write(settings);
-        settings.remove("filter_subject");
-        settings.insert("filter_subjects".to_owned(), json!(new));
+        subscribe(settings, new);
     }
 
     /// Removes the filters that the code does not need, and narrows those that are too wide. Returns `false`, and changes nothing,
@@ -159,7 +168,7 @@ impl Durable {
         api: &Api,
         info: &ConsumerInfo,
     ) -> Result<bool, BrokerError> {
-        let theirs = filters(&info.config);
+        let theirs = subscribed(&info.config);
         let shared = self.filters.iter().flat_map(|own| {
             if theirs.iter().any(|filter| covers(filter, own)) {
                 return vec![own];
@@ -169,7 +178,7 @@ impl Durable {
                 .filter(|filter| overlaps(own, filter))
                 .collect()
         });
-        let needed = disjoint(shared);
+        let needed = union(shared.map(String::as_str));
         if needed.is_empty() {
             return Ok(false);
         }
@@ -191,7 +200,7 @@ impl Durable {
         info: &ConsumerInfo,
     ) -> Result<(), BrokerError> {
         let mut settings = info.config.clone();
-        self.set_filters(&mut settings, &info.config, &disjoint(&self.filters));
+        self.set_filters(&mut settings, &info.config, &self.filters);
         self.update(api, &settings).await.map(drop)
     }
 
@@ -251,7 +260,7 @@ impl Durable {
             // The durable replaces another one, and starts after messages that still need a backfill.
             if let Some(mut old) = old.filter(|_| start != Start::All) {
                 BackfillState::read(&old).restarted().write(&mut old);
-                let new = filters(&settings);
+                let new = subscribed(&settings);
                 self.set_filters(&mut settings, &old, &new);
             }
             match api.put_consumer(stream, name, &settings, "create").await {
@@ -381,11 +390,12 @@ impl Durable {
         let mut theirs = info.config.clone();
         self.check_kind(&theirs)?;
         // One filter and several are different fields.
-        let filters = filters(&theirs);
-        theirs.insert("filter_subjects".to_owned(), json!(filters));
-        let wanted = self.wanted_filters(topology, &filters);
+        let present = filters(&theirs);
+        theirs.insert("filter_subjects".to_owned(), json!(present));
+        let subscribed = subscribed(&info.config);
+        let wanted = self.wanted_filters(topology, &subscribed);
         let mut ours = self.required();
-        ours.insert("filter_subjects".to_owned(), json!(wanted));
+        ours.insert("filter_subjects".to_owned(), json!(disjoint(&wanted)));
         let found = differences(&theirs, &ours);
         let limit = theirs
             .get("max_ack_pending")
@@ -398,9 +408,10 @@ impl Durable {
             );
         }
         let unrecorded = self.check_owner(&info, false)? == Ownership::Unrecorded;
-        let is_outdated = topology != Topology::Verify
-            && !self.all_subjects.is_empty()
+        let has_other_subjects = !self.all_subjects.is_empty()
             && recorded_subjects(&theirs).is_none_or(|recorded| recorded != self.all_subjects);
+        let is_outdated = topology != Topology::Verify
+            && (has_other_subjects || self.missing_filter(&info).is_some());
         if found.is_empty() && !unrecorded && !is_outdated {
             return Ok(info);
         }
@@ -435,7 +446,7 @@ impl Durable {
 
     /// The filters that the durable is to have. It keeps existing ones, because another build may handle them.
     fn wanted_filters(&self, topology: Topology, theirs: &[String]) -> Vec<String> {
-        let ours = disjoint(&self.filters);
+        let ours = union(self.filters.iter().map(String::as_str));
         if topology == Topology::Verify {
             return ours;
         }
@@ -450,7 +461,7 @@ impl Durable {
                 extra.join("`, `")
             );
         }
-        disjoint(ours.iter().chain(theirs))
+        union(ours.iter().chain(theirs).map(String::as_str))
     }
 
     /// What cannot be changed.

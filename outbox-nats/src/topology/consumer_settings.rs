@@ -1,10 +1,13 @@
 //! Reads and marks the settings of a consumer at the server.
 
-use serde_json::Value;
+use outbox_core::subject::union;
+use serde_json::{Value, json};
 
+use super::disjoint::disjoint;
 use crate::api::{Settings, metadata};
 
 const SUBJECTS: &str = "outbox.subjects";
+const FILTERS: &str = "outbox.filters";
 
 /// Whether the framework has made a consumer with these settings.
 pub(crate) fn is_ours(settings: &Settings) -> bool {
@@ -45,4 +48,23 @@ pub(crate) fn filters(settings: &Settings) -> Vec<String> {
     } else {
         filters
     }
+}
+
+/// The filters that handlers have asked for. The server has a wider filter for two of them that overlap. The messages that only the
+/// wider filter matches are acknowledged, so a handler that is added for them needs a backfill.
+pub(crate) fn subscribed(settings: &Settings) -> Vec<String> {
+    let present = filters(settings);
+    let recorded = metadata::get(settings, FILTERS).map(|text| union(text.split(' ')));
+    // Another program can have changed the filters.
+    let is_current = |recorded: &Vec<String>| disjoint(recorded) == disjoint(&present);
+    recorded.filter(is_current).unwrap_or(present)
+}
+
+/// Sets the filters that [`subscribed`] returns.
+pub(crate) fn subscribe(settings: &mut Settings, filters: &[String]) {
+    let (exact, wide) = (union(filters.iter().map(String::as_str)), disjoint(filters));
+    let text = (exact != wide).then(|| exact.join(" "));
+    metadata::set(settings, FILTERS, text.as_deref());
+    settings.remove("filter_subject");
+    settings.insert("filter_subjects".to_owned(), json!(wide));
 }

@@ -21,6 +21,17 @@ pub(crate) struct Carriers {
     pub(crate) denied: bool,
 }
 
+impl Carriers {
+    /// Describes a stream that carries a subject which it did not carry `before`.
+    pub(crate) fn added_to(&self, before: &Self) -> Option<String> {
+        self.streams.iter().find_map(|(stream, subjects)| {
+            let known = before.streams.get(stream).map_or(&[][..], Vec::as_slice);
+            let subject = subjects.iter().find(|subject| !known.contains(subject))?;
+            Some(format!("stream `{stream}` now carries `{subject}`"))
+        })
+    }
+}
+
 /// A stream that copies others is read if the application has configured it. Otherwise the server is asked. Without the
 /// permission to ask, the streams that the application has configured decide.
 pub(crate) async fn locate(

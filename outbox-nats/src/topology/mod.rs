@@ -7,6 +7,7 @@ mod disjoint;
 pub(crate) mod ensure;
 pub(crate) mod locate;
 pub(crate) mod ownership;
+pub(crate) mod sources;
 pub(crate) mod start;
 pub(crate) mod stream;
 

@@ -113,7 +113,7 @@ impl<S: Subscription> InOrder<S> {
     }
 
     /// Whether the broker has not answered for so long that another process should try.
-    pub(super) fn is_unreachable(&self) -> bool {
+    fn is_unreachable(&self) -> bool {
         self.answer
             .is_some_and(|(_, at)| at.elapsed() > UNREACHABLE)
     }

@@ -123,16 +123,14 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         };
         let direct = broker.subscribe(&unordered).await?;
         let transfer = if spec.order.is_some() {
-            let streams = broker.subscribe(&unordered).await?.into_streams();
+            let streams = broker.subscribe(&unordered).await?.into_streams()?;
             let sources: Vec<_> = streams
                 .into_iter()
                 .map(|it| InOrder::new(it, spec))
                 .collect();
             Some(match <[_; 1]>::try_from(sources) {
                 Ok([source]) => Transfer::new(&self.store, &spec.name, source),
-                Err(sources) => {
-                    Transfer::new(&self.store, &spec.name, Merged::new(&spec.name, sources))
-                }
+                Err(sources) => Transfer::new(&self.store, &spec.name, Merged::new(sources)),
             })
         } else if direct.pending().await?.needs_backfill {
             let source = Backfill(broker.subscribe(&unordered).await?);

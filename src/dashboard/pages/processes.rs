@@ -100,6 +100,7 @@ fn process_row(frame: &Frame, process: &Process) -> Markup {
                     @if index > 0 { ", " }
                     @if is_own { (links::consumer(frame.urls(), Some(&consumer.name))) } @else { (consumer.name) }
                 }
+                @for consumer in &description.instance_consumers { p { (consumer.name) " (every instance)" } }
             }
         }
     }

@@ -10,5 +10,6 @@ mod foreign;
 mod headers;
 mod operators;
 mod options;
+mod streams;
 mod tenants;
 mod timers;
