@@ -1,6 +1,10 @@
 //! Messages of other programs that are not CloudEvents in binary mode.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::SystemTime,
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -8,8 +12,10 @@ use serde_json::{Value, value::RawValue};
 use uuid::Uuid;
 
 use crate::{
-    broker::{SPEC_VERSION, StreamPosition, WireMessage},
+    broker::{ORDERING_KEY, SPEC_VERSION, StreamPosition, WireMessage},
+    envelope::Envelope,
     media_type::essence,
+    route::Routes,
     wire::{self, CONTENT_TYPE, header},
 };
 
@@ -44,6 +50,50 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     let given = header(message, "nats-msg-id").filter(|id| !id.is_empty());
     let given = given.map(|id| wire::message_id(&message.subject, id));
     message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
+}
+
+/// The `id` or the `key` of a handler's attribute. It returns `None` if the payload cannot be decoded.
+pub type UserFunction = fn(&Envelope<Bytes>) -> Option<String>;
+
+/// Calls a function of the user. The error says what the function did wrong.
+pub(crate) fn call(
+    function: UserFunction,
+    message: &Envelope<Bytes>,
+) -> Result<Option<String>, &'static str> {
+    match catch_unwind(AssertUnwindSafe(|| function(message))) {
+        Err(_) => Err("panicked"),
+        // As an id, it would make all such messages copies of each other.
+        Ok(Some(text)) if text.is_empty() => Err("returned an empty text"),
+        Ok(text) => Ok(text),
+    }
+}
+
+/// The `key` functions of a consumer's handlers. The default has none.
+#[derive(Debug, Clone, Default)]
+pub struct KeyFunctions(pub(crate) Routes<Option<UserFunction>>);
+
+impl KeyFunctions {
+    /// Replaces the ordering key of a [normalized](normalize) message that is not a CloudEvent, if its handler has a function.
+    ///
+    /// If the function fails, the key stays. The consumer calls the function again, and makes the message a dead letter.
+    pub fn apply(&self, message: &mut WireMessage, origin: &StreamPosition) {
+        if let Some(Some(function)) = self.0.find("", &message.subject)
+            && header(message, SPEC_VERSION).is_none()
+            && let Ok(envelope) = wire::incoming(message, origin.stored_at)
+            && let Ok(Some(key)) = call(*function, &envelope)
+        {
+            let others = message
+                .headers
+                .iter()
+                .filter(|(name, _)| !name.eq_ignore_ascii_case(ORDERING_KEY));
+            message.headers = others
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            message
+                .headers
+                .append(ORDERING_KEY, wire::encode(&key).into_owned());
+        }
+    }
 }
 
 /// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. Databases keep microseconds.

@@ -94,10 +94,11 @@ pub mod __private {
         envelope::Envelope,
         error::{DecodeError, PublishError},
         event::{IntegrationEvent, OrderingKey},
+        foreign::UserFunction,
         handler::{
             AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
             HandlerCall, HandlerError, HandlerFuture, HandlerInfo, HandlerOptions, HandlerReturn,
-            IdFunction, Requirements, check, user_id,
+            Requirements, check, with_decoded,
         },
         middleware::{
             DeliveryError, HandledDelivery, ServiceFuture, TransactionalDelivery, call_handler,

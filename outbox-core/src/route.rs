@@ -41,6 +41,12 @@ impl fmt::Display for Route<'_> {
 #[derive(Debug, Clone)]
 pub(crate) struct Routes<T>(Vec<(Route<'static>, T)>);
 
+impl<T> Default for Routes<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
 impl<T> Routes<T> {
     pub(crate) fn find(&self, event_type: &str, subject: &str) -> Option<&T> {
         let found = self

@@ -34,6 +34,7 @@ pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     CONSUMER,
     SUBJECT,
     ID,
+    KEY,
     MAX_ATTEMPTS,
     MAX_CRASHES,
     MAX_WAIT,

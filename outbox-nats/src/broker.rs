@@ -301,6 +301,7 @@ impl SubscribingBroker for JetStream {
             start: StartAt::default(),
             order: None,
             history: History::Unknown,
+            keys: Default::default(),
         });
         let (name, mut all) = (reader.name(), Vec::new());
         for stream in reader.streams().await? {

@@ -52,6 +52,7 @@ pub(crate) fn spec(name: &str, subjects: &[&str]) -> ConsumerSpec {
         start: StartAt::Beginning,
         order: None,
         history: History::Unknown,
+        keys: Default::default(),
     }
 }
 

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use outbox::{
-    Bytes, Consumer, Envelope, HandlerError, Headers, Json, State, handler, handlers, testing::Test,
+    Bytes, Consumer, Context, Envelope, HandlerError, Headers, Json, State, handler, handlers,
+    testing::Test,
 };
 use outbox_tests::{Database, create_stream, publish_raw};
 use serde_json::json;
@@ -381,8 +382,37 @@ async fn a_message_without_a_usable_id_is_a_dead_letter() {
         .collect();
     errors.sort();
     assert!(
-        matches!(&errors[..], [a, b] if a.ends_with("by_id` panicked") && b.ends_with("returned an empty id")),
+        matches!(&errors[..], [a, b] if a.ends_with("by_id` panicked") && b.ends_with("returned an empty text")),
         "{errors:?}"
     );
     running.stop().await.unwrap();
+}
+
+/// The payload is an order's number and its step. The first step fails once.
+#[handler(consumer = "audit", subject = "shop.>", key = |message| message.payload.0.0)]
+async fn in_order(
+    step: Envelope<Json<(u8, u8)>>,
+    calls: State<Calls>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    if step.payload.0.1 == 1 && cx.attempt() == 1 {
+        return Err("not yet".into());
+    }
+    let message = step.map(|Json((_, step))| step.to_string().into());
+    calls.lock().unwrap().push(("in_order", message));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_function_orders_messages_across_subjects() {
+    let audit = Audit::open(Broker::JetStream, Database::Sqlite).await;
+    audit.world.send("shop.placed", &[], "[7,1]").await;
+    audit.world.send("shop.cancelled", &[], "[7,2]").await;
+    audit.run(handlers![in_order].ordered()).await;
+    let calls = audit.calls.lock().unwrap();
+    let steps: Vec<_> = calls
+        .iter()
+        .map(|(_, it)| (it.key.as_deref(), &it.payload[..]))
+        .collect();
+    assert_eq!(steps, [(Some("7"), &b"1"[..]), (Some("7"), b"2")]);
 }

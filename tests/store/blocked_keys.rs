@@ -33,6 +33,7 @@ async fn next_after_termination(
         start: StartAt::Beginning,
         order: Some(DeadKeyPolicy::Block),
         history: History::Unknown,
+        keys: Default::default(),
     };
     let tx = bus.begin().await.unwrap();
     let step = StepTaken {

@@ -27,6 +27,7 @@ fn spec(name: String) -> ConsumerSpec {
         start: StartAt::Beginning,
         order: None,
         history: History::Empty,
+        keys: Default::default(),
     }
 }
 

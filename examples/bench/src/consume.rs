@@ -166,6 +166,7 @@ pub(crate) async fn in_database_of(
         start: StartAt::Now,
         order: None,
         history: History::Unknown,
+        keys: Default::default(),
     };
     world.bus.broker().subscribe(&spec).await?;
     let (queue, content) = (

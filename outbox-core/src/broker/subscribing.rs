@@ -14,7 +14,7 @@ use super::{
     message::{StreamPosition, WireMessage},
     progress::{BlockedMessage, ConsumerProgress},
 };
-use crate::policy::DeadKeyPolicy;
+use crate::{foreign::KeyFunctions, policy::DeadKeyPolicy};
 
 /// A broker that delivers messages to named consumers. Cheap to clone.
 pub trait SubscribingBroker: Clone + Send + Sync + 'static {
@@ -240,7 +240,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
 }
 
 /// What a consumer needs from the broker.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct ConsumerSpec {
     /// The consumer's name: the durable.
@@ -258,6 +258,8 @@ pub struct ConsumerSpec {
     /// What the inbox remembers of the consumer: [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`].
     pub history: History,
+    /// The ordering keys of messages that are not CloudEvents. The store applies them when it moves messages into a queue.
+    pub keys: KeyFunctions,
 }
 
 /// One runtime, as the reader of a consumer that runs on every instance.

@@ -78,6 +78,7 @@ impl<B> Setup<B> {
             start: StartAt::Beginning,
             order: None,
             history: History::Unknown,
+            keys: Default::default(),
         }
     }
 }

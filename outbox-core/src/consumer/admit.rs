@@ -1,9 +1,6 @@
 //! The steps before a handler runs: group the messages, read the attempt log, and record the start.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    time::Duration,
-};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -19,6 +16,7 @@ use crate::{
     broker::{DeadLetterBroker, DeadReason, DeliveryHandle},
     envelope::Envelope,
     error::DecodeError,
+    foreign,
     handler::Message,
     middleware::InboxMode,
     policy::Backoff,
@@ -39,7 +37,7 @@ pub(super) fn decode<'a, H>(
     if envelope.event_type.is_empty()
         && let Some(handler) = settings.handler(&envelope)
     {
-        apply_user_id(handler, &mut envelope)?;
+        apply_functions(handler, &mut envelope)?;
     }
     Ok(Attempt {
         flight,
@@ -52,31 +50,27 @@ pub(super) fn decode<'a, H>(
     })
 }
 
-/// Gives a message the id that the handler's `id` function returns. A payload that cannot be decoded keeps its id, and fails in
-/// the handler.
-fn apply_user_id(
+/// Gives a message the id and the key that the handler's functions return. A payload that cannot be decoded keeps both, and fails
+/// in the handler.
+fn apply_functions(
     handler: &HandlerSettings,
     envelope: &mut Envelope<Bytes>,
 ) -> Result<(), DecodeError> {
-    let Some(function) = handler.id else {
-        return Ok(());
+    let call = |option: &str, function: Option<_>| {
+        let result = function.map_or(Ok(None), |function| foreign::call(function, envelope));
+        result.map_err(|why| {
+            DecodeError::headers(format!(
+                "the `{option}` function of handler `{}` {why}",
+                handler.name
+            ))
+        })
     };
-    let failed = |why| {
-        DecodeError::headers(format!(
-            "the `id` function of handler `{}` {why}",
-            handler.name
-        ))
-    };
-    match catch_unwind(AssertUnwindSafe(|| function(envelope))) {
-        Err(_) => return Err(failed("panicked")),
-        // All such messages would be copies of each other.
-        Ok(Some(id)) if id.is_empty() => return Err(failed("returned an empty id")),
-        Ok(Some(id)) => {
-            envelope.id = wire::message_id(&envelope.source, &id);
-            envelope.correlation_id = envelope.id.to_string();
-        }
-        Ok(None) => {}
+    let (id, key) = (call("id", handler.id)?, call("key", handler.key)?);
+    if let Some(id) = id {
+        envelope.id = wire::message_id(&envelope.source, &id);
+        envelope.correlation_id = envelope.id.to_string();
     }
+    envelope.key = key.or(envelope.key.take());
     Ok(())
 }
 

@@ -6,7 +6,8 @@ use super::decide::Limits;
 use crate::{
     broker::{ConsumerSpec, History, StartAt},
     envelope::Envelope,
-    handler::{HandlerInfo, HandlerOptions, IdFunction},
+    foreign::{KeyFunctions, UserFunction},
+    handler::{HandlerInfo, HandlerOptions},
     middleware::InboxMode,
     policy::DeadKeyPolicy,
     route::{Route, Routes},
@@ -73,7 +74,8 @@ pub(crate) struct Settings {
 pub(crate) struct HandlerSettings {
     pub(crate) name: &'static str,
     pub(crate) route: Route<'static>,
-    pub(crate) id: Option<IdFunction>,
+    pub(crate) id: Option<UserFunction>,
+    pub(crate) key: Option<UserFunction>,
     pub(crate) options: HandlerOptions,
     pub(crate) mode: InboxMode,
     /// A delivery can have several messages.
@@ -95,6 +97,7 @@ impl HandlerSettings {
             name: info.name,
             route: info.route,
             id: info.id,
+            key: info.key,
             options: options
                 .max_attempts(options.max_attempts.max(1))
                 .max_crashes(options.max_crashes.max(1))
@@ -155,6 +158,12 @@ impl Settings {
             start: self.start_at,
             order: self.order,
             history: History::Unknown,
+            keys: KeyFunctions(
+                self.handlers
+                    .values()
+                    .map(|it| (it.route, it.key))
+                    .collect(),
+            ),
         }
     }
 }

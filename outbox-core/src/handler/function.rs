@@ -2,8 +2,8 @@
 
 use std::{future::Future, pin::Pin};
 
-use super::{HandlerCall, HandlerError, HandlerOptions, IdFunction, Payload, Requirements};
-use crate::route::Route;
+use super::{HandlerCall, HandlerError, HandlerOptions, Payload, Requirements};
+use crate::{foreign::UserFunction, route::Route};
 
 /// A boxed future that borrows from the call.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send + 'a>>;
@@ -20,7 +20,9 @@ pub trait Handler: Default + Send + Sync + 'static {
     /// The `subject` of its attribute.
     const SUBJECT: Option<&'static str> = None;
     /// The `id` of its attribute.
-    const ID: Option<IdFunction> = None;
+    const ID: Option<UserFunction> = None;
+    /// The `key` of its attribute.
+    const KEY: Option<UserFunction> = None;
     /// The function's path, for errors and logs.
     const NAME: &'static str;
     /// The consumer that it belongs to.
@@ -45,6 +47,7 @@ pub trait Handler: Default + Send + Sync + 'static {
             (None, None) => "",
         },
         id: Self::ID,
+        key: Self::KEY,
         takes_batches: Self::TAKES_BATCHES,
         takes_transaction: Self::TAKES_TRANSACTION,
     };
@@ -70,7 +73,8 @@ pub struct HandlerInfo {
     pub(crate) route: Route<'static>,
     /// The filter that its consumer subscribes to.
     pub(crate) subject: &'static str,
-    pub(crate) id: Option<IdFunction>,
+    pub(crate) id: Option<UserFunction>,
+    pub(crate) key: Option<UserFunction>,
     pub(crate) takes_batches: bool,
     pub(crate) takes_transaction: bool,
 }
@@ -95,10 +99,10 @@ pub const fn check(handlers: &[HandlerInfo]) {
                  its `#[handler(..)]`"
             );
         }
-        if a.id.is_some() && a.route.event_type.is_some() {
+        if (a.id.is_some() || a.key.is_some()) && a.route.event_type.is_some() {
             panic!(
-                "a function in this `handlers![..]` has `id = ..`, and takes an event, which has an id already: remove the \
-                 option, or take `Json` or `Bytes`"
+                "a function in this `handlers![..]` has `id` or `key`, and takes an event, which has its own id and key: \
+                 remove the option, or take `Json` or `Bytes`"
             );
         }
         let mut other = this + 1;

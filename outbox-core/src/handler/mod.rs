@@ -20,7 +20,7 @@ pub use error::{HandlerError, HandlerErrorKind, HandlerReturn, Rejection, Unavai
 pub use extract::{AnyTransaction, EventArgument, FromDelivery, State};
 pub use function::{Handler, HandlerFuture, HandlerInfo, check};
 pub use options::HandlerOptions;
-pub use payload::{IdFunction, Json, Payload, user_id};
+pub use payload::{Json, Payload, with_decoded};
 pub use state::Requirements;
 pub(crate) use state::{Missing, StateMap};
 pub use versions::{MissingVersions, VersionError};

@@ -66,11 +66,8 @@ impl<T: DeserializeOwned + Send + 'static> Payload for Json<T> {
     }
 }
 
-/// The `id` of a handler's attribute. It returns `None` if the payload cannot be decoded.
-pub type IdFunction = fn(&Envelope<Bytes>) -> Option<String>;
-
-/// Calls the user's function for an [`IdFunction`].
-pub fn user_id<P: Payload, I: ToString>(
+/// Decodes the payload, and calls the `id` or `key` of a handler's attribute. `None` if the payload cannot be decoded.
+pub fn with_decoded<P: Payload, I: ToString>(
     message: &Envelope<Bytes>,
     function: impl FnOnce(&Envelope<P>) -> I,
 ) -> Option<String> {

@@ -14,8 +14,8 @@ use crate::{
     options::{self, Options},
     root::Root,
     symbol::{
-        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, MAX_ATTEMPTS, MAX_CRASHES,
-        MAX_WAIT, SUBJECT, TIMEOUT,
+        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, KEY, MAX_ATTEMPTS,
+        MAX_CRASHES, MAX_WAIT, SUBJECT, TIMEOUT,
     },
 };
 
@@ -26,7 +26,8 @@ const LONGEST: usize = 64;
 pub(crate) struct HandlerAttr {
     pub(crate) consumer: String,
     subject: Option<String>,
-    id: Option<Expr>,
+    /// `id` and `key`.
+    functions: Vec<(Ident, Expr)>,
     /// Setters of `HandlerOptions` with their values.
     values: Vec<(&'static str, Expr)>,
     pub(crate) root: Root,
@@ -37,7 +38,7 @@ impl HandlerAttr {
         let mut this = Self {
             consumer: String::new(),
             subject: None,
-            id: None,
+            functions: Vec::new(),
             values: Vec::new(),
             root,
         };
@@ -68,11 +69,10 @@ impl HandlerAttr {
                 self.subject = Some(filter::parse(input)?);
                 return Ok(());
             }
-            ID => {
-                self.id = Some(no_literal(
-                    input,
-                    "a function, such as `|message| message.payload.number`",
-                )?);
+            ID | KEY => {
+                let constant = Ident::new(&name.to_uppercase(), Span::call_site());
+                let example = "a function, such as `|message| message.payload.number`";
+                self.functions.push((constant, no_literal(input, example)?));
                 return Ok(());
             }
             CRATE => return self.root.read_path(input),
@@ -98,14 +98,15 @@ impl HandlerAttr {
         Ok(())
     }
 
-    /// The constants `SUBJECT` and `ID`, if they are set.
+    /// The constants `SUBJECT`, `ID` and `KEY`, if they are set.
     pub(crate) fn selection(&self) -> TokenStream {
         let private = self.root.private();
-        let (subject, id) = (self.subject.iter(), self.id.iter());
+        let subject = self.subject.iter();
+        let (names, functions): (Vec<_>, Vec<_>) = self.functions.iter().cloned().unzip();
         quote! {
             #(const SUBJECT: #private::Option<&'static #private::str> = #private::Some(#subject);)*
-            #(const ID: #private::Option<#private::IdFunction> =
-                #private::Some(|outbox_message| #private::user_id::<Self::Event, _>(outbox_message, #id));)*
+            #(const #names: #private::Option<#private::UserFunction> =
+                #private::Some(|outbox_message| #private::with_decoded::<Self::Event, _>(outbox_message, #functions));)*
         }
     }
 

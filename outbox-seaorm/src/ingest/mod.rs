@@ -129,12 +129,12 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
                 .map(|it| InOrder::new(it, spec))
                 .collect();
             Some(match <[_; 1]>::try_from(sources) {
-                Ok([source]) => Transfer::new(&self.store, &spec.name, source),
-                Err(sources) => Transfer::new(&self.store, &spec.name, Merged::new(sources)),
+                Ok([source]) => Transfer::new(&self.store, spec, source),
+                Err(sources) => Transfer::new(&self.store, spec, Merged::new(sources)),
             })
         } else if direct.pending().await?.needs_backfill {
             let source = Backfill(broker.subscribe(&unordered).await?);
-            Some(Transfer::new(&self.store, &spec.name, source))
+            Some(Transfer::new(&self.store, spec, source))
         } else {
             None
         };

@@ -5,8 +5,9 @@
 use std::{fmt, future::pending, time::Duration};
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind},
+    broker::{BrokerError, BrokerErrorKind, ConsumerSpec},
     error::{StoreError, StoreErrorKind},
+    foreign::{self, KeyFunctions},
     store::{Lease, LeaseStore},
 };
 use tokio::time::{sleep, timeout};
@@ -39,11 +40,12 @@ impl fmt::Debug for Transfer {
 }
 
 impl Transfer {
-    pub(super) fn new(store: &SeaOrm, consumer: &str, source: impl Source) -> Self {
+    pub(super) fn new(store: &SeaOrm, spec: &ConsumerSpec, source: impl Source) -> Self {
         let worker = Worker {
             store: store.clone(),
-            consumer: consumer.to_owned(),
-            queue: store.service.qualify(consumer),
+            consumer: spec.name.clone(),
+            keys: spec.keys.clone(),
+            queue: store.service.qualify(&spec.name),
             source: Box::new(source),
         };
         Self {
@@ -106,6 +108,7 @@ enum End {
 struct Worker {
     store: SeaOrm,
     consumer: String,
+    keys: KeyFunctions,
     queue: String,
     source: Box<dyn Source>,
 }
@@ -160,7 +163,8 @@ impl Worker {
             };
             // The queue needs their ids and ordering keys.
             for (message, origin) in &mut messages {
-                outbox_core::foreign::normalize(message, origin);
+                foreign::normalize(message, origin);
+                self.keys.apply(message, origin);
             }
             let stored = match messages.as_slice() {
                 [] => lease::renew(&self.store, lease, caught_up).await,
