@@ -9,6 +9,8 @@ pub(crate) struct Version(u32, u32, u32);
 impl Version {
     /// The oldest server that the adapter works with.
     pub(crate) const OLDEST: Self = Self(2, 10, 25);
+    /// From this version on, a consumer can have any filters that do not overlap.
+    pub(crate) const ANY_FILTERS: Self = Self(2, 13, 0);
 
     /// Reads `2.11.3`, `v2.12.0-RC.1` and the like.
     pub(crate) fn parse(text: &str) -> Option<Self> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Config, Source};
+use async_nats::jetstream::stream::{Config, RetentionPolicy, Source};
 use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
     ConsumerSpec, DeadLetterBroker, History, Instance, StartAt, SubscribingBroker, Subscription,
@@ -10,7 +10,8 @@ use outbox_core::broker::{
 use outbox_tests::{NatsServer, create_stream, eventually};
 
 use super::{
-    SOON, dead_letter, owner, positions::handle_until, publish, publisher, pull, servers, spec,
+    SOON, assert_refused, dead_letter, owner, positions::handle_until, publish, publisher, pull,
+    servers, spec, text,
 };
 
 /// A new process of the service.
@@ -317,6 +318,36 @@ async fn a_long_pause_of_an_instance_repeats_no_handled_message() {
             subscription.close().await;
             let deleted = jetstream.delete_consumer_from_stream("shop_c-000000000000", "A");
             deleted.await.expect("deleted");
+        }
+    }
+}
+
+/// The oldest server skips `shop.a` beside each of the other subjects, if the stream has more messages than subjects.
+#[tokio::test]
+async fn no_server_skips_a_message_of_several_filters() {
+    for (server, is_oldest) in servers().await.into_iter().zip([true, false]) {
+        create_stream(&server.nats().jetstream().await, "SHOP", &["shop.>"]).await;
+        let broker = connect(&server).await;
+        let publisher = publisher(&broker).await;
+        for subject in ["shop.a"].into_iter().chain(["shop.x.y.z"; 20]) {
+            publish(&publisher, subject, subject).await;
+        }
+        for (name, other) in [("field", "shop.*.b"), ("longer", "shop.a.b")] {
+            let spec = spec(name, &["shop.a", other]);
+            let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
+            assert_eq!(text(&pull(&mut subscription, SOON).await), "shop.a");
+        }
+        if is_oldest {
+            let jetstream = server.nats().jetstream().await;
+            let queue = Config {
+                name: "QUEUE".to_owned(),
+                subjects: vec!["jobs.>".to_owned()],
+                retention: RetentionPolicy::WorkQueue,
+                ..Config::default()
+            };
+            jetstream.create_stream(queue).await.expect("created");
+            let refused = broker.subscribe(&spec("c", &["jobs.a", "jobs.a.b"])).await;
+            assert_refused(refused, &["`jobs.a` and `jobs.a.b`", "upgrade the server"]);
         }
     }
 }

@@ -14,10 +14,13 @@ use crate::{
     topology::{
         Topology,
         consumer::Durable,
+        consumer_settings::filters,
         ensure::subjects,
         locate::{Carriers, locate},
+        old_filters::conflict,
         sources::without_copies,
     },
+    version::Version,
 };
 
 /// One consumer of a service. It has a durable of the same name in each stream that it reads.
@@ -92,6 +95,19 @@ impl Reader {
         Ok(streams)
     }
 
+    fn topology(&self) -> Topology {
+        // Nobody can create the durable of an instance beforehand.
+        self.instance
+            .map_or(self.provision.topology, |_| Topology::Ensure)
+    }
+
+    /// Whether the server skips messages with some filters. Without a connection, that is the safe guess.
+    fn has_old_server(&self) -> bool {
+        let connection = self.api.client.current();
+        let version = connection.and_then(|it| Version::parse(&it.nats.server_info().version));
+        version.is_none_or(|version| version < Version::ANY_FILTERS)
+    }
+
     /// Its durable for `subjects` in a stream with these settings.
     pub(super) fn durable(
         &self,
@@ -115,7 +131,12 @@ impl Reader {
         });
         // Only the start of such a consumer depends on whether a subject is new.
         let records = spec.start == StartAt::Now && self.instance.is_none();
+        // A wider filter would take the messages of others out of a work queue.
+        let is_queue = settings
+            .get("retention")
+            .is_some_and(|it| it == "workqueue");
         Ok(Durable {
+            widens: self.has_old_server() && self.topology() != Topology::Verify && !is_queue,
             filters: stored.collect::<Result<_, _>>()?,
             stream: stream.to_owned(),
             name: self.name(),
@@ -143,10 +164,7 @@ impl Reader {
         let mut durable = self.durable(&part.stream, &part.subjects, &settings)?;
         durable.filters.extend(part.filters.iter().cloned());
         durable.since = part.since;
-        // Nobody can create the durable of an instance beforehand.
-        let topology = self
-            .instance
-            .map_or(self.provision.topology, |_| Topology::Ensure);
+        let topology = self.topology();
         let history = if part.is_added {
             History::Empty
         } else {
@@ -154,6 +172,16 @@ impl Reader {
         };
         let position = self.positions.of(&durable.stream, &durable.name);
         let info = Box::pin(durable.ensure(&self.api, topology, &position, history)).await?;
+        if let Some((one, other, _)) = conflict(&filters(&info.config))
+            && self.has_old_server()
+        {
+            let message = format!(
+                "{durable} has the filters `{one}` and `{other}`, with which a server before {} skips messages; upgrade the \
+                 server, or give one of the two handlers another consumer",
+                Version::ANY_FILTERS
+            );
+            return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
+        }
         let (api, changed) = (self.api.clone(), Arc::clone(changed));
         Ok(Some(StreamSubscription::new(
             api, durable, position, &info, None, changed,

@@ -108,6 +108,7 @@ impl DeadLetters {
             ack_wait,
             start: StartAt::Beginning,
             replays: true,
+            widens: false,
             instance: None,
             since: None,
         }

@@ -14,7 +14,7 @@ use crate::{
     dead_letter::DeadLetters,
     recovery::position::{Positions, oldest_unsettled},
     scope::Scope,
-    topology::consumer_settings::filters,
+    topology::consumer_settings::subscribed,
 };
 
 /// The progress of the scope's consumers in all streams. Replayed dead letters count for their consumer.
@@ -121,7 +121,7 @@ pub(crate) async fn of_durable(
         0 => None,
         _ => oldest_unsettled(api, positions, stream, &scope.durable(consumer)).await?,
     };
-    let filters = filters(&info.config);
+    let filters = subscribed(&info.config);
     let window = match api.stream(stream).await {
         Ok(stream) => {
             let max_age = stream.config.get("max_age").and_then(Value::as_u64);

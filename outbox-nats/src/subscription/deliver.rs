@@ -2,7 +2,7 @@
 
 use async_nats::Message;
 use bytes::Bytes;
-use outbox_core::broker::Delivered;
+use outbox_core::{broker::Delivered, subject::matches};
 
 use super::{Delivery, JetStreamDelivery, StreamSubscription};
 use crate::{
@@ -40,8 +40,13 @@ impl StreamSubscription {
         self.ready.drain(..count).collect()
     }
 
-    /// Whether the server stored this itself, in place of the last message of a subject, or it belongs to another namespace.
+    /// Whether the message is for no handler: the server stored it in place of the last message of a subject, or it belongs to another
+    /// namespace, or only a widened filter matches it. The last is certain only for an instance, since no other build shares its durable.
     fn is_skipped(&self, message: &Message) -> bool {
+        let mut filters = self.durable.filters.iter();
+        if self.durable.instance.is_some() && !filters.any(|it| matches(it, &message.subject)) {
+            return true;
+        }
         message.headers.as_ref().is_some_and(|headers| {
             headers.get(wire::MARKER).is_some()
                 || headers.get(namespace::HEADER).is_some()

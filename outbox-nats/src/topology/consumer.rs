@@ -14,6 +14,7 @@ use super::{
     consumer_settings::{filters, mark, record_subjects, recorded_subjects, subscribe, subscribed},
     diff::{self, Difference, differences},
     disjoint::disjoint,
+    old_filters::for_old_server,
     start::Start,
     stream::nanos,
 };
@@ -39,6 +40,8 @@ pub(crate) struct Durable {
     pub(crate) all_subjects: Vec<String>,
     /// The subjects that its events are stored under.
     pub(crate) filters: Vec<String>,
+    /// The server is an older one, and gets wider filters where it would skip messages.
+    pub(crate) widens: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
     /// It reads replayed dead letters, which leave their stream when they are settled.
@@ -90,9 +93,17 @@ impl Durable {
         // Delayed retries count as pending: a limit would let them stop everybody else.
         settings.insert("max_ack_pending".to_owned(), json!(-1));
         settings.insert("replay_policy".to_owned(), json!("instant"));
-        subscribe(&mut settings, &self.filters);
+        subscribe(&mut settings, &self.filters, &self.on_server(&self.filters));
         self.stamp(&mut settings);
         settings
+    }
+
+    /// The filters that the server needs to deliver all messages of `filters`.
+    fn on_server(&self, filters: &[String]) -> Vec<String> {
+        match self.widens {
+            true => for_old_server(filters),
+            false => disjoint(filters),
+        }
     }
 
     fn stamp(&self, settings: &mut Settings) {
@@ -158,7 +169,7 @@ impl Durable {
         BackfillState::read(old)
             .with_filters(&subscribed(old), new, backfills)
             .write(settings);
-        subscribe(settings, new);
+        subscribe(settings, new, &self.on_server(new));
     }
 
     /// Removes the filters that the code does not need, and narrows those that are too wide. Returns `false`, and changes nothing,
@@ -395,7 +406,7 @@ impl Durable {
         let subscribed = subscribed(&info.config);
         let wanted = self.wanted_filters(topology, &subscribed);
         let mut ours = self.required();
-        ours.insert("filter_subjects".to_owned(), json!(disjoint(&wanted)));
+        ours.insert("filter_subjects".to_owned(), json!(self.on_server(&wanted)));
         let found = differences(&theirs, &ours);
         let limit = theirs
             .get("max_ack_pending")

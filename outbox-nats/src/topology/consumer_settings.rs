@@ -3,7 +3,7 @@
 use outbox_core::subject::union;
 use serde_json::{Value, json};
 
-use super::disjoint::disjoint;
+use super::{disjoint::disjoint, old_filters::for_old_server};
 use crate::api::{Settings, metadata};
 
 const SUBJECTS: &str = "outbox.subjects";
@@ -50,19 +50,21 @@ pub(crate) fn filters(settings: &Settings) -> Vec<String> {
     }
 }
 
-/// The filters that handlers have asked for. The server has a wider filter for two of them that overlap. The messages that only the
+/// The filters that handlers have asked for. The server has a wider filter for two that it cannot have together. The messages that only the
 /// wider filter matches are acknowledged, so a handler that is added for them needs a backfill.
 pub(crate) fn subscribed(settings: &Settings) -> Vec<String> {
     let present = filters(settings);
     let recorded = metadata::get(settings, FILTERS).map(|text| union(text.split(' ')));
     // Another program can have changed the filters.
-    let is_current = |recorded: &Vec<String>| disjoint(recorded) == disjoint(&present);
+    let is_current = |recorded: &Vec<String>| {
+        [disjoint(recorded), for_old_server(recorded)].contains(&disjoint(&present))
+    };
     recorded.filter(is_current).unwrap_or(present)
 }
 
-/// Sets the filters that [`subscribed`] returns.
-pub(crate) fn subscribe(settings: &mut Settings, filters: &[String]) {
-    let (exact, wide) = (union(filters.iter().map(String::as_str)), disjoint(filters));
+/// Sets the `filters` that [`subscribed`] returns, and the `wide` ones of the server.
+pub(crate) fn subscribe(settings: &mut Settings, filters: &[String], wide: &[String]) {
+    let exact = union(filters.iter().map(String::as_str));
     let text = (exact != wide).then(|| exact.join(" "));
     metadata::set(settings, FILTERS, text.as_deref());
     settings.remove("filter_subject");

@@ -6,6 +6,7 @@ pub(crate) mod diff;
 mod disjoint;
 pub(crate) mod ensure;
 pub(crate) mod locate;
+pub(crate) mod old_filters;
 pub(crate) mod ownership;
 pub(crate) mod sources;
 pub(crate) mod start;
