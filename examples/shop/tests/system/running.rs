@@ -111,7 +111,8 @@ impl Shop {
         self.killed.push(id);
     }
 
-    /// Waits until NATS has nothing more to deliver, so that no second effect can follow.
+    /// Waits until NATS has nothing more to deliver, so that no second effect can follow. Killed web instances leave
+    /// no consumer behind.
     pub(super) async fn await_acknowledgements(&self) {
         let stream = self
             .nats
@@ -128,6 +129,12 @@ impl Shop {
             })
             .await;
         }
+        // Those three, and one for each web instance that runs.
+        eventually("no consumer of a killed instance", DEADLINE, async || {
+            let info = stream.get_info().await;
+            info.is_ok_and(|info| info.state.consumer_count == 5)
+        })
+        .await;
     }
 
     /// Stops the shop with one signal, and checks that each process stops gracefully.
