@@ -23,6 +23,7 @@ use crate::{
         error::{Code, code, failed},
         rows::{Row, read_all},
     },
+    schema::tables::DEFAULT_TARGET,
     store::step,
 };
 
@@ -127,7 +128,11 @@ impl<'a> Timers<'a> {
         let lock_clause = dialect.for_update();
         let read = format!("SELECT held_id FROM {table} WHERE id = ?{lock_clause}");
         let mut slots = Vec::new();
-        for (target, _) in store.tables().outboxes() {
+        // Other transactions wait at the first row. On MySQL, they can deadlock if that row is deleted. The row of the default
+        // target usually stays.
+        let mut targets = Vec::from_iter(store.tables().outboxes().map(|(target, _)| target));
+        targets.sort_by_key(|target| *target != DEFAULT_TARGET);
+        for target in targets {
             let key = timer_names::key(store.service.name(), target, name);
             self.check_open().await?;
             self.execute(store.sql(&lock, vec![key.into()])).await?;
