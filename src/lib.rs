@@ -39,8 +39,10 @@ pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 pub use outbox_core::Schedule;
 
 // Handling.
+#[doc(no_inline)]
+pub use outbox_core::Bytes;
 pub use outbox_core::{
-    Backoff, BoxError, Bytes, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
+    Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
     InboxLayer, Json, State, broker::StartAt, handlers, middleware,
 };
 pub use outbox_macros::handler;

@@ -46,6 +46,7 @@ mod text;
 
 pub use broker::Broker;
 pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
+#[doc(no_inline)]
 pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};
 pub use envelope::{Envelope, TraceContext};
