@@ -19,6 +19,8 @@ const HEARTBEAT_WITHIN: Duration = Duration::from_secs(25);
 /// A runtime with a younger heartbeat can be the reader, even if it has just stopped.
 const RECENT: Duration = Duration::from_secs(50);
 const POLL: Duration = Duration::from_secs(1);
+/// A reader that was seen can be between two pulls, or the broker can answer late. So this many further polls can miss it.
+const MISSES: u32 = 2;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Finds a consumer of `description` whose reader this database does not know. An unavailable broker has none.
@@ -37,6 +39,7 @@ pub(super) async fn find_foreign_reader(
     let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
     let end = Instant::now() + HEARTBEAT_WITHIN;
     let mut unexplained: Vec<_> = description.consumers.iter().collect();
+    let mut misses_left = 0;
     loop {
         let mut recent = store.processes().await?;
         recent.retain(is_recent);
@@ -53,8 +56,14 @@ pub(super) async fn find_foreign_reader(
         let progress = timeout(BROKER_TIMEOUT, all).await.unwrap_or_default();
         let mut progress = progress.into_iter().filter_map(|it| it.ok().flatten());
         let Some(read) = progress.find(|it| it.read == Some(true)) else {
-            return Ok(None);
+            if misses_left == 0 || unexplained.is_empty() {
+                return Ok(None);
+            }
+            misses_left -= 1;
+            sleep(POLL).await;
+            continue;
         };
+        misses_left = MISSES;
         if Instant::now() >= end {
             let message = format!(
                 "consumer `{}` of service `{service}` is read by a process that is not in this database. This database is \
