@@ -110,15 +110,14 @@ pub struct Incident {
 const ORDERS: usize = 100;
 
 impl Incident {
-    /// Prepares the incident in an empty folder.
-    pub async fn prepare(folder: &Path, nats_server: PathBuf) -> Result<Self, BoxError> {
+    /// Prepares the incident in an empty folder. NATS listens on `port`.
+    pub async fn prepare(folder: &Path, nats_server: PathBuf, port: u16) -> Result<Self, BoxError> {
         let database_url = format!("sqlite://{}?mode=rwc", folder.join("incident.db").display());
         let db = Database::connect(&database_url).await?;
         db.execute_unprepared("CREATE TABLE shipments (order_id INTEGER NOT NULL)")
             .await?;
         let bus = Bus::new("shop", db.clone());
         bus.migrate().await?;
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let mut nats = Nats {
             program: nats_server,
             dir: folder.join("nats"),
@@ -206,7 +205,8 @@ async fn main() -> Result<(), BoxError> {
     }
     fs::create_dir_all(&folder)?;
     let nats_server = env::var_os("NATS_SERVER").unwrap_or_else(|| "nats-server".into());
-    let incident = Incident::prepare(&folder, nats_server.into()).await?;
+    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let incident = Incident::prepare(&folder, nats_server.into(), port).await?;
     println!("NATS has lost its last minute. Alert: {}", incident.alert);
     println!("Find out what is wrong, and repair it, in another terminal:");
     println!("  export DATABASE_URL={}", incident.database_url);

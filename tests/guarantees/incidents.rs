@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox_tests::{Browser, Child, WorkDir, eventually, nats_server};
+use outbox_tests::{Browser, Child, WorkDir, eventually, free_port, nats_server};
 use serde_json::Value;
 
 use super::{
@@ -222,7 +222,7 @@ async fn a_blocked_key_is_repaired_by_clicks() {
 
 async fn repair_nats(way: Way) {
     let dir = WorkDir::new("incident");
-    let incident = incident_nats::Incident::prepare(dir.path(), nats_server());
+    let incident = incident_nats::Incident::prepare(dir.path(), nats_server(), free_port());
     let incident = incident.await.unwrap();
     let (url, nats) = (&incident.database_url, Some(&incident.nats_url[..]));
     let (commands, clicks) = steps(5);

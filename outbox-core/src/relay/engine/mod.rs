@@ -191,6 +191,14 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
 
     /// Runs until something ends it.
     pub(super) async fn run(&mut self, stop: &CancellationToken) -> End {
+        // The engine before this one may have ended during an outage.
+        self.parts.status.update(|status| {
+            status.broker_connected = true;
+            status.broker_error = None;
+        });
+        if !self.connected() {
+            self.broker_down(Instant::now(), None);
+        }
         let mut window: FuturesUnordered<_> = FuturesUnordered::new();
         let mut timer = pin!(sleep_until(Instant::now()));
         self.end_checks = stop.child_token();

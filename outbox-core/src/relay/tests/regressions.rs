@@ -803,6 +803,25 @@ async fn a_move_that_fails_holds_up_no_other_row() {
     assert_eq!(held, [2, 3]);
 }
 
+/// An engine can end during an outage of the broker, for example because the broker returns without some events.
+#[tokio::test(start_paused = true)]
+async fn a_new_engine_does_not_report_the_outage_of_the_one_before() {
+    let status = SharedStatus::default();
+    let (store, stop) = (Fake::default(), CancellationToken::new());
+    for away in [true, false] {
+        let publisher = Pub {
+            away,
+            ..Pub::default()
+        };
+        let mut e = engine(&store, publisher, RelayOptions::default(), status.clone());
+        let _ = tokio::time::timeout(Duration::from_secs(1), e.run(&stop)).await;
+        let now = status.get();
+        assert_eq!(now.broker_connected, !away);
+        assert!(away || now.broker_error.is_none());
+        status.update(|status| status.broker_error = Some("reset".to_owned()));
+    }
+}
+
 /// A database that answers nothing is a problem before its statements are given up.
 #[tokio::test(start_paused = true)]
 async fn a_database_that_does_not_answer_is_soon_a_problem() {
