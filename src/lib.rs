@@ -57,8 +57,9 @@ pub mod admin;
 
 /// The broker in the database, and descriptions of brokers.
 pub mod broker {
+    pub use outbox_core::broker::IntoBroker;
     pub use outbox_core::broker::{BrokerInfo, StreamPosition};
-    pub use outbox_seaorm::DatabaseBroker;
+    pub use outbox_seaorm::{DatabaseBroker, QueuedBroker};
 }
 
 /// The formats of payloads: JSON, Protobuf, and your own.

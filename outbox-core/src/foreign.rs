@@ -52,6 +52,14 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
 }
 
+/// Prepares a message of a [`Source`](crate::broker::Source). Its position changes with each delivery, and so is no id. Call it
+/// before [`normalize`].
+pub fn mark_missing_id(message: &mut WireMessage) {
+    if message.id.is_none() && header(message, SPEC_VERSION).is_none() {
+        message.headers.append(wire::NO_ID, "true");
+    }
+}
+
 /// The `id` or the `key` of a handler's attribute. It returns `None` if the payload cannot be decoded.
 pub type UserFunction = fn(&Envelope<Bytes>) -> Option<String>;
 
@@ -119,7 +127,7 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
     let payload = data(&members)?;
     let describes_body = |name: &str| {
         let name = name.to_ascii_lowercase();
-        name == CONTENT_TYPE || name.starts_with("ce-")
+        name == CONTENT_TYPE || name == wire::NO_ID || name.starts_with("ce-")
     };
     let others = message
         .headers

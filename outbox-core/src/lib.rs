@@ -6,6 +6,7 @@
 extern crate self as outbox_core;
 
 pub mod admin;
+pub mod binding;
 pub mod broker;
 pub mod codec;
 #[cfg(feature = "conformance")]

@@ -42,6 +42,9 @@ pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// The only header of a message whose own headers a broker could not read. Its value has them in base64.
 pub const RAW_HEADERS: &str = "outbox-raw-headers";
 
+/// Marks a message whose broker gave it no id. Its copies cannot be recognised without an `id` function.
+pub(crate) const NO_ID: &str = "outbox-no-id";
+
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
 pub(crate) const CAUSATION_ID: &str = "ce-causationid";
@@ -286,7 +289,7 @@ fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
 fn own_headers(message: &WireMessage) -> Headers {
     let is_own = |name: &str| {
         let lower = name.to_ascii_lowercase();
-        !(lower.starts_with("ce-") || lower.starts_with("nats-"))
+        !(lower.starts_with("ce-") || lower.starts_with("nats-") || lower == NO_ID)
     };
     let own = message.headers.iter().filter(|(name, _)| is_own(name));
     own.map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -336,26 +339,35 @@ fn attribute(message: &WireMessage, name: &str) -> Result<Option<String>, Decode
 
 /// Percent-encodes the value of a `ce-` header.
 pub(crate) fn encode(value: &str) -> Cow<'_, str> {
-    let plain = |byte: u8| (0x21..=0x7e).contains(&byte) && byte != b'"' && byte != b'%';
-    if value.bytes().all(plain) {
+    if value.chars().all(is_plain) {
         return Cow::Borrowed(value);
     }
     let mut out = String::with_capacity(value.len() + 16);
     for byte in value.bytes() {
-        if plain(byte) {
-            out.push(char::from(byte));
-        } else {
-            const HEX: &[u8; 16] = b"0123456789ABCDEF";
-            out.push('%');
-            out.push(char::from(HEX[usize::from(byte >> 4)]));
-            out.push(char::from(HEX[usize::from(byte & 15)]));
+        match is_plain(byte.into()) {
+            true => out.push(byte.into()),
+            false => push_escaped(&mut out, &[byte]),
         }
     }
     Cow::Owned(out)
 }
 
+/// Whether the value of a `ce-` header has this character unchanged.
+pub(crate) const fn is_plain(char: char) -> bool {
+    char.is_ascii_graphic() && char != '"' && char != '%'
+}
+
+pub(crate) fn push_escaped(out: &mut String, bytes: &[u8]) {
+    const HEX: &[u8; 16] = b"0123456789ABCDEF";
+    for byte in bytes {
+        out.push('%');
+        out.push(char::from(HEX[usize::from(byte >> 4)]));
+        out.push(char::from(HEX[usize::from(byte & 15)]));
+    }
+}
+
 /// Decodes the value of a `ce-` header: one round of percent-decoding, quotes around it removed.
-fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
+pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
     let value = value
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'))

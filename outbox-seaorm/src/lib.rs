@@ -38,7 +38,9 @@ pub use db::{
     in_transaction::InTransaction,
     transaction::Transaction,
 };
-pub use ingest::{OrderedBroker, OrderedDelivery, OrderedSubscription};
+pub use ingest::{
+    OrderedBroker, OrderedDelivery, OrderedSubscription, QueuedBroker, QueuedSubscription,
+};
 pub use queue::{DatabaseBroker, DatabaseDelivery, DatabasePublisher, DatabaseSubscription};
 pub use schema::{migration_sql, tables::NameError};
 pub use store::SeaOrm;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::error::AdminError;
 use crate::{
+    broker::IntoBroker,
     broker::{Broker, BrokerInfo, PublishingBroker, ServerInfo},
     bus::Bus,
     error::StoreError,
@@ -46,8 +47,11 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
 
     /// Uses the broker of the service's runtimes.
     #[must_use]
-    pub fn broker<Other: Broker>(self, broker: Other) -> Admin<S, Other> {
-        Admin::new(&self.bus, broker)
+    pub fn broker<Other: IntoBroker<S, Kind>, Kind>(
+        self,
+        broker: Other,
+    ) -> Admin<S, Other::Broker> {
+        Admin::new(&self.bus, broker.into_broker(self.bus.store()))
     }
 
     /// The bus of the service.

@@ -5,9 +5,11 @@ mod dead_letters;
 mod error;
 mod finding;
 mod identity;
+mod into_broker;
 mod message;
 mod progress;
 mod publishing;
+mod source;
 mod subscribing;
 
 pub(crate) use message::{ORDERING_KEY, SPEC_VERSION};
@@ -17,9 +19,11 @@ pub use {
     error::{BrokerError, BrokerErrorKind},
     finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::{BrokerInfo, Owner},
+    into_broker::IntoBroker,
     message::{StreamPosition, WireMessage},
     progress::{BlockedMessage, ConsumerProgress, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
+    source::{Source, SourceBacklog, SourceBroker, SourceSpec},
     subscribing::{
         ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, Instance, StartAt,
         SubscribingBroker, Subscription,
@@ -29,12 +33,6 @@ pub use {
 /// A broker that stores messages in streams, delivers them to named consumers, and keeps dead letters.
 ///
 /// Implemented for each type that has the three traits.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a broker",
-    label = "not a broker",
-    note = "for NATS, enable the feature `nats` and write `.broker(JetStream::connect(\"nats://localhost:4222\").await?)`",
-    note = "for the broker in the database, leave out `.broker(..)`"
-)]
 pub trait Broker: PublishingBroker + DeadLetterBroker {}
 
 impl<B: PublishingBroker + DeadLetterBroker> Broker for B {}

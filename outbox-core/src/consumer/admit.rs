@@ -37,6 +37,13 @@ pub(super) fn decode<'a, H>(
     if envelope.event_type.is_empty()
         && let Some(handler) = settings.handler(&envelope)
     {
+        if handler.id.is_none() && wire::header(&delivered.message, wire::NO_ID).is_some() {
+            return Err(DecodeError::headers(format!(
+                "the message has no id, so a copy could have a second effect: let its publisher set a message id, or give handler \
+                 `{}` an `id` function and replay the message",
+                handler.name
+            )));
+        }
         apply_functions(handler, &mut envelope)?;
     }
     Ok(Attempt {

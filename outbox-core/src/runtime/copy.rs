@@ -68,7 +68,7 @@ pub(super) async fn find_foreign_reader(
             let message = format!(
                 "consumer `{}` of service `{service}` is read by a process that is not in this database. This database is \
                  probably a copy, and its original is in use: each would get only a part of the messages. Give the copy \
-                 `JetStream::builder().namespace(..)`, or stop the processes of the original",
+                 another namespace in the broker, such as `JetStream::builder().namespace(..)`, or stop the processes of the original",
                 read.name
             );
             return Ok(Some(BrokerError::new(

@@ -23,7 +23,7 @@ pub use run::ShutdownReport;
 pub use running::Running;
 
 use crate::{
-    broker::{Broker, BrokerError, BrokerInfo, PublishingBroker},
+    broker::{BrokerError, BrokerInfo, IntoBroker, PublishingBroker},
     bus::Bus,
     consumer::{Consumer, ConsumerError, SharedConsumerStatus},
     error::StoreError,
@@ -159,10 +159,13 @@ pub enum RuntimeError {
 
 impl<S: Store, B> Runtime<S, B> {
     /// The broker that the relay publishes to and the consumers read from.
-    pub fn broker<Other: Broker>(self, broker: Other) -> Runtime<S, Other> {
+    pub fn broker<Other: IntoBroker<S, Kind>, Kind>(
+        self,
+        broker: Other,
+    ) -> Runtime<S, Other::Broker> {
         Runtime {
+            broker: broker.into_broker(self.bus.store()),
             bus: self.bus,
-            broker,
             state: self.state,
             given_twice: self.given_twice,
             relay: self.relay,

@@ -1,7 +1,7 @@
 //! Consumers that handle the messages of each ordering key one after the other.
 
 use super::Store;
-use crate::broker::Broker;
+use crate::broker::{Broker, SourceBroker};
 
 /// Keeps the order of keys for brokers that cannot do so themselves, for consumers that are
 /// [`ordered`](crate::Consumer::ordered).
@@ -14,4 +14,10 @@ pub trait OrderedStore: Store {
 
     /// Adds the ability to a broker.
     fn ordered<B: Broker>(&self, broker: B) -> Self::Ordered<B>;
+
+    /// A broker whose consumers and dead letters are in the store.
+    type Queued<B: SourceBroker>: Broker;
+
+    /// Gives each consumer of `broker` a queue in the store.
+    fn queued<B: SourceBroker>(&self, broker: B) -> Self::Queued<B>;
 }

@@ -13,7 +13,7 @@ use outbox_core::broker::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::source::{Received, Source};
+use super::input::{Input, Received};
 
 /// How often an idle source asks the broker. A pull waits for a lost connection without an error.
 const ASK_EVERY: Duration = Duration::from_millis(3400);
@@ -158,7 +158,7 @@ impl<S: Subscription> InOrder<S> {
 }
 
 #[async_trait]
-impl<S: Subscription> Source for InOrder<S> {
+impl<S: Subscription> Input for InOrder<S> {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if self.answer.is_none() {
             self.answer = Some((ConsumerBacklog::default(), Instant::now()));

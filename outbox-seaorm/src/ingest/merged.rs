@@ -12,7 +12,7 @@ use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage
 
 use super::{
     in_order::InOrder,
-    source::{Received, Source},
+    input::{Input, Received},
 };
 
 pub(super) struct Merged<S: Subscription> {
@@ -113,7 +113,7 @@ impl<S: Subscription> Merged<S> {
 }
 
 #[async_trait]
-impl<S: Subscription> Source for Merged<S> {
+impl<S: Subscription> Input for Merged<S> {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if !self.has_page() {
             self.first_page(max).await?;

@@ -1,13 +1,14 @@
 //! Joins a broker with the queues in the database. The messages of an ordered consumer go through its queue, which keeps the
-//! order of keys. So do the older messages of a subject that was added to a consumer.
+//! order of keys. So do the older messages of a subject that was added to a consumer, and all messages of RabbitMQ and Kafka (`queued`).
 //!
 //! ```text
 //! stream ──► transfer, in one process at a time ──► queue in the database ──► handlers, in all processes
 //! ```
 
 mod in_order;
+mod input;
 mod merged;
-mod source;
+mod queued;
 mod subscription;
 mod transfer;
 
@@ -18,15 +19,18 @@ use outbox_core::{
     broker::{
         BlockedMessage, BrokerError, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
         DeadLetterBroker, FIRST_OF_ORDERED, FoundMessage, Instance, MessageQuery, Owner,
-        PublishingBroker, ServerInfo, SubscribingBroker, Subscription,
+        PublishingBroker, ServerInfo, SourceBroker, SubscribingBroker, Subscription,
     },
     store::{OrderedStore, Store},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-pub use self::subscription::{OrderedDelivery, OrderedSubscription};
-use self::{in_order::InOrder, merged::Merged, source::Backfill, transfer::Transfer};
+use self::{in_order::InOrder, input::Backfill, merged::Merged, transfer::Transfer};
+pub use self::{
+    queued::{QueuedBroker, QueuedSubscription},
+    subscription::{OrderedDelivery, OrderedSubscription},
+};
 use crate::{DatabaseBroker, SeaOrm, queue::broker_error};
 
 /// A broker whose ordered consumers get their messages through the database. The runtime wraps its broker in this type: you
@@ -53,6 +57,12 @@ impl OrderedStore for SeaOrm {
             queues: DatabaseBroker::new(self.clone()),
             blocking: Arc::default(),
         }
+    }
+
+    type Queued<B: SourceBroker> = QueuedBroker<B>;
+
+    fn queued<B: SourceBroker>(&self, broker: B) -> QueuedBroker<B> {
+        QueuedBroker::new(self.clone(), broker)
     }
 }
 

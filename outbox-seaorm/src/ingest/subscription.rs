@@ -60,7 +60,7 @@ impl<S: Subscription> OrderedSubscription<S> {
     }
 }
 
-async fn failed(transfer: Option<&mut Transfer>) -> BrokerError {
+pub(super) async fn failed(transfer: Option<&mut Transfer>) -> BrokerError {
     match transfer {
         Some(transfer) => transfer.failed().await,
         None => std::future::pending().await,

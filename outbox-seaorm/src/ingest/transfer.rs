@@ -1,4 +1,4 @@
-//! Moves the messages of a [`Source`] into the queue of their consumer. A lease chooses the process that does so.
+//! Moves the messages of an [`Input`] into the queue of their consumer. A lease chooses the process that does so.
 //!
 //! A crash between the commit and the acknowledgement moves messages twice. The inbox drops the copies.
 
@@ -14,20 +14,18 @@ use tokio::time::{sleep, timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
-use super::source::{Received, Source};
+use super::input::{Input, Received};
 use crate::{SeaOrm, outbox::lease, queue};
 
 const LEASE: Duration = Duration::from_secs(10);
 /// How often the other processes check whether the lease is free.
 const STANDBY: Duration = Duration::from_secs(1);
-/// Messages that are moved with one transaction.
-const MESSAGES: usize = 100;
 /// How long a stop waits for the broker and the database.
 const STOP: Duration = Duration::from_secs(1);
 
 /// The transfer of one consumer in this process.
 pub(super) struct Transfer {
-    /// `None` while the task has it, and after the source has ended.
+    /// `None` while the task has it, and after the input has ended.
     idle: Option<Worker>,
     task: Option<AbortOnDropHandle<(Worker, Result<End, BrokerError>)>>,
     stop: CancellationToken,
@@ -40,13 +38,13 @@ impl fmt::Debug for Transfer {
 }
 
 impl Transfer {
-    pub(super) fn new(store: &SeaOrm, spec: &ConsumerSpec, source: impl Source) -> Self {
+    pub(super) fn new(store: &SeaOrm, spec: &ConsumerSpec, input: impl Input) -> Self {
         let worker = Worker {
             store: store.clone(),
             consumer: spec.name.clone(),
             keys: spec.keys.clone(),
             queue: store.service.qualify(&spec.name),
-            source: Box::new(source),
+            input: Box::new(input),
         };
         Self {
             idle: Some(worker),
@@ -110,7 +108,7 @@ struct Worker {
     consumer: String,
     keys: KeyFunctions,
     queue: String,
-    source: Box<dyn Source>,
+    input: Box<dyn Input>,
 }
 
 impl Worker {
@@ -135,7 +133,7 @@ impl Worker {
         };
         let lease = lease.map_err(|error| self.failed(error))?;
         let ended = self.transfer(&lease, stop).await;
-        self.source.close().await;
+        self.input.close().await;
         if let Err(error) = self.store.release(&lease).await {
             tracing::debug!(consumer = self.consumer, %error, "the lease of a transfer could not be released; another process takes over when it expires");
         }
@@ -147,9 +145,10 @@ impl Worker {
         lease: &Lease,
         stop: &CancellationToken,
     ) -> Result<End, BrokerError> {
+        let max = self.input.page_size();
         let error = loop {
             let received = tokio::select! {
-                received = self.source.receive(MESSAGES) => received?,
+                received = self.input.receive(max) => received?,
                 error = keep_renewing(&self.store, lease) => break error,
                 () = stop.cancelled() => return Ok(End::Interrupted),
             };
@@ -173,7 +172,7 @@ impl Worker {
             if let Err(error) = stored {
                 break error;
             }
-            self.source.ack().await;
+            self.input.ack().await;
         };
         match error.kind() {
             StoreErrorKind::Fenced => Ok(End::Interrupted),
@@ -190,7 +189,7 @@ impl Worker {
     }
 }
 
-/// Keeps the lease while a source is slow.
+/// Keeps the lease while an input is slow.
 async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
     loop {
         sleep(LEASE / 2).await;

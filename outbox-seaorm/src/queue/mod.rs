@@ -27,6 +27,7 @@ mod error;
 mod fetch;
 mod head;
 pub(crate) mod in_flight;
+mod level;
 mod message;
 mod ordering;
 mod progress;
@@ -67,7 +68,11 @@ use self::{
     tail::TailSubscription,
 };
 pub(crate) use self::{
-    enqueue::add, error::broker_error, ready::Subscriptions, retention::delete_old,
+    enqueue::add,
+    error::broker_error,
+    level::{Level, count_blocked, level},
+    ready::Subscriptions,
+    retention::delete_old,
     source_gate::transfer_lease,
 };
 use crate::SeaOrm;

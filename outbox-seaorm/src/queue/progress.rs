@@ -24,6 +24,8 @@ pub(super) struct Progress {
     redelivered: u64,
     /// Messages that wait for an earlier one of their key.
     pub(super) blocked: u64,
+    /// The number of the first message, or of the next one.
+    pub(super) first_seq: i64,
     /// The age of the oldest message, and of the oldest one that is not dead.
     pub(super) oldest: Option<Duration>,
     oldest_not_dead: Option<Duration>,
@@ -94,6 +96,7 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
             },
             redelivered: row.get("redelivered")?,
             blocked: row.get("blocked")?,
+            first_seq,
             oldest: row.get("oldest")?,
             oldest_not_dead: row.get("oldest_not_dead")?,
             watermarks: next.map(|next| (low, next)),

@@ -5,7 +5,12 @@ use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage
 
 /// The messages of one consumer in another broker. They are committed to the consumer's queue before they are acknowledged.
 #[async_trait]
-pub(super) trait Source: Send + 'static {
+pub(super) trait Input: Send + 'static {
+    /// How many messages are moved with one transaction.
+    fn page_size(&self) -> usize {
+        100
+    }
+
     /// Returns up to `max` messages in the order of their stream. Returns within some seconds if there are none.
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError>;
 
@@ -32,7 +37,7 @@ pub(super) enum Received {
 pub(super) struct Backfill<S>(pub(super) S);
 
 #[async_trait]
-impl<S: Subscription> Source for Backfill<S> {
+impl<S: Subscription> Input for Backfill<S> {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         let messages = self.0.backfill(max, false).await?;
         Ok(match messages.is_empty() {

@@ -1,0 +1,123 @@
+//! A broker whose messages are moved into the queues in the database.
+
+use std::future::Future;
+
+use super::{
+    error::BrokerError, message::WireMessage, publishing::PublishingBroker, subscribing::StartAt,
+};
+
+/// A broker that only has to keep messages until they are acknowledged. The store moves them into its queues, and provides retries,
+/// order, dead letters and replay.
+///
+/// The store limits each call to 10 s. It repeats a failed call, and health shows the error. The kind
+/// [`Unavailable`](super::BrokerErrorKind::Unavailable) lets a runtime start. Each other kind refuses the start.
+pub trait SourceBroker: PublishingBroker {
+    /// The messages of one consumer.
+    type Source: Source;
+
+    /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.
+    ///
+    /// Each runtime calls it at its start. The process that reads the consumer repeats it every 10 s.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, a right is missing, or the broker cannot keep a promise of `spec`.
+    fn declare(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send;
+
+    /// Starts to read a [declared](Self::declare) consumer.
+    ///
+    /// A lease chooses one process per consumer. A frozen process can still have a source after its lease has ended. The new source
+    /// must get that source's unacknowledged messages before later messages of their ordering keys.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or a right is missing.
+    fn open(
+        &self,
+        spec: &SourceSpec,
+    ) -> impl Future<Output = Result<Self::Source, BrokerError>> + Send;
+
+    /// Counts the messages that wait for the consumer. A consumer that is not declared has none.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or a right is missing.
+    fn backlog(
+        &self,
+        spec: &SourceSpec,
+    ) -> impl Future<Output = Result<SourceBacklog, BrokerError>> + Send;
+
+    /// Stops keeping the messages of `spec.subjects`, because their handlers were removed. The default suits brokers that keep all
+    /// messages for all consumers.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or a right is missing.
+    fn unbind(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send {
+        let _ = spec;
+        async { Ok(()) }
+    }
+
+    /// Deletes the consumer with this [name](SourceSpec::name), and its waiting messages. A missing consumer is no error.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or refuses the change.
+    fn remove(&self, name: &str) -> impl Future<Output = Result<(), BrokerError>> + Send;
+}
+
+/// Reads the messages of one consumer. After an error, the store closes the source and opens another one.
+pub trait Source: Send + 'static {
+    /// Waits for a message, and returns it with those that have arrived after it: at most `max`, in the broker's order.
+    ///
+    /// The headers must come from [`binding::import`](crate::binding::import). Set [`WireMessage::id`] if the broker identifies the
+    /// message in the same way at each delivery. A message without an id and without CloudEvents attributes needs a handler
+    /// with an `id` function.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the next call returns the messages that it had.
+    ///
+    /// # Errors
+    ///
+    /// The connection has ended, or the consumer was deleted.
+    fn receive(
+        &mut self,
+        max: usize,
+    ) -> impl Future<Output = Result<Vec<WireMessage>, BrokerError>> + Send;
+
+    /// Acknowledges all messages that [`receive`](Self::receive) has returned. The store calls it after its commit, and every few
+    /// seconds without new messages.
+    ///
+    /// # Errors
+    ///
+    /// The connection has ended. The messages come again, and the inbox drops the copies.
+    fn ack(&mut self) -> impl Future<Output = Result<(), BrokerError>> + Send;
+
+    /// Returns the unacknowledged messages to the broker. The store waits for half a second, and then drops the future.
+    fn close(self) -> impl Future<Output = ()> + Send;
+}
+
+/// A consumer of a [`SourceBroker`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
+pub struct SourceSpec {
+    /// The names of service and consumer, such as `shop.mails`.
+    pub name: String,
+    /// The subjects that the consumer's processes handle. They can have the wildcards `*` and `>`.
+    pub subjects: Vec<String>,
+    /// Which messages a new consumer starts with.
+    pub start: StartAt,
+    /// Whether the messages of each ordering key must arrive in the order in which they were published.
+    pub ordered: bool,
+}
+
+/// What a [`SourceBroker`] has for one consumer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct SourceBacklog {
+    /// Messages that wait in the broker.
+    pub pending: u64,
+    /// The open sources of all processes, and other programs that read the consumer. `None` if that is not known.
+    pub readers: Option<u32>,
+}

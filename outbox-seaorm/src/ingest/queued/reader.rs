@@ -1,0 +1,208 @@
+//! Reads a [`Source`] for a transfer, while the queue has room.
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use outbox_core::{
+    broker::{
+        BrokerError, BrokerErrorKind, Source, SourceBacklog, SourceBroker, SourceSpec,
+        StreamPosition, WireMessage,
+    },
+    foreign,
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{answer, bound::Bound, watch::Watch};
+use crate::{
+    SeaOrm,
+    ingest::input::{Input, Received},
+    queue::{self, Level, broker_error},
+};
+
+/// Messages that are moved with one transaction.
+const PAGE: usize = 250;
+/// How long a call waits for messages, or for room.
+const IDLE: Duration = Duration::from_secs(3);
+/// The first and the longest pause before the next look at a full queue.
+const FULL_POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The source of a queue that is full for so long is closed. Brokers drop a reader that acknowledges nothing for some minutes.
+const CLOSE_AFTER: Duration = Duration::from_mins(2);
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// Shorter than the transfer's lease, which is not renewed meanwhile.
+const ACK_TIMEOUT: Duration = Duration::from_secs(4);
+/// Shorter than the stop of a transfer, which also releases the lease.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(super) struct Reader<B: SourceBroker> {
+    store: SeaOrm,
+    broker: B,
+    spec: SourceSpec,
+    source: Option<B::Source>,
+    bound: Bound,
+    watch: Watch,
+    checked_at: Instant,
+    /// The number that the last message got.
+    sequence: u64,
+    /// The next `receive` returns it.
+    ack_error: Option<BrokerError>,
+    full_since: Option<Instant>,
+}
+
+impl<B: SourceBroker> Reader<B> {
+    /// The reader writes to `problem` why messages do not arrive.
+    pub(super) fn new(
+        store: SeaOrm,
+        broker: B,
+        spec: SourceSpec,
+        problem: Arc<Mutex<Option<String>>>,
+    ) -> Self {
+        Self {
+            watch: Watch::new(broker.describe().kind, spec.name.clone(), problem),
+            store,
+            broker,
+            spec,
+            source: None,
+            bound: Bound::default(),
+            checked_at: Instant::now(),
+            sequence: 0,
+            ack_error: None,
+            full_since: None,
+        }
+    }
+
+    /// Reads the queue's row, and adopts its subjects. A newer build in another process can have added some.
+    async fn level(&mut self) -> Result<Level, BrokerError> {
+        let level = queue::level(&self.store, &self.spec.name).await;
+        let level = level.map_err(broker_error)?.ok_or_else(|| {
+            let message = format!(
+                "the queue `{}` was deleted, and is created again",
+                self.spec.name
+            );
+            BrokerError::new(BrokerErrorKind::Unavailable, message)
+        })?;
+        if level.subjects != self.spec.subjects && !level.subjects.is_empty() {
+            self.close_source().await;
+            self.spec.subjects.clone_from(&level.subjects);
+        }
+        Ok(level)
+    }
+
+    /// Waits until the queue has room for `count` messages. `None` if it is still full after some seconds.
+    async fn room(&mut self, count: usize) -> Result<Option<Level>, BrokerError> {
+        let (began, (shortest, longest)) = (Instant::now(), FULL_POLL);
+        while began.elapsed() < IDLE {
+            let level = self.level().await?;
+            let (store, spec) = (&self.store, &self.spec);
+            let has_room = self
+                .bound
+                .has_room(store, &spec.name, &level, count, spec.ordered);
+            if has_room.await.map_err(broker_error)? {
+                self.full_since = None;
+                return Ok(Some(level));
+            }
+            let full_for = self.full_since.get_or_insert_with(Instant::now).elapsed();
+            if full_for > CLOSE_AFTER {
+                self.close_source().await;
+            }
+            sleep(full_for.clamp(shortest, longest)).await;
+        }
+        Ok(None)
+    }
+
+    /// Asks the broker for its backlog. Declares the consumer again, because an operator can have deleted a part of it.
+    async fn check(&mut self) -> Result<SourceBacklog, BrokerError> {
+        if self.checked_at.elapsed() > CHECK_EVERY {
+            answer(&self.broker, self.broker.declare(&self.spec)).await?;
+            self.checked_at = Instant::now();
+        }
+        let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
+        self.watch.observe(backlog);
+        Ok(backlog)
+    }
+
+    /// The next messages. None if the source has had none for some seconds.
+    async fn next(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
+        let source = match &mut self.source {
+            Some(source) => source,
+            empty @ None => {
+                answer(&self.broker, self.broker.declare(&self.spec)).await?;
+                empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
+            }
+        };
+        let Ok(messages) = timeout(IDLE, source.receive(max)).await else {
+            self.watch.idle();
+            return Ok(Vec::new());
+        };
+        self.watch.active();
+        messages
+    }
+
+    async fn close_source(&mut self) {
+        if let Some(source) = self.source.take() {
+            // The broker also returns the messages when the connection ends.
+            let _ = timeout(CLOSE_TIMEOUT, source.close()).await;
+        }
+    }
+}
+
+#[async_trait]
+impl<B: SourceBroker> Input for Reader<B> {
+    fn page_size(&self) -> usize {
+        PAGE
+    }
+
+    async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
+        if let Some(error) = self.ack_error.take() {
+            return Err(error);
+        }
+        let mut caught_up = false;
+        if self.watch.is_idle() || self.checked_at.elapsed() > CHECK_EVERY {
+            caught_up = self.check().await?.pending == 0;
+        }
+        let Some(level) = self.room(max).await? else {
+            self.watch.active();
+            return Ok(Received::Messages {
+                messages: Vec::new(),
+                caught_up: false,
+            });
+        };
+        let began = Instant::now();
+        let messages = self.next(max).await?;
+        // Dead letters are identified by their position, and these brokers have none that is unique within a consumer.
+        self.sequence = self.sequence.max(level.last_seq);
+        let stream = self.broker.describe().kind;
+        let stored_at = level.read_at + began.elapsed();
+        let with_position = |mut message| {
+            foreign::mark_missing_id(&mut message);
+            self.sequence += 1;
+            let position = StreamPosition {
+                stream: stream.clone(),
+                sequence: self.sequence,
+                stored_at,
+            };
+            (message, position)
+        };
+        Ok(Received::Messages {
+            // The backlog need not count messages that the source has fetched.
+            caught_up: caught_up && messages.is_empty(),
+            messages: messages.into_iter().map(with_position).collect(),
+        })
+    }
+
+    async fn ack(&mut self) {
+        let Some(source) = &mut self.source else {
+            return;
+        };
+        let acknowledged = timeout(ACK_TIMEOUT, source.ack()).await;
+        self.ack_error = acknowledged
+            .unwrap_or_else(|_| Err(super::no_answer(&self.broker, ACK_TIMEOUT)))
+            .err();
+    }
+
+    async fn close(&mut self) {
+        self.close_source().await;
+        self.watch.reset();
+        (self.ack_error, self.full_since) = (None, None);
+    }
+}
