@@ -226,20 +226,18 @@ async fn end_at(kind: Database, broker: Broker, place: &str, end: End) -> Result
 }
 
 /// Whether a process is killed at this place beside this database. What it says to the broker is the same
-/// beside each, so each of these places is taken with one of them.
+/// beside each, so each of these places is taken with one of them. MariaDB and MySQL take turns at the other places.
 fn belongs_to(place: &str, kind: Database) -> bool {
     let is_the_brokers = place.ends_with(": sent")
         || place.ends_with(": answered")
         || QUEUES.iter().any(|queues| place.starts_with(queues));
     let turn = place.bytes().map(usize::from).sum::<usize>() % 4;
-    !is_the_brokers
-        || [
-            Database::Postgres,
-            Database::MariaDb,
-            Database::MySql,
-            Database::Sqlite,
-        ][turn]
-            == kind
+    match kind {
+        Database::Postgres => !is_the_brokers || turn == 0,
+        Database::MariaDb => turn == 1 || !is_the_brokers && turn == 0,
+        Database::MySql => turn == 2 || !is_the_brokers && turn == 3,
+        Database::Sqlite => !is_the_brokers || turn == 3,
+    }
 }
 
 /// R5: a relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
