@@ -52,6 +52,9 @@ pub use outbox_core::{Broker, DeadKeyPolicy, RelayOptions, Running};
 #[cfg(feature = "nats")]
 #[cfg_attr(docsrs, doc(cfg(feature = "nats")))]
 pub use outbox_nats::{JetStream, StreamSpec};
+#[cfg(feature = "rabbitmq")]
+#[cfg_attr(docsrs, doc(cfg(feature = "rabbitmq")))]
+pub use rabbitmq::RabbitMq;
 
 pub mod admin;
 
@@ -100,6 +103,10 @@ pub mod health {
 pub mod nats {
     pub use outbox_nats::{JetStreamBuilder, Topology};
 }
+
+#[cfg(feature = "rabbitmq")]
+#[cfg_attr(docsrs, doc(cfg(feature = "rabbitmq")))]
+pub mod rabbitmq;
 
 /// The relay without a runtime.
 pub mod relay {

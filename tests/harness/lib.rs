@@ -7,7 +7,7 @@
 //! | a pooler in front of one | [`PgBouncer::start`] |
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
 //! | a cluster of them | [`nats_cluster`] |
-//! | a RabbitMQ server | [`RabbitMqServer::start`] |
+//! | a RabbitMQ server | [`shared_rabbitmq`], or [`RabbitMqServer::start`] to break it |
 //! | a browser | [`Browser::start`] |
 //! | a reverse proxy with TLS | [`Nginx::start`] |
 //! | a whole shop under random faults | [`history`] |
@@ -19,7 +19,8 @@
 //! Shared servers are started once per test process, or once per test run when the
 //! `outbox-test-servers` binary runs it: it passes their addresses in
 //! [`OUTBOX_TEST_POSTGRES_URL`](POSTGRES_URL), [`OUTBOX_TEST_MARIADB_URL`](MARIADB_URL),
-//! [`OUTBOX_TEST_MYSQL_URL`](MYSQL_URL) and [`OUTBOX_TEST_NATS_URL`](NATS_URL).
+//! [`OUTBOX_TEST_MYSQL_URL`](MYSQL_URL), [`OUTBOX_TEST_NATS_URL`](NATS_URL) and
+//! [`OUTBOX_TEST_RABBITMQ_URL`](RABBITMQ_URL).
 //!
 //! To run one test again and again, start the servers once: `outbox-test-servers bash`, and in that
 //! shell `cargo test --workspace --all-features part_of_name`.
@@ -77,7 +78,7 @@ pub use self::ports::free_port;
 pub use self::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
 pub use self::process::{Recipe, ServerProcess};
 pub use self::proxy::{Direction, Proxy};
-pub use self::rabbitmq::RabbitMqServer;
+pub use self::rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq};
 pub use self::sqlite::SqliteFile;
 pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
 pub use self::template::{TEMPLATES, templates};

@@ -3,8 +3,8 @@
 use std::process::{Command, ExitCode};
 
 use outbox_tests::{
-    Database, MARIADB_URL, MYSQL_URL, NATS_URL, POSTGRES_URL, TEMPLATES, is_enabled, shared_mysql,
-    shared_nats, shared_postgres, templates,
+    Database, MARIADB_URL, MYSQL_URL, NATS_URL, POSTGRES_URL, RABBITMQ_URL, TEMPLATES, is_enabled,
+    shared_mysql, shared_nats, shared_postgres, shared_rabbitmq, templates,
 };
 
 #[tokio::main]
@@ -27,6 +27,9 @@ async fn main() -> ExitCode {
         if is_enabled(tool) {
             command.env(variable, shared_mysql(kind).await.url());
         }
+    }
+    if is_enabled("rabbitmq") {
+        command.env(RABBITMQ_URL, shared_rabbitmq().await.url());
     }
     let status = tokio::task::spawn_blocking(move || command.status()).await;
     match status.expect("the command is waited for") {

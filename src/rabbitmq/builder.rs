@@ -1,0 +1,140 @@
+//! The settings of a connection.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use lapin::{
+    tcp::{OwnedIdentity, OwnedTLSConfig},
+    uri::{AMQPScheme, AMQPUri},
+};
+use outbox_core::broker::{BrokerError, BrokerErrorKind};
+
+use super::{
+    RabbitMq,
+    connection::{Endpoint, invalid, short_string, within_timeout},
+};
+
+/// In seconds. The server drops a frozen reader after two or three heartbeats, and the next reader waits until then.
+const HEARTBEAT: u16 = 10;
+
+/// Settings of a connection to RabbitMQ. Created with [`RabbitMq::builder`]. [`connect`](Self::connect) connects.
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct RabbitMqBuilder {
+    exchange: Option<String>,
+    root_certificates: Vec<PathBuf>,
+    client_certificate: Option<(PathBuf, PathBuf)>,
+}
+
+impl RabbitMqBuilder {
+    /// The name of the topic exchange. The names of the queues begin with it. Default: `events`.
+    pub fn exchange(mut self, name: impl Into<String>) -> Self {
+        self.exchange = Some(name.into());
+        self
+    }
+
+    /// Trusts the certificate authorities in a PEM file, in addition to those of the system. Needs `amqps://`.
+    pub fn root_certificates(mut self, path: impl Into<PathBuf>) -> Self {
+        self.root_certificates.push(path.into());
+        self
+    }
+
+    /// Presents a client certificate. Both files are in the format PEM. Needs `amqps://`.
+    pub fn client_certificate(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Self {
+        self.client_certificate = Some((certificate.into(), key.into()));
+        self
+    }
+
+    /// Connects, and creates the exchange if it is missing.
+    ///
+    /// `url` is an [AMQP URI](https://www.rabbitmq.com/docs/uri-spec), such as `amqp://user:password@host:5672/vhost`, or
+    /// `amqps://..` for TLS. Percent-encode special characters in the user and the password. `?heartbeat=30` changes the heartbeat
+    /// timeout from its default of 10 s.
+    ///
+    /// If the server does not answer within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying.
+    ///
+    /// # Errors
+    ///
+    /// [`BrokerError`] if the URL or a certificate is invalid, if the server refuses the credentials or the virtual host, or if
+    /// the exchange cannot be declared.
+    pub async fn connect(self, url: impl Into<String>) -> Result<RabbitMq, BrokerError> {
+        let uri = parse(&url.into())?;
+        let exchange = self.exchange.as_deref().unwrap_or("events");
+        let broker = RabbitMq {
+            endpoint: Arc::new(Endpoint {
+                exchange: short_string("the exchange", exchange).map_err(invalid)?,
+                tls: self.tls(&uri)?,
+                uri,
+            }),
+            control: Arc::default(),
+            declared: Arc::default(),
+        };
+        let declared = within_timeout(async {
+            let (_connection, channel) = broker.channel().await?;
+            broker.endpoint.declare_exchange(&channel).await
+        });
+        if let Err(error) = Box::pin(declared).await {
+            let error = broker.endpoint.error("connect", &error);
+            if error.kind() != BrokerErrorKind::Unavailable {
+                return Err(error);
+            }
+            tracing::warn!("{error}; trying again in the background");
+        }
+        Ok(broker)
+    }
+
+    fn tls(&self, uri: &AMQPUri) -> Result<OwnedTLSConfig, BrokerError> {
+        let mut tls = OwnedTLSConfig::default();
+        for path in &self.root_certificates {
+            *tls.cert_chain.get_or_insert_default() += &(read(path)? + "\n");
+        }
+        if let Some((certificate, key)) = &self.client_certificate {
+            let (pem, key) = (read(certificate)?.into(), read(key)?.into());
+            tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
+        }
+        // Without a provider, rustls panics.
+        let has_provider =
+            cfg!(feature = "ring") || rustls::crypto::CryptoProvider::get_default().is_some();
+        match uri.scheme {
+            AMQPScheme::AMQP if tls.cert_chain.is_some() || tls.identity.is_some() => Err(invalid(
+                "certificates are set for RabbitMQ, and its URL has no TLS: use `amqps://`",
+            )),
+            AMQPScheme::AMQPS if !has_provider => Err(invalid(
+                "TLS to RabbitMQ needs a crypto provider: enable the feature `ring` of outbox, or call \
+                 `rustls::crypto::CryptoProvider::install_default` first",
+            )),
+            _ => Ok(tls),
+        }
+    }
+}
+
+fn parse(url: &str) -> Result<AMQPUri, BrokerError> {
+    let refuse = |why: &str| {
+        invalid(format!(
+            "the URL of RabbitMQ is invalid: {why}. Write `amqp://user:password@host:5672/vhost`, and percent-encode special characters"
+        ))
+    };
+    // Otherwise a part of the password would be shown as the port and the virtual host.
+    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let path = after_scheme.split_once(['/', '?', '#']);
+    if path.is_some_and(|(_, path)| path.contains('@')) {
+        return Err(refuse("it has an `@` after the host"));
+    }
+    let mut uri = url.parse::<AMQPUri>().map_err(|why| refuse(&why))?;
+    uri.query.heartbeat.get_or_insert(HEARTBEAT);
+    if uri.vhost.is_empty() {
+        uri.vhost.push('/');
+    }
+    Ok(uri)
+}
+
+fn read(path: &Path) -> Result<String, BrokerError> {
+    std::fs::read_to_string(path)
+        .map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))
+}

@@ -1,0 +1,134 @@
+//! Opens and closes connections, and describes their errors.
+
+use std::{io, ops::Deref, time::Duration};
+
+use futures_util::FutureExt;
+use lapin::{
+    Channel, ConnectionProperties, ErrorKind, ExchangeKind,
+    options::ExchangeDeclareOptions,
+    protocol::constants::REPLY_SUCCESS,
+    tcp::OwnedTLSConfig,
+    types::{FieldTable, ShortString},
+    uri::AMQPUri,
+};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, BrokerInfo};
+
+/// How long a handshake or a confirmation may take.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Reply codes of AMQP.
+const ACCESS_REFUSED: u16 = 403;
+pub(super) const NOT_FOUND: u16 = 404;
+const PRECONDITION_FAILED: u16 = 406;
+const NOT_ALLOWED: u16 = 530;
+
+/// The server and the exchange. It has no `Debug`, because it contains the credentials.
+pub(super) struct Endpoint {
+    pub(super) uri: AMQPUri,
+    pub(super) tls: OwnedTLSConfig,
+    pub(super) exchange: ShortString,
+}
+
+impl Endpoint {
+    /// RabbitMQ's tools show `purpose` in the connection's name.
+    pub(super) async fn connect(&self, purpose: &str) -> lapin::Result<Connection> {
+        let name = format!("outbox {purpose}");
+        let connecting = lapin::Connection::connect_uri_with_config(
+            self.uri.clone(),
+            ConnectionProperties::default().with_connection_name(name.into()),
+            self.tls.clone(),
+            lapin::runtime::default_runtime()?,
+        );
+        within_timeout(connecting).await.map(Connection)
+    }
+
+    pub(super) async fn declare_exchange(&self, channel: &Channel) -> lapin::Result<()> {
+        let options = ExchangeDeclareOptions {
+            durable: true,
+            ..ExchangeDeclareOptions::default()
+        };
+        let (name, arguments) = (self.exchange.clone(), FieldTable::default());
+        let declared = channel.exchange_declare(name, ExchangeKind::Topic, options, arguments);
+        declared.await
+    }
+
+    pub(super) fn describe(&self) -> BrokerInfo {
+        let (server, vhost) = (&self.uri.authority, self.uri.vhost.trim_end_matches('/'));
+        BrokerInfo {
+            addresses: vec![format!("{}:{}", server.host, server.port)],
+            namespace: Some(format!("{vhost}/{}", self.exchange)),
+            ..BrokerInfo::new("RabbitMQ")
+        }
+    }
+
+    /// `action` continues the words "cannot ..".
+    pub(super) fn error(&self, action: &str, error: &lapin::Error) -> BrokerError {
+        let advice = match (reply_code(error), error.kind()) {
+            (Some(ACCESS_REFUSED), _) => "check the user, its password and its permissions",
+            (Some(NOT_ALLOWED), _) => "check the virtual host, and the user's permissions for it",
+            (Some(PRECONDITION_FAILED), _) => {
+                "if it exists with other settings, delete it or choose another name"
+            }
+            (_, ErrorKind::IOError(io)) if io.kind() == io::ErrorKind::InvalidData => {
+                "check the certificates, and that the port has TLS"
+            }
+            _ => {
+                let text = format!("{}: cannot {action}: {error}", self.describe());
+                return BrokerError::new(BrokerErrorKind::Unavailable, text);
+            }
+        };
+        let broker = self.describe();
+        invalid(format!("{broker}: cannot {action}: {error}; {advice}"))
+    }
+}
+
+/// Closes when it is dropped. The connection of lapin stays open while one of its channels or consumers exists.
+#[derive(Debug)]
+pub(super) struct Connection(lapin::Connection);
+
+impl Connection {
+    pub(super) async fn close(&self) {
+        // An error means that it is closed already.
+        let _ = self.0.close(REPLY_SUCCESS, "OK".into()).await;
+    }
+}
+
+impl Deref for Connection {
+    type Target = lapin::Connection;
+
+    fn deref(&self) -> &lapin::Connection {
+        &self.0
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // The first poll hands the request to lapin's own task.
+        self.close().now_or_never();
+    }
+}
+
+pub(super) async fn within_timeout<T>(
+    call: impl Future<Output = lapin::Result<T>>,
+) -> lapin::Result<T> {
+    let answer = tokio::time::timeout(TIMEOUT, call).await;
+    answer.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+}
+
+pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
+    match error.kind() {
+        ErrorKind::ProtocolError(error) => Some(error.get_id()),
+        _ => None,
+    }
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> BrokerError {
+    BrokerError::new(BrokerErrorKind::Configuration, message)
+}
+
+/// `ShortString::from` panics if the text is too long.
+pub(super) fn short_string(what: &str, text: &str) -> Result<ShortString, String> {
+    let short = ShortString::try_new(text).ok().filter(|it| !it.is_empty());
+    let length = text.len();
+    short.ok_or_else(|| format!("{what} has {length} bytes, and RabbitMQ allows 1 to 255"))
+}

@@ -1,0 +1,83 @@
+//! The broker RabbitMQ, and its settings.
+
+mod builder;
+mod confirms;
+mod connection;
+mod message;
+mod publisher;
+mod queues;
+mod source;
+
+use std::{collections::HashSet, fmt, sync::Arc};
+
+use outbox_core::broker::{BrokerError, BrokerInfo, PublishingBroker};
+
+use self::connection::{Connection, Endpoint};
+pub use self::{builder::RabbitMqBuilder, publisher::RabbitMqPublisher, source::RabbitMqSource};
+
+/// A topic exchange of RabbitMQ, as the broker of a runtime or as a target of its relay. Cheap to clone.
+///
+/// ```no_run
+/// # async fn example(bus: outbox::Bus) -> Result<(), Box<dyn std::error::Error>> {
+/// let rabbitmq = outbox::RabbitMq::connect("amqp://shop:password@localhost").await?;
+/// let running = bus.runtime().broker(rabbitmq).start().await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// The routing key of an event is its subject. Each consumer has a quorum queue with the name `{exchange}.{service}.{consumer}`.
+#[derive(Clone)]
+pub struct RabbitMq {
+    endpoint: Arc<Endpoint>,
+    /// Declares and counts queues. A memory alarm does not block it, because it does not publish.
+    control: Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>,
+    /// The queues that this process has declared, to notice their deletion.
+    declared: Arc<parking_lot::Mutex<HashSet<String>>>,
+}
+
+impl RabbitMq {
+    /// Connects with default settings. [`RabbitMqBuilder::connect`] describes the URL.
+    ///
+    /// # Errors
+    ///
+    /// As [`RabbitMqBuilder::connect`].
+    pub async fn connect(url: impl Into<String>) -> Result<Self, BrokerError> {
+        Self::builder().connect(url).await
+    }
+
+    /// Creates a builder, to set the exchange and certificates.
+    pub fn builder() -> RabbitMqBuilder {
+        RabbitMqBuilder::default()
+    }
+
+    /// Opens a channel for one operation, because an error closes its channel.
+    async fn channel(&self) -> lapin::Result<(Arc<Connection>, lapin::Channel)> {
+        let mut control = self.control.lock().await;
+        let connection = match control.take().filter(|it| it.status().connected()) {
+            Some(connection) => connection,
+            None => Arc::new(self.endpoint.connect("control").await?),
+        };
+        *control = Some(Arc::clone(&connection));
+        drop(control);
+        let channel = connection.create_channel().await?;
+        Ok((connection, channel))
+    }
+}
+
+impl PublishingBroker for RabbitMq {
+    type Publisher = RabbitMqPublisher;
+
+    async fn publisher(&self) -> Result<RabbitMqPublisher, BrokerError> {
+        RabbitMqPublisher::start(Arc::clone(&self.endpoint)).await
+    }
+
+    fn describe(&self) -> BrokerInfo {
+        self.endpoint.describe()
+    }
+}
+
+impl fmt::Debug for RabbitMq {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RabbitMq").field(&self.describe()).finish()
+    }
+}

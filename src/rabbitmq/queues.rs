@@ -1,0 +1,151 @@
+//! The queue of each consumer, and its bindings.
+
+use lapin::{
+    Channel,
+    options::{QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions},
+    types::{AMQPValue, FieldTable, ShortString},
+};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog, SourceBroker, SourceSpec};
+
+use super::{
+    RabbitMq, RabbitMqSource,
+    connection::{NOT_FOUND, invalid, reply_code, short_string},
+};
+
+impl RabbitMq {
+    fn queue(&self, consumer: &str) -> Result<ShortString, BrokerError> {
+        let name = format!("{}.{consumer}", self.endpoint.exchange);
+        short_string(&format!("the name of the queue `{name}`"), &name).map_err(invalid)
+    }
+
+    /// Runs an operation on a new channel. `action` is a verb, for errors.
+    async fn on_queue<T, F: Future<Output = lapin::Result<T>>>(
+        &self,
+        action: &str,
+        queue: &ShortString,
+        operation: impl FnOnce(Channel, ShortString) -> F,
+    ) -> Result<T, BrokerError> {
+        let result = match self.channel().await {
+            Ok((_connection, channel)) => operation(channel, queue.clone()).await,
+            Err(error) => Err(error),
+        };
+        let action = || format!("{action} the queue `{queue}`");
+        result.map_err(|error| self.endpoint.error(&action(), &error))
+    }
+
+    /// `None` if the queue does not exist.
+    async fn inspect(&self, queue: &ShortString) -> Result<Option<lapin::Queue>, BrokerError> {
+        let options = QueueDeclareOptions {
+            passive: true,
+            ..QueueDeclareOptions::default()
+        };
+        let inspect = |channel: Channel, queue| async move {
+            let found = channel.queue_declare(queue, options, FieldTable::default());
+            match found.await {
+                // A queue whose node is down has the same code, and another text.
+                Err(error)
+                    if reply_code(&error) == Some(NOT_FOUND)
+                        && error.to_string().contains("no queue") =>
+                {
+                    Ok(None)
+                }
+                found => found.map(Some),
+            }
+        };
+        self.on_queue("inspect", queue, inspect).await
+    }
+}
+
+impl SourceBroker for RabbitMq {
+    type Source = RabbitMqSource;
+
+    async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        let is_known = self.declared.lock().contains(&spec.name);
+        let was_deleted = is_known && self.inspect(&queue).await?.is_none();
+        let declare = |channel: Channel, queue: ShortString| async move {
+            self.endpoint.declare_exchange(&channel).await?;
+            let options = QueueDeclareOptions::durable();
+            let declared = channel.queue_declare(queue.clone(), options, queue_arguments());
+            declared.await?;
+            for key in keys {
+                let (queue, exchange) = (queue.clone(), self.endpoint.exchange.clone());
+                let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
+                let bound = channel.queue_bind(queue, exchange, key, options, arguments);
+                bound.await?;
+            }
+            Ok(())
+        };
+        self.on_queue("declare", &queue, declare).await?;
+        self.declared.lock().insert(spec.name.clone());
+        if was_deleted {
+            let text = format!(
+                "the queue `{queue}` was deleted in RabbitMQ, and is declared again. The consumer has lost the messages that were in \
+                 it, and those that only other queues took meanwhile: publish them again"
+            );
+            tracing::error!(consumer = %spec.name, "{text}");
+            return Err(BrokerError::new(BrokerErrorKind::Unavailable, text));
+        }
+        Ok(())
+    }
+
+    async fn open(&self, spec: &SourceSpec) -> Result<RabbitMqSource, BrokerError> {
+        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?).await
+    }
+
+    async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
+        let queue = self.inspect(&self.queue(&spec.name)?).await?;
+        Ok(SourceBacklog {
+            pending: queue.as_ref().map_or(0, |it| it.message_count().into()),
+            readers: Some(queue.map_or(0, |it| it.consumer_count())),
+        })
+    }
+
+    async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        let unbind = |channel: Channel, queue: ShortString| async move {
+            for key in keys {
+                let (queue, exchange) = (queue.clone(), self.endpoint.exchange.clone());
+                let unbound = channel.queue_unbind(queue, exchange, key, FieldTable::default());
+                unbound.await?;
+            }
+            Ok(())
+        };
+        self.on_queue("unbind", &queue, unbind).await
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), BrokerError> {
+        self.declared.lock().remove(name);
+        let delete = |channel: Channel, queue| async move {
+            let deleted = channel.queue_delete(queue, QueueDeleteOptions::default());
+            deleted.await.map(drop)
+        };
+        self.on_queue("delete", &self.queue(name)?, delete).await
+    }
+}
+
+fn queue_arguments() -> FieldTable {
+    let mut arguments = FieldTable::default();
+    let quorum = AMQPValue::LongString("quorum".into());
+    arguments.insert("x-queue-type".into(), quorum);
+    // A new reader gets nothing until the messages of a frozen reader are back in the queue.
+    arguments.insert("x-single-active-consumer".into(), true.into());
+    // By default, RabbitMQ 4 drops a message after 20 deliveries, which an outage of the database can cause. Without any
+    // limit, rejected messages go to the back of the queue.
+    arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+    arguments
+}
+
+/// `*` means the same in both. `>` is one or more tokens, and `#` is zero or more.
+fn binding_keys(spec: &SourceSpec) -> Result<Vec<ShortString>, BrokerError> {
+    let key = |filter: &String| {
+        let what = format!("the subject `{filter}` of the consumer `{}`", spec.name);
+        if filter.split('.').any(|token| token == "#") {
+            return Err(invalid(format!(
+                "{what} has the token `#`, which is a wildcard in RabbitMQ: write `>` for a wildcard, or rename the subject"
+            )));
+        }
+        short_string(&what, &filter.replace('>', "*.#")).map_err(invalid)
+    };
+    spec.subjects.iter().map(key).collect()
+}
