@@ -94,6 +94,12 @@ pub trait Source: Send + 'static {
     /// The connection has ended. The messages come again, and the inbox drops the copies.
     fn ack(&mut self) -> impl Future<Output = Result<(), BrokerError>> + Send;
 
+    /// Why some messages do not arrive although the source works, such as a missing topic. Health shows it. The store asks after
+    /// each [`SourceBroker::backlog`].
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the unacknowledged messages to the broker. The store waits for half a second, and then drops the future.
     fn close(self) -> impl Future<Output = ()> + Send;
 }
@@ -106,7 +112,8 @@ pub struct SourceSpec {
     pub name: String,
     /// The subjects that the consumer's processes handle. They can have the wildcards `*` and `>`.
     pub subjects: Vec<String>,
-    /// Which messages a new consumer starts with.
+    /// Which messages a new consumer starts with. It is `Beginning` for a consumer that the database knows, so that a broker that
+    /// has forgotten the consumer skips nothing.
     pub start: StartAt,
     /// Whether the messages of each ordering key must arrive in the order in which they were published.
     pub ordered: bool,

@@ -112,13 +112,16 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
     }
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Self::Subscription, BrokerError> {
-        let source = SourceSpec {
-            start: spec.start,
+        let mut source = SourceSpec {
             ordered: spec.order.is_some(),
             ..self.spec(&spec.name, spec.subjects.clone())
         };
+        if spec.start != source.start && !self.queues.knows(&spec.name).await? {
+            source.start = spec.start;
+        }
         // First, so that a refused consumer adds no subject to the queue of a running one.
         answer(&self.broker, self.broker.declare(&source)).await?;
+        source.start = StartAt::Beginning;
         let problem = Arc::default();
         let (store, broker) = (self.store.clone(), self.broker.clone());
         let reader = Reader::new(store, broker, source.clone(), Arc::clone(&problem));

@@ -117,7 +117,8 @@ impl<B: SourceBroker> Reader<B> {
             self.checked_at = Instant::now();
         }
         let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
-        self.watch.observe(backlog);
+        let reported = self.source.as_ref().and_then(Source::problem);
+        self.watch.observe(backlog, reported);
         Ok(backlog)
     }
 
