@@ -56,7 +56,15 @@ pub use outbox_nats::{JetStream, StreamSpec};
 #[cfg_attr(docsrs, doc(cfg(feature = "rabbitmq")))]
 pub use rabbitmq::RabbitMq;
 
+#[cfg(feature = "kafka")]
+#[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
+pub use self::kafka::Kafka;
+
 pub mod admin;
+
+#[cfg(feature = "kafka")]
+#[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
+pub mod kafka;
 
 /// The broker in the database, and descriptions of brokers.
 pub mod broker {

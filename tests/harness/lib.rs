@@ -8,6 +8,7 @@
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
 //! | a cluster of them | [`nats_cluster`] |
 //! | a RabbitMQ server | [`shared_rabbitmq`], or [`RabbitMqServer::start`] to break it |
+//! | a Kafka cluster | `KafkaCluster::start`, or `KafkaCluster::mock` to break it |
 //! | a browser | [`Browser::start`] |
 //! | a reverse proxy with TLS | [`Nginx::start`] |
 //! | a whole shop under random faults | [`history`] |
@@ -37,6 +38,8 @@ mod browser;
 mod child;
 mod database_server;
 mod eventually;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod log;
 mod mysql;
 mod nats;
@@ -66,6 +69,8 @@ pub use self::browser::{Browser, keys};
 pub use self::child::Child;
 pub use self::database_server::{DatabaseServer, connect};
 pub use self::eventually::{Probe, eventually};
+#[cfg(feature = "kafka")]
+pub use self::kafka::{KAFKA_SERVERS, KafkaCluster};
 pub use self::log::{Log, chain};
 pub use self::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
 pub use self::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};

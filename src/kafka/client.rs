@@ -1,0 +1,144 @@
+//! What all clients share: their callbacks, and threads for the calls of librdkafka that block.
+
+use std::{ops::Deref, sync::Arc, thread};
+
+use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use rdkafka::{
+    ClientContext,
+    config::RDKafkaLogLevel,
+    consumer::ConsumerContext,
+    error::{KafkaError, RDKafkaErrorCode as Code},
+};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
+
+use super::settings::Settings;
+
+/// What a client has reported about its connections since a broker last answered.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Outage {
+    pub(super) reason: String,
+    /// No broker is reachable.
+    pub(super) is_total: bool,
+    /// The login or the TLS handshake has failed.
+    pub(super) is_refusal: bool,
+}
+
+/// Receives the errors and logs of a client.
+#[derive(Clone)]
+pub(super) struct Context {
+    settings: Arc<Settings>,
+    pub(super) outage: watch::Sender<Outage>,
+    /// When a consumer last found that its offset no longer exists, and librdkafka's description.
+    pub(super) reset: watch::Sender<Option<(Instant, String)>>,
+}
+
+impl Context {
+    pub(super) fn new(settings: &Arc<Settings>) -> Self {
+        Self {
+            settings: Arc::clone(settings),
+            outage: watch::Sender::default(),
+            reset: watch::Sender::default(),
+        }
+    }
+
+    /// Forgets the outage, because a broker has answered.
+    pub(super) fn answered(&self) {
+        self.outage.send_if_modified(|outage| {
+            *outage = Outage::default();
+            false
+        });
+    }
+
+    /// Describes a failed call. A time-out does not say why, so the last error of a connection is added.
+    pub(super) fn explain(&self, error: &KafkaError) -> String {
+        let code = error.rdkafka_error_code();
+        let error = code.map_or_else(|| error.to_string(), |code| code.to_string());
+        match self.outage.borrow().reason.as_str() {
+            "" => error,
+            reason => format!("{error}, after {reason}"),
+        }
+    }
+}
+
+impl ClientContext for Context {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        let message = self.settings.redact(message);
+        // librdkafka reports in no other way that it has continued at another offset.
+        if facility == "OFFSET" && message.contains("offset reset") && message.contains("Broker:") {
+            tracing::error!(
+                detail = message,
+                "Kafka no longer has the next records of a consumer; it continues with the oldest record"
+            );
+            self.reset.send_replace(Some((Instant::now(), message)));
+        } else {
+            tracing::debug!(facility, "librdkafka: {message}");
+        }
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        let (code, reason) = (error.rdkafka_error_code(), self.settings.redact(reason));
+        tracing::debug!(?code, "librdkafka: {reason}");
+        self.outage.send_modify(|outage| match code {
+            // Its text only counts the brokers.
+            Some(Code::AllBrokersDown) => outage.is_total = true,
+            Some(Code::Authentication | Code::SSL) => {
+                (outage.reason, outage.is_refusal) = (reason, true);
+            }
+            _ if outage.is_refusal => {}
+            _ => outage.reason = reason,
+        });
+    }
+}
+
+impl ConsumerContext for Context {}
+
+/// Runs a call on a new thread. Tokio's pool would make the end of the program wait for the call.
+pub(super) fn blocking<T: Send + 'static>(
+    call: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, BrokerError>> {
+    let (sender, receiver) = oneshot::channel();
+    let thread = thread::Builder::new().name("outbox-kafka".to_owned());
+    // If the thread cannot start, the sender is dropped.
+    drop(thread.spawn(move || drop(sender.send(call()))));
+    async {
+        let message = "a thread for a call to Kafka has failed";
+        let failed = |_| BrokerError::new(BrokerErrorKind::Unavailable, message);
+        receiver.await.map_err(failed)
+    }
+}
+
+/// A client that is dropped on another thread, because closing it waits for the brokers.
+pub(super) struct Detached<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> Detached<T> {
+    pub(super) const fn new(client: T) -> Self {
+        Self(Some(client))
+    }
+
+    /// Waits until the client is closed.
+    pub(super) async fn close(mut self) {
+        let client = self.0.take();
+        drop(blocking(move || drop(client)).await);
+    }
+}
+
+impl<T: Send + 'static> Deref for Detached<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        match &self.0 {
+            Some(client) => client,
+            None => unreachable!("only `drop` takes the client"),
+        }
+    }
+}
+
+impl<T: Send + 'static> Drop for Detached<T> {
+    fn drop(&mut self) {
+        let client = self.0.take();
+        drop(blocking(move || drop(client)));
+    }
+}

@@ -1,0 +1,236 @@
+//! Reads and sets the offsets of a consumer group, without being a member. The calls block.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog};
+use parking_lot::Mutex;
+use rdkafka::{
+    Offset, TopicPartitionList,
+    admin::{AdminClient, AdminOptions},
+    consumer::{BaseConsumer, CommitMode, Consumer},
+    error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
+};
+use tokio::time::Instant;
+
+use super::{
+    client::{Context, Detached},
+    settings::Settings,
+};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// Counting the members asks each broker for its groups, so the count is kept for this time.
+const COUNT_EVERY: Duration = Duration::from_secs(5);
+/// A broker that is down makes the count wait for this time.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long health reports that unread records were deleted.
+const REPORT_LOSS: Duration = Duration::from_hours(1);
+
+type Client = BaseConsumer<Context>;
+
+pub(super) struct Group {
+    name: String,
+    settings: Arc<Settings>,
+    /// The group's sources use it, too.
+    pub(super) context: Context,
+    client: Mutex<Option<Arc<Detached<Client>>>>,
+    members: Mutex<Option<(Instant, Option<u32>)>>,
+    /// A topic or partition that could not be read at the last look.
+    unreadable: Mutex<Option<String>>,
+}
+
+impl Group {
+    pub(super) fn new(name: &str, settings: Arc<Settings>) -> Self {
+        Self {
+            name: name.to_owned(),
+            context: Context::new(&settings),
+            settings,
+            client: Mutex::default(),
+            members: Mutex::default(),
+            unreadable: Mutex::default(),
+        }
+    }
+
+    /// Commits the end of each partition, if the group has no offset.
+    pub(super) fn start_at_end(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
+        self.call("set the first offsets", |client| {
+            let (partitions, is_complete) = self.partitions(client, topics)?;
+            if !is_complete {
+                return Err(KafkaError::MetadataFetch(Code::LeaderNotAvailable));
+            }
+            if partitions.count() == 0 {
+                return Ok(());
+            }
+            let committed = client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT)?;
+            if numbers(&committed)?.iter().any(Option::is_some) {
+                return Ok(());
+            }
+            let ends = offsets_at(client, &partitions, Offset::End)?;
+            numbers(&ends)?;
+            client.commit(&ends, CommitMode::Sync)
+        })
+    }
+
+    pub(super) fn backlog(&self, topics: &BTreeSet<String>) -> Result<SourceBacklog, BrokerError> {
+        self.call("read the offsets", |client| {
+            let (partitions, _) = self.partitions(client, topics)?;
+            let mut pending = 0;
+            if partitions.count() > 0 {
+                let next = client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT)?;
+                let starts = numbers(&offsets_at(client, &partitions, Offset::Beginning)?)?;
+                let ends = numbers(&offsets_at(client, &partitions, Offset::End)?)?;
+                for ((next, start), end) in numbers(&next)?.into_iter().zip(starts).zip(ends) {
+                    let next = next.max(start).unwrap_or_default();
+                    pending += end.unwrap_or_default().saturating_sub(next);
+                }
+            }
+            let readers = self.members(client);
+            Ok(SourceBacklog { pending, readers })
+        })
+    }
+
+    /// Whether the server lists the group. A server that cannot list groups lets their offsets expire.
+    pub(super) fn is_listed(&self) -> Result<bool, BrokerError> {
+        self.call("find the offsets", |client| {
+            match client.fetch_group_list(Some(&self.name), REQUEST_TIMEOUT) {
+                Err(KafkaError::GroupListFetch(Code::UnsupportedFeature)) => Ok(false),
+                list => Ok(!list?.groups().is_empty()),
+            }
+        })
+    }
+
+    pub(super) async fn delete(&self) -> Result<(), BrokerError> {
+        let admin: Detached<AdminClient<Context>> = self.settings.create(None, &self.context)?;
+        let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
+        let results = admin.delete_groups(&[&self.name], &options).await;
+        let code = match results {
+            Ok(results) => results.into_iter().find_map(Result::err).map(|it| it.1),
+            Err(error) => Some(error.rdkafka_error_code().unwrap_or(Code::Fail)),
+        };
+        match code {
+            None | Some(Code::GroupIdNotFound) => Ok(()),
+            Some(code) => Err(self.failed("delete the offsets", &KafkaError::AdminOp(code))),
+        }
+    }
+
+    /// Why the group misses records.
+    pub(super) fn problem(&self) -> Option<String> {
+        let reset = self.context.reset.borrow().clone();
+        let loss = reset.filter(|(at, _)| at.elapsed() < REPORT_LOSS);
+        let loss = loss.map(|(_, detail)| {
+            format!(
+                "Kafka has deleted records before `{}` read them: publish them again, and raise the topic's retention ({detail})",
+                self.name
+            )
+        });
+        loss.or_else(|| self.unreadable.lock().clone())
+    }
+
+    pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
+        let (kind, advice) = match error.rdkafka_error_code() {
+            Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) => (
+                BrokerErrorKind::Configuration,
+                "; grant the rights for the group and its topics",
+            ),
+            Some(Code::NonEmptyGroup) => (
+                BrokerErrorKind::Configuration,
+                "; stop the processes that read it",
+            ),
+            _ => (BrokerErrorKind::Unavailable, ""),
+        };
+        let (name, error) = (&self.name, self.context.explain(error));
+        let text = format!("cannot {action} of the Kafka consumer group `{name}`: {error}{advice}");
+        BrokerError::new(kind, text)
+    }
+
+    fn call<T>(
+        &self,
+        action: &str,
+        call: impl FnOnce(&Client) -> KafkaResult<T>,
+    ) -> Result<T, BrokerError> {
+        let client = match &mut *self.client.lock() {
+            Some(client) => Arc::clone(client),
+            empty @ None => {
+                let client = self.settings.create(Some(&self.name), &self.context)?;
+                Arc::clone(empty.insert(Arc::new(client)))
+            }
+        };
+        let result = call(&client);
+        // Passes the client's errors and logs to the context.
+        while client.poll(Duration::from_millis(1)).is_some() {}
+        let result = result.inspect(|_| self.context.answered());
+        result.map_err(|error| self.failed(action, &error))
+    }
+
+    /// The partitions that have a leader, and whether all have one. A missing topic or leader does not stop the others.
+    fn partitions(
+        &self,
+        client: &Client,
+        topics: &BTreeSet<String>,
+    ) -> KafkaResult<(TopicPartitionList, bool)> {
+        let (mut list, mut is_complete, mut problem) = (TopicPartitionList::new(), true, None);
+        for name in topics {
+            let mut report = |why: &str| {
+                let group = &self.name;
+                problem = Some(format!(
+                    "`{group}` cannot read the Kafka topic `{name}`: {why}"
+                ));
+            };
+            let metadata = client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?;
+            for topic in metadata.topics() {
+                match topic.error().map(Code::from) {
+                    None => {}
+                    Some(Code::UnknownTopicOrPartition) => report("it does not exist; create it"),
+                    Some(code) => {
+                        report(&code.to_string());
+                        is_complete = false;
+                    }
+                }
+                for partition in topic.partitions() {
+                    if partition.leader() < 0 {
+                        report(&format!("partition {} has no leader", partition.id()));
+                        is_complete = false;
+                    } else {
+                        list.add_partition(name, partition.id());
+                    }
+                }
+            }
+        }
+        *self.unreadable.lock() = problem;
+        Ok((list, is_complete))
+    }
+
+    /// `None` if the server does not describe groups, or not to this user.
+    fn members(&self, client: &Client) -> Option<u32> {
+        let known = *self.members.lock();
+        if let Some((_, count)) = known.filter(|(at, _)| at.elapsed() < COUNT_EVERY) {
+            return count;
+        }
+        let list = client.fetch_group_list(Some(&self.name), COUNT_TIMEOUT);
+        let count = list.ok().and_then(|list| {
+            let members = list.groups().iter().map(|group| group.members().len());
+            u32::try_from(members.sum::<usize>()).ok()
+        });
+        *self.members.lock() = Some((Instant::now(), count));
+        count
+    }
+}
+
+/// Asks each leader once for the first or last offsets of its partitions.
+fn offsets_at(
+    client: &Client,
+    partitions: &TopicPartitionList,
+    place: Offset,
+) -> KafkaResult<TopicPartitionList> {
+    let mut partitions = partitions.clone();
+    partitions.set_all_offsets(place)?;
+    client.offsets_for_times(partitions, REQUEST_TIMEOUT)
+}
+
+/// The offset of each partition, if it has one.
+fn numbers(list: &TopicPartitionList) -> KafkaResult<Vec<Option<u64>>> {
+    let number = |offset: Offset| u64::try_from(offset.to_raw()?).ok();
+    let partitions = list.elements().into_iter();
+    partitions
+        .map(|it| it.error().map(|()| number(it.offset())))
+        .collect()
+}

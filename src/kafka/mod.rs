@@ -1,0 +1,222 @@
+//! The broker Kafka, and its settings.
+
+mod client;
+mod group;
+mod publisher;
+mod record;
+mod settings;
+mod source;
+mod topics;
+
+use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+
+use outbox_core::broker::{
+    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, SourceBacklog, SourceBroker,
+    SourceSpec, StartAt,
+};
+use parking_lot::Mutex;
+
+use self::{client::blocking, group::Group, settings::Settings, topics::Topics};
+#[doc(hidden)]
+pub use self::{publisher::KafkaPublisher, source::KafkaSource};
+
+/// How long `connect` waits for a broker's answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shorter than half of the relay's lease.
+const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A Kafka cluster as the broker. Cheap to clone.
+///
+/// **Experimental.** It has not run against Apache Kafka. Its tests run against librdkafka's mock cluster.
+///
+/// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is
+/// the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the database.
+///
+/// ```no_run
+/// # async fn example(bus: outbox::Bus) -> Result<(), outbox::BoxError> {
+/// let kafka = outbox::Kafka::connect("kafka-1:9092,kafka-2:9092").await?;
+/// let running = bus.runtime().broker(kafka).start().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Kafka {
+    settings: Arc<Settings>,
+    topics: Arc<Topics>,
+    groups: Arc<Mutex<HashMap<String, Arc<Group>>>>,
+}
+
+impl Kafka {
+    /// Connects with default settings: no TLS, no credentials, and one topic per subject.
+    ///
+    /// # Errors
+    ///
+    /// As [`KafkaBuilder::connect`].
+    pub async fn connect(servers: impl Into<String>) -> Result<Self, BrokerError> {
+        Self::builder().connect(servers).await
+    }
+
+    /// Creates a builder, to set credentials, TLS and topics.
+    pub fn builder() -> KafkaBuilder {
+        KafkaBuilder::default()
+    }
+
+    /// The group with this name. Its client is kept, because the store asks for the backlog every few seconds.
+    fn group(&self, name: &str) -> Arc<Group> {
+        let new = || Arc::new(Group::new(name, Arc::clone(&self.settings)));
+        let mut groups = self.groups.lock();
+        Arc::clone(groups.entry(name.to_owned()).or_insert_with(new))
+    }
+}
+
+impl fmt::Debug for Kafka {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Kafka")
+            .field("servers", &self.settings.servers)
+            .field("topics", &self.topics)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Settings of a connection to Kafka. Created with [`Kafka::builder`].
+///
+/// ```no_run
+/// # async fn example(password: String) -> Result<(), outbox::BoxError> {
+/// let kafka = outbox::Kafka::builder()
+///     .set("security.protocol", "sasl_ssl")
+///     .set("sasl.mechanism", "SCRAM-SHA-512")
+///     .set("sasl.username", "shop")
+///     .set("sasl.password", password)
+///     .topic("shop", ["shop.>"])
+///     .connect("kafka-1:9093,kafka-2:9093")
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Default)]
+#[must_use]
+pub struct KafkaBuilder {
+    settings: Vec<(String, String)>,
+    topics: Vec<(String, Vec<String>)>,
+}
+
+impl KafkaBuilder {
+    /// Sets a [property of librdkafka](https://github.com/confluentinc/librdkafka/blob/master/CONFIGURATION.md) for all clients.
+    ///
+    /// [`connect`](Self::connect) refuses properties that would break a guarantee, such as `acks` and `enable.auto.commit`.
+    pub fn set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.push((name.into(), value.into()));
+        self
+    }
+
+    /// Puts all subjects that match one of `filters` in the topic `name`. Filters can have the wildcards `*` and `>`.
+    /// Default: each subject is a topic.
+    ///
+    /// The subject travels in the header `outbox-subject`. Publishers and consumers need the same topics.
+    pub fn topic(
+        mut self,
+        name: impl Into<String>,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        let filters = filters.into_iter().map(Into::into).collect();
+        self.topics.push((name.into(), filters));
+        self
+    }
+
+    /// Connects. `servers` is one `host:port`, or several separated by commas.
+    ///
+    /// If no broker answers within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health has
+    /// the reason.
+    ///
+    /// # Errors
+    ///
+    /// [`BrokerErrorKind::Configuration`] if a broker refuses the credentials, the TLS handshake fails, a property is unknown or
+    /// not allowed, a topic's name is illegal, or the filters of two topics overlap.
+    pub async fn connect(self, servers: impl Into<String>) -> Result<Kafka, BrokerError> {
+        let kafka = Kafka {
+            settings: Arc::new(Settings::new(&servers.into(), self.settings)?),
+            topics: Arc::new(Topics::new(self.topics)?),
+            groups: Arc::default(),
+        };
+        let publisher = KafkaPublisher::open(&kafka, CONNECT_TIMEOUT).await?;
+        match publisher.outage() {
+            Some(outage) if outage.is_refusal => {
+                return Err(misconfigured(format!(
+                    "the login to {} failed: {}; check the `security.protocol`, `sasl.*` and `ssl.*` settings",
+                    kafka.describe(),
+                    outage.reason
+                )));
+            }
+            Some(outage) => {
+                tracing::warn!(broker = %kafka.describe(), reason = outage.reason, "no connection to Kafka; events wait in the outbox");
+            }
+            None => {}
+        }
+        Ok(kafka)
+    }
+}
+
+impl fmt::Debug for KafkaBuilder {
+    /// Shows no values of settings: they can be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.settings.iter().map(|(name, _)| name).collect();
+        f.debug_struct("KafkaBuilder")
+            .field("settings", &names)
+            .field("topics", &self.topics)
+            .finish()
+    }
+}
+
+impl PublishingBroker for Kafka {
+    type Publisher = KafkaPublisher;
+
+    async fn publisher(&self) -> Result<KafkaPublisher, BrokerError> {
+        KafkaPublisher::open(self, PUBLISHER_TIMEOUT).await
+    }
+
+    fn describe(&self) -> BrokerInfo {
+        BrokerInfo {
+            addresses: self.settings.servers.clone(),
+            // The services of a database share one relay, so they must agree on the topics.
+            namespace: self.topics.describe(),
+            ..BrokerInfo::new("Kafka")
+        }
+    }
+}
+
+impl SourceBroker for Kafka {
+    type Source = KafkaSource;
+
+    async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        self.topics.check(spec)?;
+        // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
+        if spec.start != StartAt::Now {
+            return Ok(());
+        }
+        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
+        blocking(move || group.start_at_end(&topics)).await?
+    }
+
+    async fn open(&self, spec: &SourceSpec) -> Result<KafkaSource, BrokerError> {
+        KafkaSource::open(self, spec)
+    }
+
+    async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
+        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
+        blocking(move || group.backlog(&topics)).await?
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), BrokerError> {
+        let (group, listed) = (self.group(name), self.group(name));
+        // librdkafka 2.16 aborts the process if it is to delete a group on a server without the API for groups.
+        if blocking(move || listed.is_listed()).await?? {
+            group.delete().await?;
+        }
+        self.groups.lock().remove(name);
+        Ok(())
+    }
+}
+
+fn misconfigured(message: impl Into<String>) -> BrokerError {
+    BrokerError::new(BrokerErrorKind::Configuration, message)
+}

@@ -1,0 +1,165 @@
+//! The properties of librdkafka: defaults, those that the guarantees need, and the user's.
+
+use outbox_core::broker::BrokerError;
+use rdkafka::{
+    ClientConfig,
+    config::{FromClientConfigAndContext, RDKafkaLogLevel},
+    error::KafkaError,
+    types::RDKafkaConfRes,
+};
+
+use super::{
+    client::{Context, Detached},
+    misconfigured,
+};
+
+/// The user can change these.
+const DEFAULTS: [(&str, &str); 11] = [
+    ("client.id", "outbox"),
+    ("socket.keepalive.enable", "true"),
+    ("reconnect.backoff.max.ms", "1000"),
+    // New topics and partitions are found within this time.
+    ("topic.metadata.refresh.interval.ms", "5000"),
+    // Shorter than `message.timeout.ms`, so that an unknown topic is reported as that.
+    ("topic.metadata.propagation.max.ms", "2000"),
+    // The relay sends one event per key at a time, so each wait limits the rate of a key.
+    ("linger.ms", "1"),
+    // As long as the lease of the process that reads a consumer.
+    ("session.timeout.ms", "10000"),
+    ("heartbeat.interval.ms", "1000"),
+    // A backlog stays in the broker. These two limit what a consumer fetches ahead.
+    ("queued.max.messages.kbytes", "4096"),
+    ("queued.min.messages", "5000"),
+    // The default pauses for a second whenever one of these limits is reached.
+    ("fetch.queue.backoff.ms", "10"),
+];
+
+const LOSS: &str = "events could be lost";
+const ORDER: &str = "the events of a key could change their order";
+const STALL: &str = "events could wait without a reported reason";
+const GROUP: &str = "outbox manages the consumer groups";
+
+/// The names of a property, its only allowed value, and what another value would break. An empty value is not set.
+const FIXED: [(&[&str], &str, &str); 15] = [
+    (&["acks", "request.required.acks"], "all", LOSS),
+    (&["enable.auto.commit", "auto.commit.enable"], "false", LOSS),
+    (&["auto.offset.reset"], "earliest", LOSS),
+    (&["test.mock.num.brokers"], "0", LOSS),
+    (&["enable.idempotence"], "true", ORDER),
+    // Java's partitioner, which Debezium uses, too.
+    (&["partitioner"], "murmur2_random", ORDER),
+    (
+        &["message.timeout.ms", "delivery.timeout.ms"],
+        "5000",
+        STALL,
+    ),
+    (&["delivery.report.only.error"], "false", STALL),
+    (&["transactional.id"], "", STALL),
+    (&["group.id", "group.instance.id"], "", GROUP),
+    (&["group.protocol"], "classic", GROUP),
+    (&["enable.partition.eof"], "false", GROUP),
+    (
+        &["isolation.level"],
+        "read_committed",
+        "records of aborted transactions would be handled",
+    ),
+    (
+        &["allow.auto.create.topics"],
+        "false",
+        "a misspelled subject would create a topic that nobody reads",
+    ),
+    (
+        &["bootstrap.servers", "metadata.broker.list"],
+        "",
+        "`connect` takes the servers",
+    ),
+];
+
+/// A property whose name has one of these words is secret.
+const SECRET: [&str; 5] = ["password", "passphrase", "secret", "pem", ".config"];
+
+/// It has secrets, and so is not `Debug`.
+pub(super) struct Settings {
+    pub(super) servers: Vec<String>,
+    config: ClientConfig,
+    secrets: Vec<String>,
+}
+
+impl Settings {
+    pub(super) fn new(servers: &str, given: Vec<(String, String)>) -> Result<Self, BrokerError> {
+        let servers: Vec<_> = servers.split(',').map(|it| it.trim().to_owned()).collect();
+        if servers.iter().any(|it| it.is_empty() || it.contains('@')) {
+            return Err(misconfigured(
+                "the servers of Kafka must be `host:port`, separated by commas; give credentials with `.set(\"sasl.password\", ..)`",
+            ));
+        }
+        let (mut config, mut secrets) = (ClientConfig::new(), Vec::new());
+        let fixed = FIXED.iter().filter(|(_, value, _)| !value.is_empty());
+        let fixed = fixed.filter_map(|(names, value, _)| Some((*names.first()?, *value)));
+        for (name, value) in fixed.chain(DEFAULTS) {
+            config.set(name, value);
+        }
+        for (name, value) in given {
+            // librdkafka also accepts the properties of topics with this prefix.
+            let short = name.strip_prefix("topic.").unwrap_or(&name);
+            match FIXED.iter().find(|(names, ..)| names.contains(&short)) {
+                Some((_, allowed, _)) if *allowed == value => continue,
+                Some((.., why)) => {
+                    let message = format!("remove the Kafka setting `{name}`: {why}");
+                    return Err(misconfigured(message));
+                }
+                None => {}
+            }
+            if !value.is_empty() && SECRET.iter().any(|word| name.contains(word)) {
+                secrets.push(value.clone());
+            }
+            match name.as_str() {
+                // Two names of one property would be applied in a random order.
+                "queue.buffering.max.ms" => config.set("linger.ms", value),
+                _ => config.set(name, value),
+            };
+        }
+        config.set("bootstrap.servers", servers.join(","));
+        // `Context` needs the warnings, and `tracing` filters the rest.
+        config.set_log_level(RDKafkaLogLevel::Debug);
+        Ok(Self {
+            servers,
+            config,
+            secrets,
+        })
+    }
+
+    /// Creates a client. It connects in the background.
+    pub(super) fn create<T>(
+        &self,
+        group: Option<&str>,
+        context: &Context,
+    ) -> Result<Detached<T>, BrokerError>
+    where
+        T: FromClientConfigAndContext<Context> + Send + 'static,
+    {
+        let mut config = self.config.clone();
+        if let Some(group) = group {
+            config.set("group.id", group);
+        }
+        let created = config.create_with_context(context.clone());
+        created.map(Detached::new).map_err(|error| {
+            misconfigured(match error {
+                // The error and its description have the value.
+                KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
+                    format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")
+                }
+                KafkaError::ClientConfig(_, _, name, _) => {
+                    format!("this build of librdkafka does not accept the Kafka setting `{name}` with its value")
+                }
+                other => self.redact(&format!("the settings of Kafka are wrong: {other}")),
+            })
+        })
+    }
+
+    /// Removes the secrets from a text of librdkafka or of a broker.
+    pub(super) fn redact(&self, text: &str) -> String {
+        let hide = |text: String, secret: &String| text.replace(secret, "***");
+        self.secrets.iter().fold(text.to_owned(), hide)
+    }
+}

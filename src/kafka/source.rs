@@ -1,0 +1,153 @@
+//! Reads the records of one consumer, as a member of its group.
+//!
+//! A rebalance needs no code. Each owner of a partition starts at the committed offset, and all records before that offset are
+//! in the database. So a record can come twice, and never before an earlier one of its partition.
+
+use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, StreamExt};
+use outbox_core::broker::{BrokerError, Source, SourceSpec, WireMessage};
+use rdkafka::{
+    Offset, TopicPartitionList,
+    consumer::{CommitMode, Consumer, StreamConsumer},
+    error::{KafkaError, RDKafkaErrorCode as Code},
+};
+use tokio::{task::coop::consume_budget, time::Instant};
+
+use super::{
+    Kafka,
+    client::{Context, Detached, blocking},
+    group::Group,
+    record,
+};
+
+/// `receive` returns after it has skipped records for so long, so that the store does not take it for idle.
+const SKIP_FOR: Duration = Duration::from_secs(1);
+
+/// The records of one consumer in Kafka.
+pub struct KafkaSource {
+    consumer: Arc<Detached<StreamConsumer<Context>>>,
+    group: Arc<Group>,
+    subjects: Vec<String>,
+    committed: HashMap<(String, i32), Offset>,
+    /// An error ends the source. The position can then be after records that `receive` has not returned.
+    error: Option<KafkaError>,
+}
+
+impl KafkaSource {
+    pub(super) fn open(kafka: &Kafka, spec: &SourceSpec) -> Result<Self, BrokerError> {
+        let group = kafka.group(&spec.name);
+        let consumer: Detached<StreamConsumer<_>> =
+            kafka.settings.create(Some(&spec.name), &group.context)?;
+        let topics = kafka.topics.of_consumer(spec);
+        let topics: Vec<_> = topics.iter().map(String::as_str).collect();
+        let subscribed = consumer.subscribe(&topics);
+        subscribed.map_err(|error| group.failed("subscribe to the topics", &error))?;
+        Ok(Self {
+            consumer: Arc::new(consumer),
+            group,
+            subjects: spec.subjects.clone(),
+            committed: HashMap::new(),
+            error: None,
+        })
+    }
+
+    fn check(&self) -> Result<(), BrokerError> {
+        let failed = |error| Err(self.group.failed("read the records", error));
+        self.error.as_ref().map_or(Ok(()), failed)
+    }
+}
+
+impl Source for KafkaSource {
+    async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
+        let (mut messages, began) = (Vec::new(), Instant::now());
+        let mut records = self.consumer.stream();
+        while messages.len() < max && self.error.is_none() {
+            // Nothing is awaited after the first message, so a dropped future loses none.
+            let next = if messages.is_empty() {
+                consume_budget().await;
+                records.next().await
+            } else {
+                records.next().now_or_never().flatten()
+            };
+            match next {
+                Some(Ok(record)) => match record::message(&record, &self.subjects) {
+                    Some(message) => messages.push(message),
+                    None if began.elapsed() > SKIP_FOR => break,
+                    None => {}
+                },
+                Some(Err(error)) if is_transient(&error) => {}
+                Some(Err(error)) => self.error = Some(error),
+                None => break,
+            }
+        }
+        self.check().map(|()| messages)
+    }
+
+    async fn ack(&mut self) -> Result<(), BrokerError> {
+        self.check()?;
+        let failed = |error| self.group.failed("commit the offsets", &error);
+        // The position is also after skipped records and transaction markers. It has only the partitions that this member owns.
+        let mut position = self.consumer.position().map_err(failed)?.to_topic_map();
+        position.retain(|_, offset| matches!(offset, Offset::Offset(_)));
+        if position.is_empty() || position == self.committed {
+            self.committed = position;
+            return Ok(());
+        }
+        let offsets = TopicPartitionList::from_topic_map(&position).map_err(failed)?;
+        let consumer = Arc::clone(&self.consumer);
+        match blocking(move || consumer.commit(&offsets, CommitMode::Sync)).await? {
+            Ok(()) => self.committed = position,
+            // Leaving the group would start another rebalance. The next call commits, or the records come again.
+            Err(error) if is_rebalance(&error) => {}
+            Err(error) => return Err(failed(error)),
+        }
+        Ok(())
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.group.problem()
+    }
+
+    async fn close(self) {
+        // Leaves the group, so that the next reader does not wait for the session's end. A running commit does that later.
+        if let Some(consumer) = Arc::into_inner(self.consumer) {
+            consumer.close().await;
+        }
+    }
+}
+
+impl fmt::Debug for KafkaSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KafkaSource").finish_non_exhaustive()
+    }
+}
+
+/// librdkafka recovers from these errors. If one lasts, the group's backlog reports it.
+fn is_transient(error: &KafkaError) -> bool {
+    matches!(
+        error,
+        KafkaError::MessageConsumption(
+            Code::BrokerTransportFailure
+                | Code::AllBrokersDown
+                | Code::Resolve
+                | Code::OperationTimedOut
+                | Code::PollExceeded
+                | Code::UnknownTopic
+                | Code::UnknownPartition
+                | Code::UnknownTopicOrPartition
+        )
+    )
+}
+
+fn is_rebalance(error: &KafkaError) -> bool {
+    matches!(
+        error,
+        KafkaError::ConsumerCommit(
+            Code::RebalanceInProgress
+                | Code::IllegalGeneration
+                | Code::UnknownMemberId
+                | Code::AssignmentLost
+        )
+    )
+}

@@ -1,0 +1,98 @@
+//! Which topic carries a subject.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outbox_core::{
+    broker::{BrokerError, SourceSpec},
+    subject,
+};
+
+use super::misconfigured;
+
+pub(super) const NAME_RULE: &str = "1 to 249 ASCII letters, digits, `.`, `_` and `-`";
+
+/// The topic of each filter. Each other subject is its own topic.
+#[derive(Debug)]
+pub(super) struct Topics(BTreeMap<String, String>);
+
+impl Topics {
+    pub(super) fn new(topics: Vec<(String, Vec<String>)>) -> Result<Self, BrokerError> {
+        let mut known = BTreeMap::<String, String>::new();
+        for (topic, filters) in topics {
+            if !is_legal(&topic) || filters.is_empty() {
+                return Err(misconfigured(format!(
+                    "the Kafka topic {topic:?} needs at least one filter, and a name of {NAME_RULE}"
+                )));
+            }
+            for filter in filters {
+                if !is_filter(&filter) {
+                    return Err(misconfigured(format!(
+                        "the filter {filter:?} of the Kafka topic `{topic}` must be a subject, with `*` for one token or a last `>` for the rest"
+                    )));
+                }
+                let mut others = known.iter().filter(|(_, other)| **other != topic);
+                if let Some((other, its)) = others.find(|it| subject::overlaps(it.0, &filter)) {
+                    return Err(misconfigured(format!(
+                        "the filters `{other}` of the Kafka topic `{its}` and `{filter}` of `{topic}` overlap; give each subject one topic"
+                    )));
+                }
+                known.insert(filter, topic.clone());
+            }
+        }
+        Ok(Self(known))
+    }
+
+    /// The configured topic that has all subjects of a filter.
+    pub(super) fn shared(&self, subject: &str) -> Option<&str> {
+        let found = self.0.iter().find(|it| subject::covers(it.0, subject));
+        found.map(|(_, topic)| topic.as_str())
+    }
+
+    /// `None` if the subject has no configured topic, and is no legal name of a topic.
+    pub(super) fn of<'a>(&'a self, subject: &'a str) -> Option<&'a str> {
+        let own = || is_legal(subject).then_some(subject);
+        self.shared(subject).or_else(own)
+    }
+
+    pub(super) fn of_consumer(&self, spec: &SourceSpec) -> BTreeSet<String> {
+        let topics = spec.subjects.iter().filter_map(|subject| self.of(subject));
+        topics.map(str::to_owned).collect()
+    }
+
+    /// Refuses a consumer that would miss records, or get them in the wrong order.
+    pub(super) fn check(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        let name = &spec.name;
+        if let Some(subject) = spec.subjects.iter().find(|it| self.of(it).is_none()) {
+            return Err(misconfigured(format!(
+                "consumer `{name}` handles `{subject}`, which cannot be the name of a Kafka topic; put these subjects in one topic with \
+                 `Kafka::builder().topic(\"name\", [\"{subject}\"])`, here and in their publishers"
+            )));
+        }
+        let topics = self.of_consumer(spec);
+        if spec.ordered && topics.len() > 1 {
+            return Err(misconfigured(format!(
+                "consumer `{name}` is ordered, and Kafka keeps no order between its topics {topics:?}; put its subjects in one topic with \
+                 `Kafka::builder().topic(\"name\", {:?})`, here and in their publishers",
+                spec.subjects
+            )));
+        }
+        Ok(())
+    }
+
+    /// The filters and their topics, in a fixed order. `None` if there are none.
+    pub(super) fn describe(&self) -> Option<String> {
+        let pairs = self.0.iter().map(|it| format!("{} in {}", it.0, it.1));
+        (!self.0.is_empty()).then(|| pairs.collect::<Vec<_>>().join(", "))
+    }
+}
+
+fn is_legal(topic: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !matches!(topic, "" | "." | "..") && topic.len() <= 249 && topic.bytes().all(is_allowed)
+}
+
+fn is_filter(filter: &str) -> bool {
+    let start = filter.strip_suffix(".>").unwrap_or(filter);
+    let is_token = |token| token == "*" || subject::validate(&format!("a.{token}")).is_ok();
+    filter == ">" || start.split('.').all(is_token)
+}
