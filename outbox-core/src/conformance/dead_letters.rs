@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::{ACK_WAIT, MOMENT, Setup, headers, nothing, one, text, unique};
-use crate::broker::{Broker, DeadLetter, DeadReason, Delivered, DeliveryHandle};
+use crate::broker::{Broker, DeadLetter, DeadReason, Delivered, DeliveryHandle, Subscription};
 
 impl<B: Broker> Setup<B> {
     async fn replays(&self, name: &str) -> B::Subscription {
@@ -29,6 +29,7 @@ impl<B: Broker> Setup<B> {
                     .terminate("given up")
                     .await
                     .expect("terminated");
+                subscription.close().await;
                 return letter;
             }
             delivered.handle.ack().await.expect("acknowledged");

@@ -3,7 +3,7 @@
 //! [`broker_conformance!`](crate::broker_conformance) makes a test of each check. Its argument is an async function that
 //! returns a [`Setup`]: a connected broker and a subject prefix that no other test uses.
 //!
-//! [The documentation of `broker`](crate::broker#4-test) has an example.
+//! [The documentation of `broker`](crate::broker#3-test) has an example.
 #![allow(
     clippy::expect_used,
     clippy::panic,
@@ -25,6 +25,7 @@ use crate::{
 
 pub mod dead_letters;
 pub mod publishing;
+pub mod source;
 pub mod subscribing;
 
 /// The ack wait of the consumers in these tests.
@@ -151,7 +152,15 @@ fn text<H>(delivered: &Delivered<H>) -> &str {
     std::str::from_utf8(&delivered.message.payload).expect("a payload in UTF-8")
 }
 
-/// Makes a test of each check in [`conformance`](crate::conformance).
+/// Makes a test of each check in [`conformance`](crate::conformance). The second argument chooses a part:
+///
+/// | part | `Setup` has |
+/// |---|---|
+/// | `publishing` | a [`PublishingBroker`] |
+/// | `source` | a [`SourceBroker`](crate::broker::SourceBroker) |
+/// | `queued` | a `SourceBroker` with the queues of a store, from `store.queued(broker)` |
+/// | `subscribing`, `dead_letters` | a [`Broker`](crate::broker::Broker) that delivers directly |
+/// | none: `publishing`, `subscribing` and `dead_letters` | the same |
 #[macro_export]
 macro_rules! broker_conformance {
     ($setup:path) => {
@@ -165,9 +174,38 @@ macro_rules! broker_conformance {
             a_bad_subject_is_rejected_alone
         }
     };
+    ($setup:path, source) => {
+        $crate::broker_conformance! { @ $setup, source:
+            a_message_arrives_unchanged
+            only_unacknowledged_messages_come_again
+            a_dropped_receive_loses_nothing
+            a_second_source_keeps_the_order
+            each_consumer_gets_its_subjects
+            the_backlog_is_known
+        }
+    };
+    ($setup:path, queued) => {
+        $crate::broker_conformance!(@ $setup, deliveries);
+        $crate::broker_conformance!(@ $setup, letters);
+    };
+    // These checks need a stream that keeps old messages, or a consumer that sees a message as soon as it is confirmed.
     ($setup:path, subscribing) => {
+        $crate::broker_conformance!(@ $setup, deliveries);
         $crate::broker_conformance! { @ $setup, subscribing:
             messages_arrive_unchanged_and_in_order
+            a_new_consumer_starts_where_it_says
+            pending_counts_waiting_and_unsettled
+            a_pull_with_an_end_leaves_nothing_open
+        }
+    };
+    ($setup:path, dead_letters) => {
+        $crate::broker_conformance!(@ $setup, letters);
+        $crate::broker_conformance! { @ $setup, dead_letters:
+            the_oldest_unsettled_message_is_known
+        }
+    };
+    (@ $setup:path, deliveries) => {
+        $crate::broker_conformance! { @ $setup, subscribing:
             acknowledged_and_terminated_messages_do_not_return
             an_unsettled_message_returns_after_the_ack_wait
             progress_extends_the_ack_wait
@@ -177,18 +215,14 @@ macro_rules! broker_conformance {
             nothing_is_fetched_ahead
             a_dropped_pull_loses_nothing
             consumers_are_independent
-            a_new_consumer_starts_where_it_says
             other_subjects_are_not_delivered
-            pending_counts_waiting_and_unsettled
             closing_hands_back
             clones_share_everything
-            a_pull_with_an_end_leaves_nothing_open
             handles_outlive_their_subscription
         }
     };
-    ($setup:path, dead_letters) => {
+    (@ $setup:path, letters) => {
         $crate::broker_conformance! { @ $setup, dead_letters:
-            the_oldest_unsettled_message_is_known
             two_replays_at_once_are_one
             a_dead_letter_is_stored_once_and_complete
             an_unknown_number_is_no_letter
