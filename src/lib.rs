@@ -191,6 +191,7 @@ pub struct Readme;
     feature = "dashboard",
     feature = "nats",
     feature = "prost",
+    feature = "rabbitmq",
     feature = "testing"
 ))]
 #[doc = include_str!("../docs/guide/publish.md")]
@@ -204,6 +205,7 @@ pub struct Readme;
 #[doc = include_str!("../docs/guide/seaorm.md")]
 #[doc = include_str!("../docs/guide/test.md")]
 #[doc = include_str!("../docs/guide/run.md")]
+#[doc = include_str!("../docs/guide/rabbitmq.md")]
 #[doc = include_str!("../docs/guide/services.md")]
 #[doc = include_str!("../docs/guide/upgrade.md")]
 #[doc = include_str!("../docs/guide/languages.md")]
