@@ -9,8 +9,10 @@ use std::borrow::Cow;
 
 use crate::{
     broker::WireMessage,
-    headers::Headers,
-    wire::{self, DATA_CONTENT_TYPE},
+    headers::{self, Headers},
+    media_type::JSON,
+    store::SUBJECT_FILTER,
+    wire::{self, DATA_CONTENT_TYPE, SOURCE},
 };
 
 /// The name under which [`export`] returns the media type, and [`import`] expects it.
@@ -18,6 +20,9 @@ pub const CONTENT_TYPE: &str = wire::CONTENT_TYPE;
 
 /// The prefixes of attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
 const PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
+
+/// Debezium cannot split the outbox's column `headers`, so it sends the whole column in this header.
+const HEADERS_COLUMN: &str = "outbox-headers";
 
 /// The headers of a message, with `prefix` before each CloudEvents attribute, such as `ce_`. The publisher's headers are unchanged,
 /// except that the attribute `datacontenttype` replaces a `content-type`.
@@ -57,27 +62,63 @@ fn decoded(value: &str) -> Cow<'_, str> {
 /// Converts the names and values of a broker's headers. It accepts the attributes of each binding, in any case.
 ///
 /// The result can be stored as lines of text. Characters that would break a line, and bytes that are not UTF-8, are percent-encoded.
+///
+/// The header `outbox-headers`, in which Debezium sends the outbox's column `headers`, is replaced by the headers that it contains.
 pub fn import<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     headers: impl IntoIterator<Item = (N, V)>,
 ) -> Headers {
-    let mut imported = Headers::with_capacity(12);
+    let (mut imported, mut column) = (Headers::with_capacity(12), None);
     for (name, value) in headers {
-        let (name, value) = (name.as_ref(), value.as_ref());
-        let attribute = PREFIXES.iter().find_map(|prefix| {
-            let (start, rest) = name.split_at_checked(prefix.len())?;
-            start
-                .eq_ignore_ascii_case(prefix.as_bytes())
-                .then_some(rest)
-        });
-        let as_name = |name| escape(name, |char| char.is_ascii_graphic() && char != ':');
-        match attribute {
-            Some(attribute) => imported.append(
-                format!("ce-{}", as_name(attribute).to_ascii_lowercase()),
-                escape(value, wire::is_plain),
-            ),
-            None if name.is_empty() => {}
-            None => imported.append(as_name(name), escape(value, |char| !char.is_control())),
+        match name.as_ref() {
+            name if name == HEADERS_COLUMN.as_bytes() => column = Some(value),
+            name => import_one(&mut imported, name, value.as_ref()),
         }
+    }
+    match column {
+        Some(column) => with_column(imported, &String::from_utf8_lossy(column.as_ref())),
+        None => imported,
+    }
+}
+
+fn import_one(imported: &mut Headers, name: &[u8], value: &[u8]) {
+    let attribute = PREFIXES.iter().find_map(|prefix| {
+        let (start, rest) = name.split_at_checked(prefix.len())?;
+        start
+            .eq_ignore_ascii_case(prefix.as_bytes())
+            .then_some(rest)
+    });
+    let as_name = |name| escape(name, |char| char.is_ascii_graphic() && char != ':');
+    match attribute {
+        Some(attribute) => imported.append(
+            format!("ce-{}", as_name(attribute).to_ascii_lowercase()),
+            escape(value, wire::is_plain),
+        ),
+        None if name.is_empty() => {}
+        None => imported.append(as_name(name), escape(value, |char| !char.is_control())),
+    }
+}
+
+/// Adds the lines of the column `headers`, as the relay would have sent them.
+fn with_column(others: Headers, column: &str) -> Headers {
+    let mut row = WireMessage::default();
+    if headers::find_line(column, DATA_CONTENT_TYPE).is_none() {
+        row.headers.append(DATA_CONTENT_TYPE, JSON);
+    }
+    for (name, value) in headers::parse_lines(column).flatten() {
+        if name != SUBJECT_FILTER {
+            row.headers.append(name.to_owned(), value.to_owned());
+        }
+    }
+    // Debezium sends the service's name as the source. The bus can have another source.
+    let has_source = row.headers.get(SOURCE).is_some();
+    let mut imported = Headers::with_capacity(others.len() + row.headers.len());
+    for (name, value) in others {
+        if !has_source || name != SOURCE {
+            imported.append(name, value);
+        }
+    }
+    for (name, value) in export(&row, "ce_") {
+        import_one(&mut imported, name.as_bytes(), value.as_bytes());
     }
     imported
 }
