@@ -1,6 +1,7 @@
 //! The tests that need servers. One program, so that tests which wait leave the processors to the others.
-//! They start in the order of their names, so `broker`, whose tests wait most, comes first.
+//! They start in the order of their names, so `adapters` and `broker`, whose tests wait most, come first.
 
+mod adapters;
 mod broker;
 mod conformance;
 mod consume;

@@ -1,24 +1,30 @@
 //! The outbox as Debezium sees it: its connector reads the rows from PostgreSQL's log.
+//! `tests/adapters/debezium` has the records of the real engine.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use outbox_tests::{Database, Postgres, TestDatabase};
+use outbox::PublishOptions;
+use outbox_tests::{Database, Postgres, TestDatabase, chain};
 use sea_orm::{ConnectionTrait, DbBackend, Statement};
 
 use super::shop::{OrderPlaced, Shop};
 
 /// The options of the outbox event router in `docs/comparison.md`.
-fn options() -> BTreeMap<&'static str, &'static str> {
-    let page = include_str!("../../docs/comparison.md");
-    let (_, block) = page
-        .split_once("```properties\n")
-        .expect("the configuration");
-    let (block, _) = block.split_once("```").expect("its end");
-    let option = |line: &'static str| {
-        let (name, value) = line.split_once('=')?;
-        Some((name.strip_prefix("transforms.outbox.")?, value))
+fn options() -> BTreeMap<String, String> {
+    let block = block("properties").replace("\\\n  ", "");
+    let option = |line: &str| {
+        let (name, value) = line.strip_prefix("transforms.outbox.")?.split_once('=')?;
+        Some((name.to_owned(), value.to_owned()))
     };
     block.lines().filter_map(option).collect()
+}
+
+/// The first block of code in this language in the section on Debezium.
+fn block(language: &str) -> &'static str {
+    let page = include_str!("../../docs/comparison.md");
+    let (_, section) = page.split_once("### Debezium as the relay").unwrap();
+    let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
+    block.split_once("```").expect("its end").0
 }
 
 /// The value of a column in a line such as `table public.outbox_event: INSERT: seq[bigint]:1 subject[text]:'a'`.
@@ -53,15 +59,15 @@ async fn the_outbox_event_router_finds_its_columns() {
         .find(|row| row.starts_with("table public.outbox_event: INSERT:"))
         .expect("the row of the outbox");
     let options = options();
-    let routed = |option: &str| value(&row, options[option]);
+    let routed = |option: &str| value(&row, &options[option]);
     assert_eq!(routed("table.field.event.id"), id.to_string());
     assert_eq!(routed("table.field.event.key"), "ann");
     assert_eq!(routed("route.by.field"), "shop.orders.placed");
-    let payload = OrderPlaced {
+    let event = OrderPlaced {
         number: 7,
         customer: Some("ann".to_owned()),
     };
-    let payload: String = serde_json::to_vec(&payload)
+    let payload: String = serde_json::to_vec(&event)
         .unwrap()
         .iter()
         .map(|byte| format!("{byte:02x}"))
@@ -69,13 +75,28 @@ async fn the_outbox_event_router_finds_its_columns() {
     assert_eq!(routed("table.field.event.payload"), format!("\\x{payload}"));
     for placement in options["table.fields.additional.placement"].split(',') {
         let (column, header) = placement.split_once(':').expect("a column and its place");
-        let expected = match header {
-            "header:ce-type" => "shop.orders.placed",
-            "header:ce-dataversion" => "1",
+        let found = value(&row, column);
+        let is_right = match header {
+            "header:ce_id" => found == id.to_string(),
+            "header:ce_source" => found == shop.bus.service(),
+            "header:ce_type" | "header:outbox-subject" => found == "shop.orders.placed",
+            "header:ce_eventversion" => found == "1",
+            "header:ce_time" => found.starts_with("20"),
+            "header:outbox-headers" => found.starts_with("ce-source: "),
             other => panic!("{other} is not tested"),
         };
-        assert_eq!(value(&row, column), expected);
+        assert!(is_right, "{header} would be {found}");
     }
+
+    // The page's constraint refuses only delayed events.
+    query(block("sql")).await;
+    shop.bus.check_schema().await.unwrap();
+    let tx = shop.bus.begin().await.unwrap();
+    let later = PublishOptions::new().delay(Duration::from_secs(60));
+    let refused = shop.bus.publish_with(&tx, &event, later).await.unwrap_err();
+    let refused = chain(&refused);
+    assert!(refused.contains("code 23514"), "{refused}");
+    drop(tx);
 
     // The page's scheduled job deletes only old rows.
     let page = include_str!("../../docs/comparison.md");

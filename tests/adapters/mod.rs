@@ -1,0 +1,4 @@
+//! The brokers whose messages are moved into the queues in the database.
+
+#[cfg(feature = "kafka")]
+mod debezium;
