@@ -127,6 +127,10 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
     let payload = data(&members)?;
     let describes_body = |name: &str| {
         let name = name.to_ascii_lowercase();
+        // The key of a Kafka record stays, unless the event has its own.
+        if name == ORDERING_KEY {
+            return members.contains_key("partitionkey");
+        }
         name == CONTENT_TYPE || name == wire::NO_ID || name.starts_with("ce-")
     };
     let others = message

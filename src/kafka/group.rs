@@ -1,6 +1,10 @@
 //! Reads and sets the offsets of a consumer group, without being a member. The calls block.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog};
 use parking_lot::Mutex;
@@ -34,8 +38,8 @@ pub(super) struct Group {
     pub(super) context: Context,
     client: Mutex<Option<Arc<Detached<Client>>>>,
     members: Mutex<Option<(Instant, Option<u32>)>>,
-    /// A topic or partition that could not be read at the last look.
-    unreadable: Mutex<Option<String>>,
+    /// Per topic, why it could not be read at the last look.
+    unreadable: Mutex<HashMap<String, Option<String>>>,
 }
 
 impl Group {
@@ -113,7 +117,7 @@ impl Group {
     }
 
     /// Why the group misses records.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(super) fn problem(&self, topics: &BTreeSet<String>) -> Option<String> {
         let reset = self.context.reset.borrow().clone();
         let loss = reset.filter(|(at, _)| at.elapsed() < REPORT_LOSS);
         let loss = loss.map(|(_, detail)| {
@@ -122,7 +126,13 @@ impl Group {
                 self.name
             )
         });
-        loss.or_else(|| self.unreadable.lock().clone())
+        let unreadable = |topic: &String| {
+            let (group, why) = (&self.name, self.unreadable.lock().get(topic)?.clone()?);
+            Some(format!(
+                "`{group}` cannot read the Kafka topic `{topic}`: {why}"
+            ))
+        };
+        loss.or_else(|| topics.iter().find_map(unreadable))
     }
 
     pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
@@ -167,35 +177,27 @@ impl Group {
         client: &Client,
         topics: &BTreeSet<String>,
     ) -> KafkaResult<(TopicPartitionList, bool)> {
-        let (mut list, mut is_complete, mut problem) = (TopicPartitionList::new(), true, None);
+        let (mut list, mut is_complete) = (TopicPartitionList::new(), true);
         for name in topics {
-            let mut report = |why: &str| {
-                let group = &self.name;
-                problem = Some(format!(
-                    "`{group}` cannot read the Kafka topic `{name}`: {why}"
-                ));
-            };
             let metadata = client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?;
+            let mut error = None;
             for topic in metadata.topics() {
-                match topic.error().map(Code::from) {
-                    None => {}
-                    Some(Code::UnknownTopicOrPartition) => report("it does not exist; create it"),
-                    Some(code) => {
-                        report(&code.to_string());
-                        is_complete = false;
-                    }
-                }
+                error = topic.error().map(Code::from);
                 for partition in topic.partitions() {
                     if partition.leader() < 0 {
-                        report(&format!("partition {} has no leader", partition.id()));
-                        is_complete = false;
+                        error = Some(Code::LeaderNotAvailable);
                     } else {
                         list.add_partition(name, partition.id());
                     }
                 }
             }
+            is_complete &= matches!(error, None | Some(Code::UnknownTopicOrPartition));
+            let why = error.map(|code| match code {
+                Code::UnknownTopicOrPartition => "it does not exist; create it".to_owned(),
+                other => other.to_string(),
+            });
+            self.unreadable.lock().insert(name.clone(), why);
         }
-        *self.unreadable.lock() = problem;
         Ok((list, is_complete))
     }
 

@@ -187,8 +187,11 @@ impl PublishingBroker for Kafka {
 impl SourceBroker for Kafka {
     type Source = KafkaSource;
 
+    fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        self.topics.validate(spec)
+    }
+
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        self.topics.check(spec)?;
         // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
         if spec.start != StartAt::Now {
             return Ok(());
@@ -204,6 +207,11 @@ impl SourceBroker for Kafka {
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
         blocking(move || group.backlog(&topics)).await?
+    }
+
+    fn problem(&self, spec: &SourceSpec) -> Option<String> {
+        let topics = self.topics.of_consumer(spec);
+        self.group(&spec.name).problem(&topics)
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {

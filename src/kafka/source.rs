@@ -105,10 +105,6 @@ impl Source for KafkaSource {
         Ok(())
     }
 
-    fn problem(&self) -> Option<String> {
-        self.group.problem()
-    }
-
     async fn close(self) {
         // Leaves the group, so that the next reader does not wait for the session's end. A running commit does that later.
         if let Some(consumer) = Arc::into_inner(self.consumer) {

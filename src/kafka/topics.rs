@@ -60,7 +60,7 @@ impl Topics {
     }
 
     /// Refuses a consumer that would miss records, or get them in the wrong order.
-    pub(super) fn check(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+    pub(super) fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let name = &spec.name;
         if let Some(subject) = spec.subjects.iter().find(|it| self.of(it).is_none()) {
             return Err(misconfigured(format!(

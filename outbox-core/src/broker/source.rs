@@ -15,13 +15,24 @@ pub trait SourceBroker: PublishingBroker {
     /// The messages of one consumer.
     type Source: Source;
 
+    /// Refuses a consumer whose promises the broker cannot keep. Each runtime calls it at its start, with the subjects of its own
+    /// handlers. The other methods can also get the subjects of other builds. The default refuses nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Configuration`](super::BrokerErrorKind::Configuration), with what to change.
+    fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        let _ = spec;
+        Ok(())
+    }
+
     /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.
     ///
     /// Each runtime calls it at its start. The process that reads the consumer repeats it every 10 s.
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, a right is missing, or the broker cannot keep a promise of `spec`.
+    /// The broker is unavailable, or a right is missing.
     fn declare(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send;
 
     /// Starts to read a [declared](Self::declare) consumer.
@@ -46,6 +57,13 @@ pub trait SourceBroker: PublishingBroker {
         &self,
         spec: &SourceSpec,
     ) -> impl Future<Output = Result<SourceBacklog, BrokerError>> + Send;
+
+    /// Why the consumer misses messages although no call fails, such as a missing topic. Health shows it. Does not ask the server:
+    /// each runtime also calls [`backlog`](Self::backlog) every few seconds.
+    fn problem(&self, spec: &SourceSpec) -> Option<String> {
+        let _ = spec;
+        None
+    }
 
     /// Stops keeping the messages of `spec.subjects`, because their handlers were removed. The default suits brokers that keep all
     /// messages for all consumers.
@@ -93,12 +111,6 @@ pub trait Source: Send + 'static {
     ///
     /// The connection has ended. The messages come again, and the inbox drops the copies.
     fn ack(&mut self) -> impl Future<Output = Result<(), BrokerError>> + Send;
-
-    /// Why some messages do not arrive although the source works, such as a missing topic. Health shows it. The store asks after
-    /// each [`SourceBroker::backlog`].
-    fn problem(&self) -> Option<String> {
-        None
-    }
 
     /// Returns the unacknowledged messages to the broker. The store waits for half a second, and then drops the future.
     fn close(self) -> impl Future<Output = ()> + Send;

@@ -116,6 +116,7 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
             ordered: spec.order.is_some(),
             ..self.spec(&spec.name, spec.subjects.clone())
         };
+        self.broker.validate(&source)?;
         if spec.start != source.start && !self.queues.knows(&spec.name).await? {
             source.start = spec.start;
         }

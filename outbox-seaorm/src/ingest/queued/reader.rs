@@ -117,8 +117,7 @@ impl<B: SourceBroker> Reader<B> {
             self.checked_at = Instant::now();
         }
         let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
-        let reported = self.source.as_ref().and_then(Source::problem);
-        self.watch.observe(backlog, reported);
+        self.watch.observe(backlog);
         Ok(backlog)
     }
 
@@ -192,6 +191,11 @@ impl<B: SourceBroker> Input for Reader<B> {
     }
 
     async fn ack(&mut self) {
+        // A newer build can have added a subject while the source skipped its messages. `level` then closes the source.
+        if let Err(error) = self.level().await {
+            self.ack_error = Some(error);
+            return;
+        }
         let Some(source) = &mut self.source else {
             return;
         };

@@ -85,6 +85,7 @@ impl<B: SourceBroker> Subscription for QueuedSubscription<B> {
     }
 
     fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
+        let (broker, spec) = self.consumer.as_ref()?;
+        broker.problem(spec).or_else(|| self.problem.lock().clone())
     }
 }

@@ -55,11 +55,10 @@ impl Watch {
     /// This process no longer reads the consumer.
     pub(super) fn reset(&mut self) {
         self.active();
-        self.observe(SourceBacklog::default(), None);
+        self.observe(SourceBacklog::default());
     }
 
-    /// `reported` is the problem that the source knows of.
-    pub(super) fn observe(&mut self, backlog: SourceBacklog, reported: Option<String>) {
+    pub(super) fn observe(&mut self, backlog: SourceBacklog) {
         let lasts = |since: &mut Option<Instant>, holds: bool| {
             *since = holds.then(|| since.unwrap_or_else(Instant::now));
             since.is_some_and(|since| since.elapsed() > PATIENCE)
@@ -74,8 +73,6 @@ impl Watch {
                 "another program also reads `{consumer}` in {broker}, and can take its messages: stop that program. It may be this \
                  service with a copy of the database"
             ))
-        } else if reported.is_some() {
-            reported
         } else {
             is_starved.then(|| {
                 format!("{broker} has messages for `{consumer}`, and delivers none: check the broker, and who else reads them")
