@@ -2,3 +2,5 @@
 
 #[cfg(feature = "kafka")]
 mod debezium;
+#[cfg(feature = "kafka")]
+mod kafka;

@@ -1,0 +1,155 @@
+//! What a source delivers, and which offsets it commits.
+
+use std::time::Duration;
+
+use outbox::StartAt;
+use outbox_core::broker::{Publisher, Source, SourceBroker, SourceSpec};
+use outbox_tests::{KafkaCluster, eventually, unique};
+use rdkafka::{
+    message::{Header, OwnedHeaders},
+    producer::FutureRecord,
+    types::{RDKafkaApiKey::OffsetCommit, RDKafkaRespErr as Error},
+};
+use tokio::time::timeout;
+
+use super::{DEADLINE, Scene, message, receive, texts};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
+    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
+    scene.write(&scene.topic, &["1", "2", "3", "4"]).await;
+    let spec = scene.spec();
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    assert_eq!(texts(&receive(&mut source, 1).await), ["1"]);
+
+    scene.fail(
+        OffsetCommit,
+        &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS],
+    );
+    source.ack().await.unwrap();
+    scene.await_backlog(&spec, 4).await;
+    source.ack().await.unwrap();
+    // The client has fetched all four.
+    scene.await_backlog(&spec, 3).await;
+
+    let first = receive(&mut source, 2).await;
+    let denied = Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED;
+    scene.fail(OffsetCommit, &[denied]);
+    let error = source.ack().await.unwrap_err().to_string();
+    assert!(
+        error.contains(&spec.name) && error.contains("rights"),
+        "{error}"
+    );
+    source.close().await;
+
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let again = receive(&mut source, 3).await;
+    assert_eq!(texts(&again), ["2", "3", "4"]);
+    assert_eq!(again[..2], first);
+    assert_ne!(again[0].id, again[1].id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_other_subjects_are_skipped_and_committed() {
+    let scene = Scene::shared(KafkaCluster::start().await, 1).await;
+    let [placed, paid] = ["placed", "paid"].map(|it| format!("{}.{it}", scene.topic));
+    let spec = SourceSpec {
+        subjects: vec![placed.clone()],
+        ..scene.spec()
+    };
+    let publisher = scene.publisher().await;
+    for (subject, text) in [(&paid, "1"), (&placed, "2")] {
+        let published = publisher.publish(message(subject, "a", text));
+        published.await.unwrap();
+    }
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let received = receive(&mut source, 1).await;
+    assert_eq!(texts(&received), ["2"]);
+    assert_eq!(received[0].subject, placed);
+    assert_eq!(received[0].headers.get("outbox-subject"), None);
+
+    publisher.publish(message(&paid, "a", "3")).await.unwrap();
+    eventually("no backlog", DEADLINE, async || {
+        if let Ok(received) = timeout(Duration::from_millis(200), source.receive(9)).await {
+            assert_eq!(received.unwrap(), []);
+        }
+        source.ack().await.unwrap();
+        scene.kafka.backlog(&spec).await.unwrap().pending == 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_ordering_key() {
+    let scene = Scene::new(KafkaCluster::start().await, 1).await;
+    let header = |key, value| Header::<&[u8]> { key, value };
+    let odd = OwnedHeaders::new()
+        .insert(header("tenant", Some(b"a\n\xff")))
+        .insert(header("null", None));
+    let event = OwnedHeaders::new()
+        .insert(header("ce_specversion", Some(b"1.0")))
+        .insert(header("ce_partitionkey", Some(b"own")));
+    let record = || FutureRecord::<[u8], str>::to(&scene.topic);
+    let producer = scene.producer();
+    for record in [
+        record().key(b"a b\xff").payload("plain").headers(odd),
+        record().key(b"other").payload("event").headers(event),
+        record().key(b"tombstone"),
+    ] {
+        producer.send(record, DEADLINE).await.unwrap();
+    }
+    let mut source = scene.kafka.open(&scene.spec()).await.unwrap();
+    let received = receive(&mut source, 3).await;
+    assert_eq!(texts(&received), ["plain", "event", ""]);
+    let keys: Vec<_> = received.iter().filter_map(|it| it.ordering_key()).collect();
+    assert_eq!(keys, ["a%20b%FF", "own", "tombstone"]);
+    assert!(received.iter().all(|it| it.subject == scene.topic));
+    assert_eq!(received[0].headers.get("tenant"), Some("a%0A%FF"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_starts_now_skips_only_older_records() {
+    let scene = Scene::new(KafkaCluster::start().await, 2).await;
+    let later = unique("later");
+    let spec = SourceSpec {
+        subjects: vec![scene.topic.clone(), later.clone()],
+        start: StartAt::Now,
+        ..scene.spec()
+    };
+    scene.write(&scene.topic, &["old"]).await;
+    let declare = async || scene.kafka.declare(&spec).await;
+    eventually("the first offsets", DEADLINE, declare).await;
+    scene.write(&scene.topic, &["new"]).await;
+    scene.cluster.create_topic(&later, 1).await;
+    scene.write(&later, &["later"]).await;
+    scene.kafka.declare(&spec).await.unwrap();
+    scene.await_backlog(&spec, 2).await;
+
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let received = receive(&mut source, 2).await;
+    let mut received = texts(&received);
+    received.sort_unstable();
+    assert_eq!(received, ["later", "new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_the_retention_deleted_unread_are_reported() {
+    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
+    let spec = SourceSpec {
+        start: StartAt::Now,
+        ..scene.spec()
+    };
+    scene.kafka.declare(&spec).await.unwrap();
+    // The mock keeps 5 MiB.
+    let large = "x".repeat(900_000);
+    scene.write(&scene.topic, &[large.as_str(); 7]).await;
+    scene.await_backlog(&spec, 5).await;
+
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    receive(&mut source, 5).await;
+    let problem = scene.kafka.problem(&spec).expect("a problem");
+    assert!(
+        problem.contains("deleted") && problem.contains(&scene.topic),
+        "{problem}"
+    );
+}

@@ -1,0 +1,157 @@
+//! The Kafka adapter.
+
+mod consume;
+mod publish;
+mod service;
+mod settings;
+
+use std::time::Duration;
+
+use outbox::{Kafka, StartAt};
+use outbox_core::{
+    Headers,
+    broker::{Publisher, PublishingBroker, Source, SourceBroker, SourceSpec, WireMessage},
+};
+use outbox_tests::{KafkaCluster, eventually, unique};
+use rdkafka::{
+    ClientConfig, Offset, TopicPartitionList,
+    consumer::{Consumer, StreamConsumer},
+    error::KafkaError,
+    message::OwnedMessage,
+    producer::{FutureProducer, FutureRecord},
+    types::{RDKafkaApiKey, RDKafkaRespErr},
+};
+use tokio::time::timeout;
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+/// A cluster with one topic.
+struct Scene {
+    cluster: KafkaCluster,
+    kafka: Kafka,
+    topic: String,
+    partitions: i32,
+}
+
+impl Scene {
+    /// The topic is a subject.
+    async fn new(cluster: KafkaCluster, partitions: i32) -> Self {
+        let topic = unique("orders");
+        cluster.create_topic(&topic, partitions).await;
+        let kafka = Kafka::connect(cluster.servers()).await.unwrap();
+        Self {
+            cluster,
+            kafka,
+            topic,
+            partitions,
+        }
+    }
+
+    /// The topic has the subjects `{topic}.>`.
+    async fn shared(cluster: KafkaCluster, partitions: i32) -> Self {
+        let mut scene = Self::new(cluster, partitions).await;
+        let builder = Kafka::builder().topic(&scene.topic, [format!("{}.>", scene.topic)]);
+        scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
+        scene
+    }
+
+    fn spec(&self) -> SourceSpec {
+        SourceSpec {
+            name: format!("{}.mails", self.topic),
+            subjects: vec![self.topic.clone()],
+            start: StartAt::Beginning,
+            ordered: false,
+        }
+    }
+
+    /// The settings of a client that is not ours.
+    fn client(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", self.cluster.servers());
+        config
+    }
+
+    fn producer(&self) -> FutureProducer {
+        self.client().create().unwrap()
+    }
+
+    /// Writes plain records to the first partition of a topic.
+    async fn write(&self, topic: &str, payloads: &[&str]) {
+        let producer = self.producer();
+        for payload in payloads {
+            let record = FutureRecord::<str, str>::to(topic).partition(0);
+            let sent = producer.send(record.payload(payload), DEADLINE);
+            sent.await.unwrap();
+        }
+    }
+
+    /// Reads all records of the topic with a client that is not ours.
+    async fn records(&self) -> Vec<OwnedMessage> {
+        let mut config = self.client();
+        config.set("group.id", unique("reader"));
+        config.set("enable.partition.eof", "true");
+        let consumer: StreamConsumer = config.create().unwrap();
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_range(&self.topic, 0, self.partitions - 1);
+        partitions.set_all_offsets(Offset::Beginning).unwrap();
+        consumer.assign(&partitions).unwrap();
+        let (mut records, mut ends) = (Vec::new(), 0);
+        while ends < self.partitions {
+            match timeout(DEADLINE, consumer.recv()).await.expect("the end") {
+                Err(KafkaError::PartitionEOF(_)) => ends += 1,
+                record => records.push(record.unwrap().detach()),
+            }
+        }
+        records
+    }
+
+    /// Makes the next requests of this kind fail, one per error.
+    fn fail(&self, request: RDKafkaApiKey, errors: &[RDKafkaRespErr]) {
+        let errors = errors.to_vec();
+        self.cluster
+            .with_mock(move |mock| mock.request_errors(request, &errors));
+    }
+
+    async fn publisher(&self) -> impl Publisher + use<> {
+        let publisher = self.kafka.publisher().await.unwrap();
+        let is_connected = async || publisher.connection().is_some();
+        eventually("a connection", DEADLINE, is_connected).await;
+        publisher
+    }
+
+    async fn await_backlog(&self, spec: &SourceSpec, pending: u64) {
+        eventually("the backlog", DEADLINE, async || {
+            match self.kafka.backlog(spec).await {
+                Ok(backlog) if backlog.pending == pending => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+    }
+}
+
+fn message(subject: &str, key: &str, payload: impl Into<String>) -> WireMessage {
+    let mut headers = Headers::new();
+    headers.append("ce-partitionkey", key.to_owned());
+    WireMessage {
+        id: None,
+        subject: subject.to_owned(),
+        headers,
+        payload: payload.into().into(),
+    }
+}
+
+fn texts(messages: &[WireMessage]) -> Vec<&str> {
+    let payloads = messages.iter().map(|it| str::from_utf8(&it.payload));
+    payloads.map(Result::unwrap).collect()
+}
+
+/// Receives exactly `count` messages.
+async fn receive(source: &mut impl Source, count: usize) -> Vec<WireMessage> {
+    let mut messages = Vec::new();
+    while messages.len() < count {
+        let received = timeout(DEADLINE, source.receive(count - messages.len())).await;
+        messages.extend(received.expect("more messages").unwrap());
+    }
+    messages
+}

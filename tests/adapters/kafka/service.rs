@@ -1,0 +1,294 @@
+//! A service with a database, whose broker is Kafka.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use outbox::{
+    Bus, Envelope, HandlerError, IntegrationEvent, Json, Kafka, PublishOptions, Running, StartAt,
+    admin::{MessageFilter, MessageState},
+    handler, handlers,
+};
+use outbox_tests::{Database, KafkaCluster, TestDatabase, eventually, unique};
+use rdkafka::{
+    Message,
+    consumer::{Consumer, StreamConsumer},
+    message::{Header, Headers, OwnedHeaders},
+    mocking::MockCoordinator,
+    producer::FutureRecord,
+    types::{RDKafkaApiKey::OffsetCommit, RDKafkaRespErr as Error},
+};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, Statement};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::{DEADLINE, Scene};
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.orders.placed", key = customer)]
+struct Placed {
+    number: i64,
+    customer: String,
+}
+
+/// The keys of Kafka's own test of its partitioner, and their partitions in a topic that has 7.
+const CUSTOMERS: [(&str, i32); 4] = [
+    ("21", (-973_932_308 & i32::MAX) % 7),
+    ("foobar", (-790_332_482 & i32::MAX) % 7),
+    ("a-little-bit-long-string", (-985_981_536 & i32::MAX) % 7),
+    ("abc", 479_470_107 % 7),
+];
+
+async fn save(tx: &DatabaseTransaction, number: i64) -> Result<(), HandlerError> {
+    let sql = format!("INSERT INTO seen (number) VALUES ({number})");
+    tx.execute_unprepared(&sql).await?;
+    Ok(())
+}
+
+#[handler(consumer = "mails")]
+async fn placed(event: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    save(tx, event.number).await
+}
+
+#[handler(consumer = "mails", subject = "legacy.orders")]
+async fn legacy(order: Envelope<Json<i64>>, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    save(tx, order.payload.0).await
+}
+
+struct Shop {
+    scene: Scene,
+    db: TestDatabase,
+    bus: Bus,
+    /// It is not created.
+    legacy_topic: String,
+}
+
+impl Shop {
+    async fn open(cluster: KafkaCluster) -> Self {
+        let (mut scene, legacy_topic) = (Scene::new(cluster, 7).await, unique("legacy"));
+        let builder = Kafka::builder().topic(&scene.topic, ["shop.>"]);
+        let builder = builder.topic(&legacy_topic, ["legacy.>"]);
+        scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
+        let db = Database::Postgres.fresh().await;
+        let table = "CREATE TABLE seen (id serial PRIMARY KEY, number bigint NOT NULL)";
+        db.connection.execute_unprepared(table).await.unwrap();
+        let bus = Bus::new(&scene.topic, db.connection.clone());
+        bus.migrate().await.unwrap();
+        Self {
+            scene,
+            db,
+            bus,
+            legacy_topic,
+        }
+    }
+
+    async fn start(&self, consumer: outbox::Consumer) -> Running {
+        let runtime = self.bus.runtime().broker(self.scene.kafka.clone());
+        Box::pin(runtime.consumer(consumer).start()).await.unwrap()
+    }
+
+    async fn publish(&self, number: i64, customer: &str, options: PublishOptions) {
+        let (tx, customer) = (self.bus.begin().await.unwrap(), customer.to_owned());
+        let event = Placed { number, customer };
+        self.bus.publish_with(&tx, &event, options).await.unwrap();
+        tx.commit().await.unwrap();
+    }
+
+    async fn place(&self, numbers: Range<i64>) {
+        for number in numbers {
+            let (customer, _) = CUSTOMERS[number as usize % CUSTOMERS.len()];
+            Box::pin(self.publish(number, customer, PublishOptions::default())).await;
+        }
+    }
+
+    async fn write_legacy(&self, payload: &str) {
+        let subject = Header {
+            key: "outbox-subject",
+            value: Some("legacy.orders"),
+        };
+        let record = FutureRecord::<str, str>::to(&self.legacy_topic).payload(payload);
+        let record = record.headers(OwnedHeaders::new().insert(subject));
+        self.scene.producer().send(record, DEADLINE).await.unwrap();
+    }
+
+    /// Waits until each number has had exactly one effect. Returns the numbers in the order of their effects.
+    async fn await_effects(&self, numbers: Range<i64>) -> Vec<i64> {
+        eventually("the effects", DEADLINE, async || {
+            let sql = "SELECT number FROM seen ORDER BY id";
+            let statement = Statement::from_string(DbBackend::Postgres, sql);
+            let rows = self.db.connection.query_all_raw(statement).await.unwrap();
+            let seen = Vec::from_iter(rows.iter().map(|it| it.try_get_by_index(0).unwrap()));
+            let mut sorted: Vec<i64> = seen.clone();
+            sorted.sort_unstable();
+            match sorted.into_iter().eq(numbers.clone()) {
+                true => Ok(seen),
+                false => Err(format!("{seen:?}")),
+            }
+        })
+        .await
+    }
+
+    async fn await_committed(&self) {
+        let mut spec = self.scene.spec();
+        spec.subjects = vec!["shop.>".to_owned()];
+        self.scene.await_backlog(&spec, 0).await;
+    }
+}
+
+async fn await_problem(running: &Running, text: &str, is_expected: bool) {
+    eventually(text, DEADLINE, async || {
+        let problems = running.health().report().problems;
+        let is_reported = problems.iter().any(|it| it.to_string().contains(text));
+        (is_reported == is_expected)
+            .then_some(())
+            .ok_or(format!("{problems:?}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_travel_as_cloud_events_and_a_large_one_is_held() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let running = shop.start(handlers![placed]).await;
+    shop.place(0..20).await;
+    shop.await_effects(0..20).await;
+    shop.await_committed().await;
+
+    let records = shop.scene.records().await;
+    assert!(records.len() >= 20);
+    for record in records {
+        let event: Placed = serde_json::from_slice(record.payload().unwrap()).unwrap();
+        assert_eq!(record.key(), Some(event.customer.as_bytes()));
+        assert!(CUSTOMERS.contains(&(event.customer.as_str(), record.partition())));
+        let headers = record.headers().unwrap().iter();
+        let headers: BTreeMap<_, _> = headers
+            .map(|it| (it.key, str::from_utf8(it.value.unwrap()).unwrap()))
+            .collect();
+        for (name, value) in [
+            ("ce_specversion", "1.0"),
+            ("ce_type", "shop.orders.placed"),
+            ("ce_partitionkey", &event.customer),
+            ("content-type", "application/json"),
+            ("outbox-subject", "shop.orders.placed"),
+        ] {
+            assert_eq!(headers.get(name), Some(&value), "{headers:?}");
+        }
+        assert!(headers.contains_key("ce_id") && headers.contains_key("ce_source"));
+    }
+
+    let builder = Kafka::builder().set("message.max.bytes", "1000");
+    let builder = builder.topic(&shop.scene.topic, ["shop.>"]);
+    let strict = builder.connect(shop.scene.cluster.servers()).await.unwrap();
+    running.stop().await.unwrap();
+    let runtime = shop.bus.runtime().broker(strict.clone());
+    let running = Box::pin(runtime.start()).await.unwrap();
+    let options = PublishOptions::default().header("note", "x".repeat(2000));
+    shop.publish(99, "large", options).await;
+    let admin = shop.bus.admin().broker(strict);
+    eventually("the reason", DEADLINE, async || {
+        let filter = MessageFilter::default();
+        let held = admin.messages(MessageState::Retrying, &filter).await;
+        let held = format!("{held:?}");
+        held.contains("too large").then_some(()).ok_or(held)
+    })
+    .await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_topic_is_reported_and_read_from_its_beginning_when_it_exists() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let running = shop.start(handlers![placed, legacy]).await;
+    shop.place(0..2).await;
+    shop.await_effects(0..2).await;
+    await_problem(&running, &shop.legacy_topic, true).await;
+
+    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    shop.write_legacy("2").await;
+    shop.await_effects(0..3).await;
+    await_problem(&running, &shop.legacy_topic, false).await;
+    running.stop().await.unwrap();
+}
+
+/// Kafka has no offsets of the consumer, as after their expiry.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_has_started_now_skips_nothing_at_a_restart() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let consumer = || handlers![legacy].start_at(StartAt::Now);
+    shop.start(consumer()).await.stop().await.unwrap();
+    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    shop.write_legacy("0").await;
+    let running = shop.start(consumer()).await;
+    shop.await_effects(0..1).await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_is_reported_and_only_delays_events() {
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    shop.scene.cluster.stop();
+    let running = shop.start(handlers![placed]).await;
+    for numbers in [0..5, 5..10] {
+        shop.scene.cluster.stop();
+        shop.place(numbers.clone()).await;
+        eventually("the outage", DEADLINE, async || {
+            let report = running.health().report();
+            let is_down = report.relay.is_some_and(|it| !it.broker_connected);
+            is_down && !report.problems.is_empty()
+        })
+        .await;
+        assert_eq!(shop.bus.admin().backlog().await.unwrap().pending, 5);
+        shop.scene.cluster.restart();
+        shop.await_effects(0..numbers.end).await;
+    }
+    await_problem(&running, "", false).await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_keep_their_order_across_rebalances_and_a_dead_broker() {
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    let (scene, group) = (&shop.scene, shop.scene.spec().name);
+    let lead = |broker| {
+        let (topic, group) = (scene.topic.clone(), MockCoordinator::Group(group.clone()));
+        scene.cluster.with_mock(move |mock| {
+            mock.coordinator(group, 3).unwrap();
+            (0..7).for_each(|it| mock.partition_leader(&topic, it, Some(broker)).unwrap());
+        });
+    };
+    lead(1);
+    // Without commits, each rebalance delivers the records again.
+    let rebalancing = Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS;
+    scene.fail(OffsetCommit, &[rebalancing; 1000]);
+    let running = shop.start(handlers![placed].ordered()).await;
+    shop.place(0..20).await;
+    shop.await_effects(0..20).await;
+
+    // A reader that has lost its lease takes records, and commits none.
+    let mut config = scene.client();
+    config
+        .set("group.id", &group)
+        .set("enable.auto.commit", "false");
+    config.set("auto.offset.reset", "earliest");
+    config.set("session.timeout.ms", "10000");
+    let other: StreamConsumer = config.create().unwrap();
+    other.subscribe(&[&scene.topic]).unwrap();
+    shop.place(20..40).await;
+    let taken = timeout(DEADLINE, other.recv()).await;
+    drop(taken.expect("a record for the second member").unwrap());
+    shop.place(40..60).await;
+    drop(other);
+
+    scene.cluster.with_mock(|mock| mock.broker_down(1).unwrap());
+    shop.place(60..80).await;
+    lead(2);
+    let cluster = &scene.cluster;
+    cluster.with_mock(|mock| mock.clear_request_errors(OffsetCommit));
+    shop.await_effects(0..80).await;
+    shop.await_committed().await;
+    running.stop().await.unwrap();
+
+    let seen = shop.await_effects(0..80).await;
+    for customer in 0..4 {
+        let own = seen.iter().filter(|number| *number % 4 == customer);
+        assert!(own.is_sorted(), "{seen:?}");
+    }
+}
