@@ -189,6 +189,7 @@ pub struct Readme;
     feature = "contracts",
     feature = "cron",
     feature = "dashboard",
+    feature = "kafka",
     feature = "nats",
     feature = "prost",
     feature = "rabbitmq",
@@ -206,6 +207,7 @@ pub struct Readme;
 #[doc = include_str!("../docs/guide/test.md")]
 #[doc = include_str!("../docs/guide/run.md")]
 #[doc = include_str!("../docs/guide/rabbitmq.md")]
+#[doc = include_str!("../docs/guide/kafka.md")]
 #[doc = include_str!("../docs/guide/services.md")]
 #[doc = include_str!("../docs/guide/upgrade.md")]
 #[doc = include_str!("../docs/guide/languages.md")]

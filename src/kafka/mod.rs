@@ -27,7 +27,8 @@ const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A Kafka cluster as the broker. Cheap to clone.
 ///
-/// **Experimental.** It has not run against Apache Kafka. Its tests run against librdkafka's mock cluster.
+/// **Experimental.** It has not run against Apache Kafka. Its tests run against the mock cluster of librdkafka 2.16. The
+/// tests without faults have also passed against tansu 0.6.0, as one broker with storage in memory.
 ///
 /// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is
 /// the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the database.
