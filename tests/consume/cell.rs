@@ -10,6 +10,21 @@ use super::service::{redo, redo_in_batches, work, work_in_batches, work_without_
 pub(super) enum Broker {
     JetStream,
     Database,
+    #[cfg(feature = "rabbitmq")]
+    RabbitMq,
+    #[cfg(feature = "kafka")]
+    Kafka,
+}
+
+impl Broker {
+    /// Whether the broker stores a message that no consumer has asked for.
+    pub(super) const fn keeps_all_messages(self) -> bool {
+        match self {
+            #[cfg(feature = "rabbitmq")]
+            Self::RabbitMq => false,
+            _ => true,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,21 +85,42 @@ pub(super) fn run(test: LocalBoxFuture<'static, ()>) {
 
 /// Makes the tests `name::broker::mode::database` of each `async fn name(cell: Cell)`.
 ///
-/// `tests/select-cells` chooses those that run by default.
+/// `matrix!(direct: name)` leaves out RabbitMQ and Kafka, and `matrix!(sources: name)` has only these two.
+/// `tests/select` chooses the tests that run by default.
 macro_rules! matrix {
-    ($($name:ident),+ $(,)?) => {$(
+    ($($name:ident),+ $(,)?) => {
+        $(matrix!(@guarantee $name: direct, sources);)+
+    };
+    (direct: $name:ident) => {
+        matrix!(@guarantee $name: direct);
+    };
+    (sources: $name:ident) => {
+        #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
+        matrix!(@guarantee $name: sources);
+    };
+    (@guarantee $name:ident: $($brokers:ident),+) => {
         mod $name {
             use super::$name as guarantee;
             use $crate::consume::cell::*;
-            matrix!(@brokers jetstream JetStream, database Database);
+            $(matrix!(@$brokers);)+
         }
-    )+};
-    (@brokers $($module:ident $broker:ident),+) => {$(
+    };
+    (@direct) => {
+        matrix!(@broker jetstream JetStream);
+        matrix!(@broker database Database);
+    };
+    (@sources) => {
+        #[cfg(feature = "rabbitmq")]
+        matrix!(@broker rabbitmq RabbitMq);
+        #[cfg(feature = "kafka")]
+        matrix!(@broker kafka Kafka);
+    };
+    (@broker $module:ident $broker:ident) => {
         mod $module {
             use super::*;
             matrix!(@modes $broker: plain Plain, ordered Ordered, shared Shared, batch Batch, without_tx WithoutTransaction);
         }
-    )+};
+    };
     (@modes $broker:ident: $($module:ident $mode:ident),+) => {$(
         mod $module {
             use super::*;

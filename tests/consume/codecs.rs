@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     cell::{Broker, Cell, Mode},
-    world::{World, with_broker},
+    world::{World, with_direct_broker},
 };
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -93,7 +93,8 @@ async fn binary_payloads_survive_dead_letters_and_replays(database: Database) {
             .runtime()
             .consumer(handlers![look])
             .state(Arc::clone(&calls));
-        let running = with_broker!(world, broker => runtime.broker(broker).start().await.unwrap());
+        let running =
+            with_direct_broker!(world, broker => runtime.broker(broker).start().await.unwrap());
         let all_dead = async || world.dead_letters().await.len() == 5;
         world.until("five dead letters", all_dead).await;
         world.settle(&running).await;
@@ -107,7 +108,7 @@ async fn binary_payloads_survive_dead_letters_and_replays(database: Database) {
                 world.discard(&letter).await;
             } else if letter.message_id == Some(ids[2]) {
                 let edit = Action::Edit(letter.id.into(), scan(b"edited").encode_to_vec());
-                with_broker!(world, broker => {
+                with_direct_broker!(world, broker => {
                     let admin = bus.admin().broker(broker);
                     let content = admin.open(&letter.id.into(), "ann").await.unwrap().unwrap();
                     // These bytes are UTF-8, but an editor for text would break them.

@@ -16,7 +16,7 @@ use outbox_tests::{Database, eventually, sentences};
 use super::{
     cell::{Broker, Cell, Mode},
     service::{Job, Step, of_one_key, third_has, work},
-    world::{World, problems, with_broker},
+    world::{World, problems, with_direct_broker},
 };
 use crate::guarantees::shop::DEADLINE;
 
@@ -126,7 +126,8 @@ async fn each_gets_all(broker: Broker, database: Database) {
         world.count("outbox_queue WHERE name LIKE '%cache%'").await,
         0
     );
-    let overview = with_broker!(world, broker => world.bus.admin().broker(broker).overview().await);
+    let overview =
+        with_direct_broker!(world, broker => world.bus.admin().broker(broker).overview().await);
     assert_eq!(overview.consumers.len(), 1, "{:?}", overview.consumers);
     if let Some(nats) = &world.nats {
         eventually("only the worker's durable", DEADLINE, async || {

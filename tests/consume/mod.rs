@@ -9,10 +9,13 @@ mod foreign;
 mod matrix;
 mod missing_rows;
 mod procedures;
+mod publish;
 mod retries;
 mod service;
 mod services;
 mod shared_transaction;
+#[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
+mod source;
 mod stalls;
 mod streams;
 mod world;

@@ -14,7 +14,7 @@ use outbox_tests::{Database, Operate, chain, eventually};
 use super::{
     cell::{Broker, Cell, Mode},
     service::{Step, jobs, of_one_key},
-    world::{World, with_broker},
+    world::{World, with_direct_broker},
 };
 use crate::guarantees::shop::DEADLINE;
 
@@ -52,7 +52,7 @@ macro_rules! on_both_brokers {
 
             async fn run(broker: Broker) {
                 let world = open(broker, Mode::$mode, Database::$database).await;
-                with_broker!(world, broker => super::$name(&world, &world.bus.admin().broker(broker)).await);
+                with_direct_broker!(world, broker => super::$name(&world, &world.bus.admin().broker(broker)).await);
             }
 
             #[tokio::test(flavor = "multi_thread")]

@@ -2,29 +2,39 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_nats::{HeaderMap, jetstream};
+use async_nats::jetstream;
 use outbox::admin::Action;
 use outbox::{
-    Bus, Bytes, Consumer, IntegrationEvent, JetStream, PublishOptions, Running, Runtime, SeaOrm,
+    Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
     admin::{AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
-    relay::Relay,
     store::{Clock, ManualClock},
 };
-use outbox_core::broker::{Publisher, PublishingBroker, WireMessage};
+use outbox_core::{broker::SubscribingBroker, store::OrderedStore};
 use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
 use outbox_tests::{Operate, sentences};
 use sea_orm::ConnectionTrait;
-use uuid::Uuid;
 
 use super::{
     cell::{Broker, Cell, Mode},
     clock::DelayedNaks,
     service::{Job, Probe},
+    source::Source,
 };
 use crate::guarantees::shop::{DEADLINE, connect, numbers};
 
 /// Evaluates an expression with the world's broker, whose type depends on the cell.
 macro_rules! with_broker {
+    ($world:expr, $broker:ident => $body:expr) => {
+        if let Some(source) = &$world.source {
+            $crate::consume::source::with_client!(&source.client, $broker, _ => $body)
+        } else {
+            $crate::consume::world::with_direct_broker!($world, $broker => $body)
+        }
+    };
+}
+
+/// The same for tests without RabbitMQ and Kafka. The expression is compiled half as often.
+macro_rules! with_direct_broker {
     ($world:expr, $broker:ident => $body:expr) => {
         if let Some(nats) = &$world.nats {
             let $broker = nats.broker.clone();
@@ -36,7 +46,7 @@ macro_rules! with_broker {
     };
 }
 
-pub(super) use with_broker;
+pub(super) use {with_broker, with_direct_broker};
 
 pub(super) struct World {
     pub(super) cell: Cell,
@@ -45,6 +55,7 @@ pub(super) struct World {
     pub(super) clock: ManualClock,
     pub(super) probe: Arc<Probe>,
     pub(super) nats: Option<Nats>,
+    pub(super) source: Option<Source>,
 }
 
 pub(super) struct Nats {
@@ -77,7 +88,9 @@ impl World {
             clock,
             probe: Arc::default(),
             nats,
+            source: Box::pin(Source::start(cell.broker)).await,
         };
+        world.declare("worker", Job::SUBJECT).await;
         let id = match cell.database {
             Database::Postgres => "BIGSERIAL",
             Database::MariaDb | Database::MySql => "BIGINT AUTO_INCREMENT",
@@ -97,74 +110,6 @@ impl World {
         self.db.connection.execute_unprepared(sql).await.unwrap();
     }
 
-    /// Stores events in the broker. An event's id depends only on its content, so an equal event is a copy.
-    pub(super) async fn publish<E: IntegrationEvent + serde::Serialize>(&self, events: &[E]) {
-        let payload = |event: &E| serde_json::to_vec(event).unwrap();
-        let id = |event: &E| Uuid::new_v5(&Uuid::NAMESPACE_OID, &payload(event));
-        let Some(nats) = &self.nats else {
-            let tx = self.bus.begin().await.unwrap();
-            for event in events {
-                let options = PublishOptions::new().id(id(event));
-                self.bus.publish_with(&tx, event, options).await.unwrap();
-            }
-            tx.commit().await.unwrap();
-            let relay = Relay::new(self.bus.clone(), self.bus.broker());
-            while self.count("outbox_event").await > 0 {
-                relay.dispatch_batch().await.unwrap();
-            }
-            return;
-        };
-        // Not through a relay: the stream would drop the copies.
-        for event in events {
-            let mut headers = HeaderMap::new();
-            headers.insert("ce-specversion", "1.0");
-            headers.insert("ce-source", "test");
-            headers.insert("ce-id", id(event).to_string());
-            headers.insert("ce-type", E::TYPE);
-            headers.insert("ce-eventversion", E::VERSION.to_string());
-            if let Some(key) = serde_json::to_value(event).unwrap()["key"].as_str() {
-                headers.insert("ce-partitionkey", key);
-            }
-            let sent =
-                nats.jetstream
-                    .publish_with_headers(E::SUBJECT, headers, payload(event).into());
-            sent.await.unwrap().await.unwrap();
-        }
-    }
-
-    /// Stores a message as a program without outbox would.
-    pub(super) async fn send(
-        &self,
-        subject: &str,
-        headers: &[(&'static str, &str)],
-        payload: impl Into<Bytes>,
-    ) {
-        let Some(nats) = &self.nats else {
-            let headers = headers
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            let (subject, headers, payload) =
-                (subject.to_owned(), headers.collect(), payload.into());
-            let message = WireMessage {
-                id: None,
-                subject,
-                headers,
-                payload,
-            };
-            let publisher = self.bus.broker().publisher().await.unwrap();
-            publisher.publish(message).await.unwrap();
-            return;
-        };
-        let mut map = HeaderMap::new();
-        for (name, value) in headers {
-            map.insert(*name, *value);
-        }
-        let sent = nats
-            .jetstream
-            .publish_with_headers(subject.to_owned(), map, payload.into());
-        sent.await.unwrap().await.unwrap();
-    }
-
     /// Starts the cell's consumer.
     pub(super) async fn start(&self) -> Running {
         self.start_consumer(self.cell.mode.consumer()).await
@@ -177,7 +122,12 @@ impl World {
 
     pub(super) async fn start_runtime(&self, runtime: Runtime) -> Running {
         let runtime = runtime.without_relay().state(Arc::clone(&self.probe));
-        with_broker!(self, broker => runtime.broker(broker).start().await.unwrap())
+        self.start_as_it_is(runtime).await
+    }
+
+    /// Adds only the broker.
+    pub(super) async fn start_as_it_is(&self, runtime: Runtime) -> Running {
+        with_broker!(self, broker => Box::pin(runtime.broker(broker).start()).await.unwrap())
     }
 
     /// Waits for a condition. Whenever nothing runs, the clock jumps to the next retry.
@@ -195,7 +145,10 @@ impl World {
             let state = (left, due, self.probe.calls());
             let is_idle =
                 last.replace(state) == Some(state) && !left.running && self.probe.running() == 0;
-            if is_idle && let Some(due) = due {
+            if is_idle
+                && let Some(due) = due
+                && self.is_transferred().await
+            {
                 self.advance(due.duration_since(self.clock.now()).unwrap_or_default())
                     .await;
             }
@@ -245,7 +198,6 @@ impl World {
 
     /// Whether the broker has no message for any consumer.
     pub(super) async fn is_settled(&self) -> bool {
-        use outbox_core::{broker::SubscribingBroker, store::OrderedStore};
         if let Some(nats) = &self.nats {
             let owned = self.bus.store().ordered(nats.broker.clone());
             let consumers = owned.consumers().await.unwrap();
@@ -256,7 +208,29 @@ impl World {
                 return false;
             }
         }
-        self.count("outbox_queue_message").await + self.count("outbox_queue_backfill").await == 0
+        self.is_transferred().await
+            && self.count("outbox_queue_message").await + self.count("outbox_queue_backfill").await
+                == 0
+    }
+
+    /// Whether RabbitMQ or Kafka has passed all messages to the queues in the database.
+    async fn is_transferred(&self) -> bool {
+        let Some(source) = &self.source else {
+            return true;
+        };
+        let queues = self.bus.broker();
+        for queue in Box::pin(queues.consumers()).await.unwrap() {
+            let name = format!("shop.{}", queue.name);
+            let sql = format!("SELECT last_seq AS number FROM outbox_queue WHERE name = '{name}'");
+            // RabbitMQ's backlog lacks the messages that it has delivered, and that are not acknowledged yet.
+            let is_complete = self.cell.broker.keeps_all_messages()
+                || numbers(&self.db.connection, &sql).await[0]
+                    >= source.count_stored(&queue.subjects);
+            if !is_complete || Box::pin(source.backlog(name, queue.subjects)).await > 0 {
+                return false;
+            }
+        }
+        true
     }
 
     /// Waits until all messages are settled and health is clean.

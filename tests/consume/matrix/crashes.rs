@@ -2,13 +2,14 @@
 
 use std::{env, sync::Arc, time::Duration};
 
-use outbox::{Bus, Consumer, handlers};
+use outbox::{Bus, Consumer, IntegrationEvent, Running, handlers};
 use outbox_tests::{Child, Database, connect, eventually};
 
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix},
         service::{Mail, Probe, Step, send, sql, third_has},
+        source::{Client, with_client},
         world::World,
     },
     guarantees::shop::{DEADLINE, connect_to},
@@ -30,6 +31,7 @@ fn spawn(world: &World) -> Child {
         .map(|nats| (NATS, nats.server.nats().url()));
     let env: Vec<_> = nats
         .into_iter()
+        .chain(world.source.iter().flat_map(|source| source.variables()))
         .chain([(DATABASE, world.db.url.as_str())])
         .collect();
     let (program, test) = (env::current_exe().unwrap(), std::thread::current());
@@ -55,13 +57,14 @@ async fn serve_if_spawned(cell: Cell) {
         .state(Arc::<Probe>::default())
         .consumer(impatient(cell.mode.consumer()))
         .consumer(impatient(handlers![send]));
-    let _running = match env::var(NATS) {
-        Ok(url) => runtime
-            .broker(connect_to(&url).await)
-            .start()
+    let _running: Running = match (env::var(NATS), &Client::from_variables(cell.broker).await) {
+        (Ok(url), _) => Box::pin(runtime.broker(connect_to(&url).await).start())
             .await
             .unwrap(),
-        Err(_) => runtime.start().await.unwrap(),
+        (_, Some(client)) => {
+            with_client!(client, broker, _ => Box::pin(runtime.broker(broker).start()).await.unwrap())
+        }
+        _ => Box::pin(runtime.start()).await.unwrap(),
     };
     std::future::pending().await
 }
@@ -70,6 +73,7 @@ async fn serve_if_spawned(cell: Cell) {
 async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
     serve_if_spawned(cell).await;
     let world = World::open(cell).await;
+    world.declare("mailer", Mail::SUBJECT).await;
     world.publish(&[Mail(Duration::from_secs(3))]).await;
     world.publish(&third_has(5, &Step::Abort)).await;
     for deaths in 0.. {

@@ -8,10 +8,9 @@ use crate::consume::{
     world::World,
 };
 
-matrix!(
-    an_added_handler_gets_the_events_that_were_published_before,
-    a_removed_handler_and_a_removed_consumer_leave_nothing_behind,
-);
+matrix!(direct: an_added_handler_gets_the_events_that_were_published_before);
+matrix!(sources: an_added_handler_gets_the_events_that_follow_its_start);
+matrix!(a_removed_handler_and_a_removed_consumer_leave_nothing_behind);
 
 async fn an_added_handler_gets_the_events_that_were_published_before(cell: Cell) {
     let world = World::open(cell).await;
@@ -37,6 +36,30 @@ async fn an_added_handler_gets_the_events_that_were_published_before(cell: Cell)
     let effects = world.effects().await;
     assert!(
         cell.mode != Mode::Ordered || effects[1..].is_sorted(),
+        "{effects:?}"
+    );
+}
+
+/// RabbitMQ refuses an earlier event, so a relay would hold it. In Kafka, the old worker has passed it.
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
+async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
+    let world = World::open(cell).await;
+    let old = world.start().await;
+    let early = crate::consume::publish::message(&redos([1])[0]);
+    assert_eq!(world.store(early).await, cell.broker.keeps_all_messages());
+    world.publish(&of_one_key([2])).await;
+    world.until_effects(1).await;
+    world.settle(&old).await;
+    // The old worker still reads from the broker for both.
+    let new = world.start_consumer(cell.mode.larger_consumer()).await;
+    world.publish(&redos(3..=9)).await;
+    world.publish(&of_one_key([10])).await;
+    world.until_effects(9).await;
+    old.stop().await.unwrap();
+    world.finish(new, 2..=10, &[]).await;
+    let effects = world.effects().await;
+    assert!(
+        cell.mode != Mode::Ordered || effects.is_sorted(),
         "{effects:?}"
     );
 }
@@ -74,6 +97,12 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
 
     // The deploy is rolled back.
     let old = world.start_consumer(cell.mode.larger_consumer()).await;
-    world.until_effects(5).await;
-    world.finish(old, 1..=5, &[]).await;
+    world.publish(&redos([6])).await;
+    // RabbitMQ and Kafka do not deliver again what the consumer has acknowledged without a handler.
+    let handled = match world.source {
+        Some(_) => vec![1, 5, 6],
+        None => Vec::from_iter(1..=6),
+    };
+    world.until_effects(handled.len() as i64).await;
+    world.finish(old, handled, &[]).await;
 }

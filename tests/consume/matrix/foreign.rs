@@ -61,6 +61,7 @@ fn consumer(mode: Mode) -> Consumer {
 
 async fn plain_json_is_retried_replayed_and_handled_once(cell: Cell) {
     let world = World::open(cell).await;
+    world.declare("worker", "shop.*.imported").await;
     let jobs = jobs(6, |number| match number {
         2 | 3 => vec![Step::Reject],
         6 => vec![Step::Fail],

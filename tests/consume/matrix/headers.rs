@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    world::{World, with_broker},
+    world::World,
 };
 
 matrix!(a_forwarded_header_follows_its_chain);
@@ -120,7 +120,7 @@ async fn a_forwarded_header_follows_its_chain(cell: Cell) {
     };
     let runtime = bus.runtime().consumer(consumer);
     let runtime = runtime.state(bus.clone()).state(Arc::clone(&seen));
-    let running = with_broker!(world, broker => runtime.broker(broker).start().await.unwrap());
+    let running = world.start_as_it_is(runtime).await;
     let handled = async || world.count("outbox_inbox").await == (HOPS * tenants.len()) as i64;
     world.until("the ends of the chains", handled).await;
     running.stop().await.unwrap();

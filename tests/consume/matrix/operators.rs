@@ -25,7 +25,7 @@ matrix!(
 
 async fn a_retrying_message_is_retried_or_dead_lettered_now(cell: Cell) {
     let world = World::open(cell).await;
-    with_broker!(world, broker => end_delays(&world, &world.bus.admin().broker(broker)).await);
+    with_broker!(world, broker => Box::pin(end_delays(&world, &world.bus.admin().broker(broker))).await);
 }
 
 /// The clock stands still, so no retry becomes due.
@@ -100,7 +100,7 @@ async fn end_delays(world: &World, admin: &Admin<impl outbox::Broker>) {
 
 async fn a_discard_has_only_the_planned_messages_and_can_be_undone(cell: Cell) {
     let world = World::open(cell).await;
-    with_broker!(world, broker => discard_and_restore(&world, &world.bus.admin().broker(broker)).await);
+    with_broker!(world, broker => Box::pin(discard_and_restore(&world, &world.bus.admin().broker(broker))).await);
 }
 
 async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) {

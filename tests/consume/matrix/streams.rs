@@ -1,4 +1,4 @@
-//! A consumer of two streams. The broker in the database has one stream with both subjects.
+//! A consumer of two streams. The other brokers have one queue or topic with both subjects.
 
 use outbox::{IntegrationEvent, JetStream};
 use outbox_tests::create_stream;
@@ -19,6 +19,7 @@ async fn events_of_two_streams_have_one_effect(cell: Cell) {
         create_stream(&nats.jetstream, "REDOS", &[Redo::SUBJECT]).await;
         nats.broker = JetStream::connect(nats.server.nats().url()).await.unwrap();
     }
+    world.declare("worker", Redo::SUBJECT).await;
     // The last two events are copies.
     for number in [1, 3, 5, 1] {
         world.publish(&redos([number])).await;

@@ -5,7 +5,7 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    world::{World, with_broker},
+    world::World,
 };
 
 matrix!(a_handler_gets_the_subjects_of_all_tenants);
@@ -55,7 +55,7 @@ async fn a_handler_gets_the_subjects_of_all_tenants(cell: Cell) {
         Mode::Batch => handlers![save_in_batches],
         Mode::WithoutTransaction => handlers![save_without_transaction],
     });
-    let running = with_broker!(world, broker => runtime.broker(broker).start().await.unwrap());
+    let running = world.start_as_it_is(runtime).await;
     let events = Vec::from_iter((0..12).map(|number| Placed {
         tenant: format!("tenant-{}", number % 5),
         number,
