@@ -130,12 +130,18 @@ impl<B: SourceBroker> Reader<B> {
                 empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
             }
         };
-        let Ok(messages) = timeout(IDLE, source.receive(max)).await else {
-            self.watch.idle();
-            return Ok(Vec::new());
-        };
-        self.watch.active();
-        messages
+        let received = timeout(IDLE, source.receive(max)).await;
+        match received {
+            Ok(_) => self.watch.active(),
+            Err(_) => self.watch.idle(),
+        }
+        let mut messages = received.unwrap_or_else(|_| Ok(Vec::new()))?;
+        // A source can skip the messages of a subject that was added meanwhile. The next source reads all of them again, in order.
+        self.level().await?;
+        if self.source.is_none() {
+            messages.clear();
+        }
+        Ok(messages)
     }
 
     async fn close_source(&mut self) {
