@@ -287,9 +287,16 @@ fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
 
 /// The headers that belong neither to CloudEvents nor to NATS.
 fn own_headers(message: &WireMessage) -> Headers {
+    // The bindings for Kafka and AMQP send the attribute `datacontenttype` as `content-type`.
+    let is_attribute = |name: &str| {
+        name.starts_with("ce-")
+            || name == CONTENT_TYPE
+                && header(message, SPEC_VERSION).is_some()
+                && header(message, DATA_CONTENT_TYPE).is_none()
+    };
     let is_own = |name: &str| {
         let lower = name.to_ascii_lowercase();
-        !(lower.starts_with("ce-") || lower.starts_with("nats-") || lower == NO_ID)
+        !(is_attribute(&lower) || lower.starts_with("nats-") || lower == NO_ID)
     };
     let own = message.headers.iter().filter(|(name, _)| is_own(name));
     own.map(|(name, value)| (name.to_owned(), value.to_owned()))
