@@ -4,3 +4,5 @@
 mod debezium;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(all(feature = "kafka", feature = "rabbitmq"))]
+mod three_brokers;

@@ -132,7 +132,7 @@ impl World {
 
     /// Waits for a condition. Whenever nothing runs, the clock jumps to the next retry.
     pub(super) async fn until(&self, what: &str, condition: impl AsyncFn() -> bool) {
-        let mut last = None;
+        let (mut last, mut is_transferred) = (None, false);
         eventually(what, DEADLINE, async || {
             if condition().await {
                 return Ok(());
@@ -145,9 +145,11 @@ impl World {
             let state = (left, due, self.probe.calls());
             let is_idle =
                 last.replace(state) == Some(state) && !left.running && self.probe.running() == 0;
+            is_transferred =
+                is_transferred || is_idle && due.is_some() && self.is_transferred().await;
             if is_idle
+                && is_transferred
                 && let Some(due) = due
-                && self.is_transferred().await
             {
                 self.advance(due.duration_since(self.clock.now()).unwrap_or_default())
                     .await;
@@ -220,12 +222,16 @@ impl World {
         };
         let queues = self.bus.broker();
         for queue in Box::pin(queues.consumers()).await.unwrap() {
+            let stored = source.count_stored(&queue.subjects);
+            // In Kafka, the backlog of a stopped consumer also has the records that it would skip.
+            if stored == 0 {
+                continue;
+            }
             let name = format!("shop.{}", queue.name);
             let sql = format!("SELECT last_seq AS number FROM outbox_queue WHERE name = '{name}'");
             // RabbitMQ's backlog lacks the messages that it has delivered, and that are not acknowledged yet.
             let is_complete = self.cell.broker.keeps_all_messages()
-                || numbers(&self.db.connection, &sql).await[0]
-                    >= source.count_stored(&queue.subjects);
+                || numbers(&self.db.connection, &sql).await[0] >= stored;
             if !is_complete || Box::pin(source.backlog(name, queue.subjects)).await > 0 {
                 return false;
             }
