@@ -197,11 +197,6 @@ impl<B: SourceBroker> Input for Reader<B> {
     }
 
     async fn ack(&mut self) {
-        // A newer build can have added a subject while the source skipped its messages. `level` then closes the source.
-        if let Err(error) = self.level().await {
-            self.ack_error = Some(error);
-            return;
-        }
         let Some(source) = &mut self.source else {
             return;
         };
