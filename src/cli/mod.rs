@@ -20,7 +20,7 @@
 //! async fn run(bus: Bus) -> ExitCode {
 //!     match Arguments::parse() {
 //!         Arguments::Serve => ExitCode::SUCCESS,
-//!         // With NATS, pass `bus.admin().broker(nats)`.
+//!         // With another broker, pass `bus.admin().broker(nats)`.
 //!         Arguments::Outbox(commands) => commands.run("shop outbox", bus.admin()).await,
 //!     }
 //! }

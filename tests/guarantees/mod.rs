@@ -5,7 +5,7 @@
 mod batches;
 mod brokers;
 mod browser;
-mod command_line;
+pub(crate) mod command_line;
 mod consuming;
 mod contracts;
 mod copies;

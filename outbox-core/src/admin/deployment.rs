@@ -13,7 +13,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     pub(super) async fn plan_removal(&self, name: &str, plan: &mut Plan) -> Result<(), AdminError> {
         self.check_consumer(name).await?;
         // With another broker, the inbox would be deleted, and the consumer would stay.
-        self.compare_broker(&self.ended_processes(Some(name)).await?)?;
+        let processes = self.ended_processes(Some(name)).await?;
+        self.compare_broker(&processes)?;
         plan.subject = Component::Consumer(name.to_owned()).to_string();
         let progress = self.broker.consumers().await?.into_iter();
         let count = progress
@@ -24,6 +25,13 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay.",
             counted(count, "message")
         ));
+        plan.warnings.extend(self.unseen_broker(&processes).map(|broker| {
+            format!(
+                "This tool has no connection to {broker}. Also delete the queue or group of `{}.{name}` there. Otherwise it keeps \
+                 collecting messages.",
+                self.bus.service()
+            )
+        }));
         Ok(())
     }
 

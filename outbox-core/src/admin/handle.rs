@@ -102,6 +102,20 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         self.compare_broker(&self.own_processes().await?)
     }
 
+    /// The broker in which messages wait for the service's queues, if this value cannot ask it.
+    pub(super) fn unseen_broker<'a>(&self, processes: &'a [Process]) -> Option<&'a BrokerInfo> {
+        let own = self.broker.describe().kind;
+        let targets = current(processes).filter_map(|process| process.description.targets.first());
+        let mut brokers = targets.map(|target| &target.broker);
+        brokers.find(|broker| broker.queues_in().is_some() && broker.kind != own)
+    }
+
+    /// The kind of the broker that numbers the dead letters.
+    pub(super) fn dead_letter_broker(&self) -> String {
+        let info = self.broker.describe();
+        info.queues_in().unwrap_or(&info.kind).to_owned()
+    }
+
     /// Addresses are not compared: an operator can reach the same server by another way.
     pub(super) fn compare_broker(&self, processes: &[Process]) -> Result<(), AdminError> {
         let own = self.broker.describe();
@@ -111,7 +125,9 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         };
         let brokers = current(processes).filter_map(|process| process.description.targets.first());
         // The queues in the database are visible beside each broker.
-        let mut external = brokers.filter(|target| !target.broker.addresses.is_empty());
+        let mut external = brokers.filter(|target| {
+            !target.broker.addresses.is_empty() && target.broker.queues_in().is_none()
+        });
         match external.find(|target| place(&target.broker) != place(&own)) {
             Some(target) => Err(AdminError::WrongBroker {
                 service: self.bus.service().to_owned(),

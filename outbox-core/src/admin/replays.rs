@@ -20,7 +20,7 @@ use super::{
     summary::of_letter,
 };
 use crate::{
-    broker::{Broker, DeadLetterBroker, DeadLetterId, PublishingBroker},
+    broker::{Broker, DeadLetterBroker, DeadLetterId},
     store::{
         AdminStore, AuditKey, AuditState, AuditedMessage, Backlog, ChangeState, HeldChange,
         HeldReason, OrderedStore, Replay, ReplayState,
@@ -136,7 +136,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
     /// seconds. A tool can call it, so that a replay starts at once. After an error, another call continues.
     pub async fn run_replays(&self) -> Result<(), AdminError> {
         let (store, process) = (self.store(), Uuid::new_v4());
-        let broker = self.broker.describe().kind;
+        let broker = self.dead_letter_broker();
         loop {
             let next = Instant::now() + SECOND;
             let mut runs = false;
@@ -193,7 +193,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             reason: String::new(),
             subject: String::new(),
             started_at: SystemTime::now(),
-            broker: self.broker.describe().kind,
+            broker: self.dead_letter_broker(),
             canary: options.canary,
             canary_after: 0,
             per_second: options.per_second.max(1),

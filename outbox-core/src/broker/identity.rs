@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+const QUEUES_IN: &str = "queues_in";
+
 /// The owner of consumers and dead letters: one service in one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
@@ -41,6 +43,20 @@ impl BrokerInfo {
             namespace: None,
             settings: BTreeMap::new(),
         }
+    }
+
+    /// Records that the queues and dead letters of this broker's consumers are in the broker `kind`.
+    #[must_use]
+    pub fn with_queues_in(mut self, kind: &str) -> Self {
+        self.settings.insert(QUEUES_IN.to_owned(), kind.to_owned());
+        self
+    }
+
+    /// The kind of the broker that has the queues and dead letters, if that is another one. RabbitMQ and Kafka have them in the
+    /// database.
+    #[must_use]
+    pub fn queues_in(&self) -> Option<&str> {
+        self.settings.get(QUEUES_IN).map(String::as_str)
     }
 
     /// Whether both have the same kind and namespace, and a common address or no addresses.

@@ -132,6 +132,7 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
             ..spec.clone()
         };
         let direct = broker.subscribe(&unordered).await?;
+        let info = broker.describe();
         let transfer = if spec.order.is_some() {
             let streams = broker.subscribe(&unordered).await?.into_streams()?;
             let sources: Vec<_> = streams
@@ -139,12 +140,12 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
                 .map(|it| InOrder::new(it, spec))
                 .collect();
             Some(match <[_; 1]>::try_from(sources) {
-                Ok([source]) => Transfer::new(&self.store, spec, source),
-                Err(sources) => Transfer::new(&self.store, spec, Merged::new(sources)),
+                Ok([source]) => Transfer::new(&self.store, spec, &info, source),
+                Err(sources) => Transfer::new(&self.store, spec, &info, Merged::new(sources)),
             })
         } else if direct.pending().await?.needs_backfill {
             let source = Backfill(broker.subscribe(&unordered).await?);
-            Some(Transfer::new(&self.store, spec, source))
+            Some(Transfer::new(&self.store, spec, &info, source))
         } else {
             None
         };

@@ -5,7 +5,7 @@
 use std::{fmt, future::pending, time::Duration};
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, ConsumerSpec},
+    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec},
     error::{StoreError, StoreErrorKind},
     foreign::{self, KeyFunctions},
     store::{Lease, LeaseStore},
@@ -38,12 +38,19 @@ impl fmt::Debug for Transfer {
 }
 
 impl Transfer {
-    pub(super) fn new(store: &SeaOrm, spec: &ConsumerSpec, input: impl Input) -> Self {
+    pub(super) fn new(
+        store: &SeaOrm,
+        spec: &ConsumerSpec,
+        broker: &BrokerInfo,
+        input: impl Input,
+    ) -> Self {
+        let queue = store.service.qualify(&spec.name);
         let worker = Worker {
             store: store.clone(),
             consumer: spec.name.clone(),
             keys: spec.keys.clone(),
-            queue: store.service.qualify(&spec.name),
+            lease: queue::transfer_lease(&queue, broker),
+            queue,
             input: Box::new(input),
         };
         Self {
@@ -108,6 +115,8 @@ struct Worker {
     consumer: String,
     keys: KeyFunctions,
     queue: String,
+    /// The name of its lease.
+    lease: String,
     input: Box<dyn Input>,
 }
 
@@ -126,7 +135,7 @@ impl Worker {
     /// Waits for the lease, and moves messages while it has the lease.
     async fn lead(&mut self, stop: &CancellationToken) -> Result<End, BrokerError> {
         let Some(lease) = stop
-            .run_until_cancelled(take_lease(&self.store, &self.queue))
+            .run_until_cancelled(take_lease(&self.store, &self.queue, &self.lease))
             .await
         else {
             return Ok(End::Interrupted);
@@ -200,11 +209,11 @@ async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
 }
 
 /// Waits until the queue has its older messages from the database, and until no other process has the lease.
-async fn take_lease(store: &SeaOrm, queue: &str) -> Result<Lease, StoreError> {
+async fn take_lease(store: &SeaOrm, queue: &str, name: &str) -> Result<Lease, StoreError> {
     while queue::is_backfilling(store, queue).await? {
         sleep(STANDBY / 5).await;
     }
-    let (target, owner) = (queue::transfer_lease(queue), Uuid::new_v4());
+    let (target, owner) = (name.to_owned(), Uuid::new_v4());
     while !lease::acquire(store, &target, owner, LEASE).await? {
         sleep(STANDBY).await;
     }

@@ -9,10 +9,13 @@
 use std::collections::HashMap;
 
 use outbox_core::{
+    broker::BrokerInfo,
     error::StoreError,
     store::{Process, ProcessStore},
     subject,
 };
+
+use uuid::Uuid;
 
 use crate::SeaOrm;
 
@@ -21,16 +24,20 @@ pub(super) const KIND: &str = "the database";
 
 const READ: &str = "check whether ordered consumers have left their other broker";
 
-/// The name of the lease of the transfer into a queue.
-pub(crate) fn transfer_lease(queue: &str) -> String {
-    format!("transfer {queue}")
+/// The name of the lease of the transfer from `broker` into a queue. While a service changes its broker, a queue has two transfers.
+pub(crate) fn transfer_lease(queue: &str, broker: &BrokerInfo) -> String {
+    if broker.queues_in().is_none() {
+        return format!("transfer {queue}");
+    }
+    let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, broker.to_string().as_bytes());
+    format!("transfer {queue} {:08x}", id.as_fields().0)
 }
 
 /// The gate of one leader.
 #[derive(Debug, Default)]
 pub(super) struct SourceGate {
     is_open: bool,
-    /// The counts at the takeover, by queue.
+    /// The counts at the takeover, by lease.
     first_counts: HashMap<String, i64>,
     /// The queues that still wait, with their subjects.
     waiting: Vec<(String, Vec<String>)>,
@@ -47,11 +54,11 @@ impl SourceGate {
             store.tables().lease
         );
         let mut waiting = Vec::new();
-        for (queue, subjects) in store.processes().await?.iter().flat_map(transfers) {
-            let statement = store.sql(&sql, vec![transfer_lease(&queue).into()]);
+        for (queue, lease, subjects) in store.processes().await?.iter().flat_map(transfers) {
+            let statement = store.sql(&sql, vec![lease.as_str().into()]);
             let count = store.fetch_one(READ, statement, |row| row.get("times_caught_up"));
             let count = count.await?.unwrap_or(0);
-            let first = self.first_counts.entry(queue.clone()).or_insert(count);
+            let first = self.first_counts.entry(lease).or_insert(count);
             // The lease's row may have been deleted.
             *first = count.min(*first);
             if count < *first + 2 {
@@ -76,21 +83,19 @@ impl SourceGate {
     }
 }
 
-/// The queues and subjects of the ordered consumers with which a process reads another broker.
-fn transfers(process: &Process) -> Vec<(String, Vec<String>)> {
+/// The queues, leases and subjects of the ordered consumers with which a process reads another broker.
+fn transfers(process: &Process) -> Vec<(String, String, Vec<String>)> {
     let description = &process.description;
-    let has_source = description
-        .targets
-        .first()
-        .is_some_and(|target| target.broker.kind != KIND);
-    let consumers = description.consumers.iter();
-    consumers
-        .filter(|consumer| consumer.ordered && has_source && process.is_live())
+    let broker = description.targets.first().map(|target| &target.broker);
+    let Some(broker) = broker.filter(|broker| broker.kind != KIND && process.is_live()) else {
+        return Vec::new();
+    };
+    let ordered = description.consumers.iter().filter(|it| it.ordered);
+    ordered
         .map(|consumer| {
-            (
-                format!("{}.{}", process.service, consumer.name),
-                consumer.subjects.clone(),
-            )
+            let queue = format!("{}.{}", process.service, consumer.name);
+            let lease = transfer_lease(&queue, broker);
+            (queue, lease, consumer.subjects.clone())
         })
         .collect()
 }

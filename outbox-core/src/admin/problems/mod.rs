@@ -8,6 +8,7 @@ mod processes;
 mod renamed;
 mod schedules;
 mod thresholds;
+mod unseen;
 
 use std::time::SystemTime;
 
@@ -49,6 +50,11 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
                 .push(Problem::DeadMessages { count, error });
         }
         let mut found = self.problems_of_outboxes(overview).await?;
+        if let Some(broker) = self.unseen_broker(&overview.processes) {
+            for consumer in &mut overview.consumers {
+                found.extend(unseen::add_backlog(consumer, broker, &overview.processes));
+            }
+        }
         let progress = overview
             .consumers
             .iter()

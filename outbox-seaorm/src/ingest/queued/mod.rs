@@ -4,6 +4,7 @@
 //! broker ──► source, in one process at a time ──► bounded queue in the database ──► handlers, in all processes
 //! ```
 
+mod arrivals;
 mod bound;
 mod reader;
 mod subscription;
@@ -99,7 +100,9 @@ impl<B: SourceBroker> PublishingBroker for QueuedBroker<B> {
     }
 
     fn describe(&self) -> BrokerInfo {
-        self.broker.describe()
+        self.broker
+            .describe()
+            .with_queues_in(&self.queues.describe().kind)
     }
 }
 
@@ -128,7 +131,7 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
         let reader = Reader::new(store, broker, source.clone(), Arc::clone(&problem));
         Ok(QueuedSubscription {
             queue: self.queues.subscribe(spec).await?,
-            transfer: Some(Transfer::new(&self.store, spec, reader)),
+            transfer: Some(Transfer::new(&self.store, spec, &self.describe(), reader)),
             consumer: Some((self.broker.clone(), source)),
             problem,
         })
@@ -194,6 +197,16 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
     }
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
+        let source = self.spec(&spec.name, spec.subjects.clone());
+        let backlog = answer(&self.broker, self.broker.backlog(&source)).await?;
+        // The backlog of a paused consumer can have copies of messages that the inbox would forget.
+        if backlog.pending > 0 && backlog.readers == Some(0) {
+            let message = format!(
+                "the age of the messages that wait for `{}` is unknown",
+                source.name
+            );
+            return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+        }
         self.queues.oldest_unsettled(spec).await
     }
 

@@ -13,7 +13,7 @@ use outbox_core::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{answer, bound::Bound, watch::Watch};
+use super::{answer, arrivals::Arrivals, bound::Bound, watch::Watch};
 use crate::{
     SeaOrm,
     ingest::input::{Input, Received},
@@ -40,6 +40,7 @@ pub(super) struct Reader<B: SourceBroker> {
     spec: SourceSpec,
     source: Option<B::Source>,
     bound: Bound,
+    arrivals: Arrivals,
     watch: Watch,
     checked_at: Instant,
     /// The number that the last message got.
@@ -64,6 +65,7 @@ impl<B: SourceBroker> Reader<B> {
             spec,
             source: None,
             bound: Bound::default(),
+            arrivals: Arrivals::default(),
             checked_at: Instant::now(),
             sequence: 0,
             ack_error: None,
@@ -85,6 +87,7 @@ impl<B: SourceBroker> Reader<B> {
             self.close_source().await;
             self.spec.subjects.clone_from(&level.subjects);
         }
+        self.sequence = self.sequence.max(level.last_seq);
         Ok(level)
     }
 
@@ -118,6 +121,8 @@ impl<B: SourceBroker> Reader<B> {
         }
         let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
         self.watch.observe(backlog);
+        let now = self.level().await?.read_at;
+        self.arrivals.counted(self.sequence + backlog.pending, now);
         Ok(backlog)
     }
 
@@ -176,16 +181,15 @@ impl<B: SourceBroker> Input for Reader<B> {
         let began = Instant::now();
         let messages = self.next(max).await?;
         // Dead letters are identified by their position, and these brokers have none that is unique within a consumer.
-        self.sequence = self.sequence.max(level.last_seq);
         let stream = self.broker.describe().kind;
-        let stored_at = level.read_at + began.elapsed();
+        let now = level.read_at + began.elapsed();
         let with_position = |mut message| {
             foreign::mark_missing_id(&mut message);
             self.sequence += 1;
             let position = StreamPosition {
                 stream: stream.clone(),
                 sequence: self.sequence,
-                stored_at,
+                stored_at: self.arrivals.of(self.sequence).unwrap_or(now),
             };
             (message, position)
         };
@@ -209,6 +213,7 @@ impl<B: SourceBroker> Input for Reader<B> {
     async fn close(&mut self) {
         self.close_source().await;
         self.watch.reset();
+        self.arrivals = Arrivals::default();
         (self.ack_error, self.full_since) = (None, None);
     }
 }
