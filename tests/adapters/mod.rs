@@ -6,3 +6,5 @@ mod debezium;
 mod kafka;
 #[cfg(all(feature = "kafka", feature = "rabbitmq"))]
 mod three_brokers;
+#[cfg(feature = "rabbitmq")]
+mod queued;

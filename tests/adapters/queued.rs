@@ -1,17 +1,16 @@
 //! What the queues in the database give to each source broker: a bound, ids, and the operators' tools. The broker is RabbitMQ.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use futures_util::future::try_join_all;
 use outbox::{
-    Bus, Consumer, HandlerError, IntegrationEvent, Json, RabbitMq, Running, State, handler, handlers,
+    Bus, Consumer, HandlerError, IntegrationEvent, Json, RabbitMq, Running, State, handler,
+    handlers,
 };
-use outbox::{DeadKeyPolicy, admin::MessageFilter};
+use outbox::{DeadKeyPolicy, admin::MessageFilter, error::RuntimeError};
 use outbox_core::broker::{Publisher, PublishingBroker, SourceBroker, SourceSpec, WireMessage};
 use outbox_tests::{Database, Operate, TestDatabase, chain, eventually, shared_rabbitmq, unique};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
@@ -56,7 +55,11 @@ async fn record(number: i64, tx: &DatabaseTransaction) -> Result<(), HandlerErro
 }
 
 #[handler(consumer = "worker", timeout = std::time::Duration::from_hours(1))]
-async fn work(job: Job, tx: &DatabaseTransaction, State(control): State<Control>) -> Result<(), HandlerError> {
+async fn work(
+    job: Job,
+    tx: &DatabaseTransaction,
+    State(control): State<Control>,
+) -> Result<(), HandlerError> {
     control.permits.acquire().await?.forget();
     if job.number < 0 && !control.is_repaired.load(Ordering::SeqCst) {
         return Err(HandlerError::reject("the number is negative"));
@@ -70,14 +73,20 @@ async fn import(Json(job): Json<Job>, tx: &DatabaseTransaction) -> Result<(), Ha
 }
 
 #[handler(consumer = "worker", subject = "shop.jobs", id = |message| message.payload.number)]
-async fn import_by_number(Json(job): Json<Job>, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+async fn import_by_number(
+    Json(job): Json<Job>,
+    tx: &DatabaseTransaction,
+) -> Result<(), HandlerError> {
     record(job.number, tx).await
 }
 
 /// A new exchange.
 async fn connect() -> RabbitMq {
     let builder = RabbitMq::builder().exchange(unique("queued"));
-    builder.connect(shared_rabbitmq().await.url()).await.unwrap()
+    builder
+        .connect(shared_rabbitmq().await.url())
+        .await
+        .unwrap()
 }
 
 struct Service {
@@ -102,16 +111,33 @@ impl Service {
             permits: Arc::new(Semaphore::new(0)),
             is_repaired: Arc::default(),
         };
-        Self { db, bus, broker, control }
+        Self {
+            db,
+            bus,
+            broker,
+            control,
+        }
     }
 
-    fn runtime(&self, consumer: Consumer) -> outbox::Runtime<outbox::broker::QueuedBroker<RabbitMq>> {
+    fn runtime(
+        &self,
+        consumer: Consumer,
+    ) -> outbox::Runtime<outbox::broker::QueuedBroker<RabbitMq>> {
         let runtime = self.bus.runtime().broker(self.broker.clone());
         runtime.state(self.control.clone()).consumer(consumer)
     }
 
     async fn start(&self, consumer: Consumer) -> Running {
         Box::pin(self.runtime(consumer).start()).await.unwrap()
+    }
+
+    /// `start` returns after some seconds, even if its checks have not ended.
+    async fn refusal(&self, consumer: Consumer) -> RuntimeError {
+        let ended = async {
+            let running = self.runtime(consumer).start().await?;
+            running.until(tokio::time::sleep(DEADLINE)).await
+        };
+        ended.await.expect_err("the start is refused")
     }
 
     fn run_freely(&self) {
@@ -143,13 +169,19 @@ impl Service {
         let publisher = self.broker.publisher().await.unwrap();
         let messages: Vec<_> = messages.collect();
         for page in messages.chunks(200) {
-            let sent = page.iter().map(|message| publisher.publish(message.clone()));
+            let sent = page
+                .iter()
+                .map(|message| publisher.publish(message.clone()));
             try_join_all(sent).await.unwrap();
         }
     }
 
     async fn count(&self, from: &str) -> i64 {
-        numbers(&self.db.connection, &format!("SELECT COUNT(*) AS number FROM {from}")).await[0]
+        numbers(
+            &self.db.connection,
+            &format!("SELECT COUNT(*) AS number FROM {from}"),
+        )
+        .await[0]
     }
 
     async fn await_count(&self, from: &str, at_least: i64) {
@@ -187,19 +219,25 @@ async fn a_backlog_stays_in_the_broker_and_is_counted() {
     service.publish("a", 0..JOBS).await;
     let cli = Cli::new(&service.db.url);
     let inactive = "no process runs consumer `worker`, which has an unknown number of messages";
-    cli.says("check", 1, inactive).await;
+    cli.says("check", 3, inactive).await;
 
     // The handlers wait. So the test does not depend on their speed.
     let running = service.start(handlers![work]).await;
-    service.await_count("outbox_queue_message", LIMIT - 500).await;
+    service
+        .await_count("outbox_queue_message", LIMIT - 500)
+        .await;
     // This takes a heartbeat. A transfer without a bound would be done long before.
-    eventually("the command counts the messages in the broker", DEADLINE, async || {
-        let consumers = cli.json("consumers", 0).await;
-        match consumers[0]["progress"]["pending"].as_i64() {
-            Some(pending) if pending > JOBS - 1_000 => Ok(()),
-            _ => Err(format!("{consumers:?}")),
-        }
-    })
+    eventually(
+        "the command counts the messages in the broker",
+        DEADLINE,
+        async || {
+            let consumers = cli.json("consumers", 0).await;
+            match consumers[0]["progress"]["pending"].as_i64() {
+                Some(pending) if pending > JOBS - 1_000 => Ok(()),
+                _ => Err(format!("{consumers:?}")),
+            }
+        },
+    )
     .await;
     assert!(service.count("outbox_queue_message").await <= LIMIT + 100);
     assert!(service.in_broker().await >= JOBS - LIMIT - 1_500);
@@ -218,7 +256,9 @@ async fn a_backlog_stays_in_the_broker_and_is_counted() {
 async fn the_backlog_behind_a_dead_key_does_not_stop_other_keys() {
     let service = Service::open().await;
     service.run_freely();
-    let consumer = handlers![work].ordered().on_dead_event(DeadKeyPolicy::Block);
+    let consumer = handlers![work]
+        .ordered()
+        .on_dead_event(DeadKeyPolicy::Block);
     let running = service.start(consumer).await;
     service.publish("dead", [-1]).await;
     service.publish("dead", 1..=2 * LIMIT + 1_000).await;
@@ -261,17 +301,30 @@ async fn the_command_replays_and_removes_without_a_client_of_the_broker() {
     service.await_count("outbox_dead_letter", 5).await;
     let cli = Cli::new(&service.db.url);
     let causes = cli.json("dead causes", 0).await;
-    assert_eq!((causes.len(), &causes[0]["count"]), (1, &5.into()), "{causes:?}");
+    assert_eq!(
+        (causes.len(), &causes[0]["count"]),
+        (1, &5.into()),
+        "{causes:?}"
+    );
 
     service.control.is_repaired.store(true, Ordering::SeqCst);
     let cause = causes[0]["id"].as_str().unwrap();
     // The runtime continues the replay that the command has planned.
-    cli.json(&format!("dead replay --cause {cause} --yes --detach"), 0).await;
+    cli.json(&format!("dead replay --cause {cause} --yes --detach"), 0)
+        .await;
     service.await_count("effects", 6).await;
-    eventually("no problems", DEADLINE, async || cli.run("check").await.code == 0).await;
+    eventually("no problems", DEADLINE, async || {
+        cli.run("check").await.code == 0
+    })
+    .await;
     running.stop().await.unwrap();
     assert_eq!(service.count("effects").await, 6);
-    cli.says("remove-consumer worker --yes", 0, "Also delete the queue or group of `shop.worker`").await;
+    cli.says(
+        "remove-consumer worker --yes",
+        0,
+        "Also delete the queue or group of `shop.worker`",
+    )
+    .await;
 }
 
 /// A redelivery of such a message cannot be told from a new message with the same content.
@@ -283,7 +336,9 @@ async fn a_message_without_an_id_needs_an_id_function() {
         id: Some(Uuid::new_v4()),
         ..plain(1)
     };
-    service.send([with_id.clone(), with_id, plain(2), plain(2)].into_iter()).await;
+    service
+        .send([with_id.clone(), with_id, plain(2), plain(2)].into_iter())
+        .await;
     service.await_count("outbox_dead_letter", 2).await;
     service.await_count("effects", 1).await;
     running.stop().await.unwrap();
@@ -291,12 +346,22 @@ async fn a_message_without_an_id_needs_an_id_function() {
     let running = service.start(handlers![import_by_number]).await;
     let admin = service.bus.admin().broker(service.broker.clone());
     for letter in admin.dead_letters(&MessageFilter::default()).await.unwrap() {
-        assert!(letter.error.contains("give handler `import` an `id` function"), "{letter:?}");
+        assert!(
+            letter.error.contains("::import` an `id` function"),
+            "{letter:?}"
+        );
         assert!(admin.replay(letter.id).await.unwrap());
     }
-    eventually("an empty queue", DEADLINE, async || service.count("outbox_queue_message").await == 0).await;
+    eventually("an empty queue", DEADLINE, async || {
+        service.count("outbox_queue_message").await == 0
+    })
+    .await;
     running.stop().await.unwrap();
-    let effects = numbers(&service.db.connection, "SELECT number FROM effects ORDER BY number").await;
+    let effects = numbers(
+        &service.db.connection,
+        "SELECT number FROM effects ORDER BY number",
+    )
+    .await;
     assert_eq!(effects, [1, 2]);
 }
 
@@ -313,11 +378,19 @@ async fn an_ordered_consumer_changes_its_broker() {
     let tx = service.bus.begin().await.unwrap();
     service.bus.publish(&tx, &Job::new(301)).await.unwrap();
     tx.commit().await.unwrap();
-    let leaving = Box::pin(service.runtime(consumer()).without_relay().start()).await.unwrap();
+    let leaving = Box::pin(service.runtime(consumer()).without_relay().start())
+        .await
+        .unwrap();
     let runtime = service.bus.runtime().state(service.control.clone());
-    let running = Box::pin(runtime.consumer(consumer()).start()).await.unwrap();
+    let running = Box::pin(runtime.consumer(consumer()).start())
+        .await
+        .unwrap();
     service.await_count("effects", 301).await;
-    let effects = numbers(&service.db.connection, "SELECT number FROM effects ORDER BY id").await;
+    let effects = numbers(
+        &service.db.connection,
+        "SELECT number FROM effects ORDER BY id",
+    )
+    .await;
     assert_eq!(effects, Vec::from_iter(1..=301));
     running.stop().await.unwrap();
 
@@ -339,15 +412,20 @@ async fn a_second_database_and_every_instance_are_refused() {
     original.publish("a", [1]).await;
     original.await_count("effects", 1).await;
     let copy = Service::with_broker(original.broker.clone()).await;
-    let refused = Box::pin(copy.runtime(handlers![work]).start()).await.unwrap_err();
-    assert!(chain(&refused).contains("is read by a process that is not in this database"), "{refused:?}");
+    let refused = copy.refusal(handlers![work]).await;
+    assert!(
+        chain(&refused).contains("is read by a process that is not in this database"),
+        "{refused:?}"
+    );
     running.stop().await.unwrap();
 
     #[handler(consumer = "cache")]
     async fn evict(_: Job) -> Result<(), HandlerError> {
         Ok(())
     }
-    let starting = original.runtime(handlers![evict].on_every_instance()).start();
-    let refused = Box::pin(starting).await.unwrap_err();
-    assert!(chain(&refused).contains("runs on every instance"), "{refused:?}");
+    let refused = original.refusal(handlers![evict].on_every_instance()).await;
+    assert!(
+        chain(&refused).contains("runs on every instance"),
+        "{refused:?}"
+    );
 }

@@ -129,6 +129,13 @@ async fn a_copy_with_the_same_name_is_refused_while_the_original_runs() {
     let original = database(Database::Sqlite).await;
     let shop = Service::new("shop", &original, Some(&nats)).await;
     let running = shop.start(handlers![confirm]).await;
+    let admin = shop.bus.admin().broker(nats.clone());
+    eventually("the original waits for messages", SOON, async || {
+        let consumers = admin.overview().await.consumers;
+        let mut progress = consumers.iter().filter_map(|it| it.progress.as_ref());
+        progress.any(|it| it.read == Some(true))
+    })
+    .await;
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder
