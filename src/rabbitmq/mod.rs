@@ -8,8 +8,9 @@ mod publisher;
 mod queues;
 mod source;
 
-use std::{collections::HashSet, fmt, sync::Arc};
+use std::{collections::HashMap, fmt, sync::Arc, time::Instant};
 
+use lapin::types::ShortString;
 use outbox_core::broker::{BrokerError, BrokerInfo, PublishingBroker};
 
 use self::connection::{Connection, Endpoint};
@@ -31,8 +32,8 @@ pub struct RabbitMq {
     endpoint: Arc<Endpoint>,
     /// Declares and counts queues. A memory alarm does not block it, because it does not publish.
     control: Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>,
-    /// The queues that this process has declared, to notice their deletion.
-    declared: Arc<parking_lot::Mutex<HashSet<String>>>,
+    /// The queues that this process has declared, and when it last found each one deleted.
+    declared: Arc<parking_lot::Mutex<HashMap<ShortString, Option<Instant>>>>,
 }
 
 impl RabbitMq {

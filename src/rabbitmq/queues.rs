@@ -1,16 +1,21 @@
 //! The queue of each consumer, and its bindings.
 
+use std::time::{Duration, Instant};
+
 use lapin::{
     Channel,
     options::{QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions},
     types::{AMQPValue, FieldTable, ShortString},
 };
-use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog, SourceBroker, SourceSpec};
+use outbox_core::broker::{BrokerError, SourceBacklog, SourceBroker, SourceSpec};
 
 use super::{
     RabbitMq, RabbitMqSource,
     connection::{NOT_FOUND, invalid, reply_code, short_string},
 };
+
+/// How long health reports a deleted queue.
+const REPORT_LOSS_FOR: Duration = Duration::from_hours(1);
 
 impl RabbitMq {
     fn queue(&self, consumer: &str) -> Result<ShortString, BrokerError> {
@@ -61,7 +66,7 @@ impl SourceBroker for RabbitMq {
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
-        let is_known = self.declared.lock().contains(&spec.name);
+        let is_known = self.declared.lock().contains_key(&queue);
         let was_deleted = is_known && self.inspect(&queue).await?.is_none();
         let declare = |channel: Channel, queue: ShortString| async move {
             self.endpoint.declare_exchange(&channel).await?;
@@ -76,16 +81,15 @@ impl SourceBroker for RabbitMq {
             }
             Ok(())
         };
-        self.on_queue("declare", &queue, declare).await?;
-        self.declared.lock().insert(spec.name.clone());
+        // First, because the declaration can create the queue and then fail.
         if was_deleted {
-            let text = format!(
-                "the queue `{queue}` was deleted in RabbitMQ, and is declared again. The consumer has lost the messages that were in \
-                 it, and those that only other queues took meanwhile: publish them again"
-            );
-            tracing::error!(consumer = %spec.name, "{text}");
-            return Err(BrokerError::new(BrokerErrorKind::Unavailable, text));
+            tracing::error!(consumer = %spec.name, "{}", loss(&queue));
+            self.declared
+                .lock()
+                .insert(queue.clone(), Some(Instant::now()));
         }
+        self.on_queue("declare", &queue, declare).await?;
+        self.declared.lock().entry(queue).or_default();
         Ok(())
     }
 
@@ -99,6 +103,12 @@ impl SourceBroker for RabbitMq {
             pending: queue.as_ref().map_or(0, |it| it.message_count().into()),
             readers: Some(queue.map_or(0, |it| it.consumer_count())),
         })
+    }
+
+    fn problem(&self, spec: &SourceSpec) -> Option<String> {
+        let queue = self.queue(&spec.name).ok()?;
+        let deleted_at = (*self.declared.lock().get(&queue)?)?;
+        (deleted_at.elapsed() < REPORT_LOSS_FOR).then(|| loss(&queue))
     }
 
     async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
@@ -115,13 +125,21 @@ impl SourceBroker for RabbitMq {
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
-        self.declared.lock().remove(name);
+        let queue = self.queue(name)?;
+        self.declared.lock().remove(&queue);
         let delete = |channel: Channel, queue| async move {
             let deleted = channel.queue_delete(queue, QueueDeleteOptions::default());
             deleted.await.map(drop)
         };
-        self.on_queue("delete", &self.queue(name)?, delete).await
+        self.on_queue("delete", &queue, delete).await
     }
+}
+
+fn loss(queue: &ShortString) -> String {
+    format!(
+        "the queue `{queue}` was deleted in RabbitMQ, and is declared again. The consumer has lost the messages that were in it, and \
+         those that only other queues took meanwhile: publish them again"
+    )
 }
 
 fn queue_arguments() -> FieldTable {
@@ -130,8 +148,8 @@ fn queue_arguments() -> FieldTable {
     arguments.insert("x-queue-type".into(), quorum);
     // A new reader gets nothing until the messages of a frozen reader are back in the queue.
     arguments.insert("x-single-active-consumer".into(), true.into());
-    // By default, RabbitMQ 4 drops a message after 20 deliveries, which an outage of the database can cause. Without any
-    // limit, rejected messages go to the back of the queue.
+    // By default, RabbitMQ 4 drops a message after 20 deliveries, which an outage of the database can cause. With -1, it may put
+    // returned messages at the back of the queue.
     arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
     arguments
 }
