@@ -8,3 +8,5 @@ mod kafka;
 mod three_brokers;
 #[cfg(feature = "rabbitmq")]
 mod queued;
+#[cfg(feature = "rabbitmq")]
+mod rabbitmq;

@@ -1,0 +1,9 @@
+//! The adapter for RabbitMQ, on a real server.
+
+mod access;
+mod conformance;
+mod interop;
+mod outages;
+mod publishing;
+mod queues;
+mod support;
