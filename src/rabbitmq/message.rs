@@ -71,8 +71,7 @@ pub(super) fn decode(delivery: Delivery) -> WireMessage {
             flatten(name.as_str(), value, &mut headers);
         }
     }
-    // PostgreSQL cannot store this character, so the message would stop its queue.
-    let subject = delivery.routing_key.as_str().replace('\0', "%00");
+    let subject = delivery.routing_key.to_string();
     let id = properties.message_id().as_ref().filter(|id| !id.is_empty());
     WireMessage {
         id: id.map(|id| wire::message_id(&subject, id.as_str())),
