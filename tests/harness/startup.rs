@@ -6,7 +6,8 @@ use tokio::net::TcpStream;
 
 use crate::{Recipe, ServerProcess, eventually, free_port};
 
-const STARTUP: Duration = Duration::from_secs(60);
+/// RabbitMQ needs 6 s of processor time, and shares the processors with all tests.
+const STARTUP: Duration = Duration::from_mins(3);
 
 /// Starts a server, on another port whenever it gives up before it answers.
 ///
@@ -33,7 +34,7 @@ pub(crate) async fn start_on_free_port(
 ///
 /// # Panics
 ///
-/// When it does not answer within a minute.
+/// When it does not answer within three minutes.
 pub(crate) async fn restart(
     process: &ServerProcess,
     port: u16,
