@@ -7,6 +7,7 @@ use outbox::admin::Action;
 use outbox::{
     Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
     admin::{AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
+    health::ConsumerState,
     store::{Clock, ManualClock},
 };
 use outbox_core::{broker::SubscribingBroker, store::OrderedStore};
@@ -127,7 +128,17 @@ impl World {
 
     /// Adds only the broker.
     pub(super) async fn start_as_it_is(&self, runtime: Runtime) -> Running {
-        with_broker!(self, broker => Box::pin(runtime.broker(broker).start()).await.unwrap())
+        let running: Running =
+            with_broker!(self, broker => Box::pin(runtime.broker(broker).start()).await.unwrap());
+        // A runtime also starts if a busy RabbitMQ has not declared its queues in time.
+        if self.source.is_some() {
+            eventually("the subscriptions", DEADLINE, async || {
+                let mut consumers = running.health().report().consumers.into_iter();
+                consumers.all(|consumer| consumer.state == ConsumerState::Running)
+            })
+            .await;
+        }
+        running
     }
 
     /// Waits for a condition. Whenever nothing runs, the clock jumps to the next retry.
