@@ -81,10 +81,14 @@ impl ClientContext for Context {
     fn error(&self, error: KafkaError, reason: &str) {
         let (code, reason) = (error.rdkafka_error_code(), self.settings.redact(reason));
         tracing::debug!(?code, "librdkafka: {reason}");
+        // A broker that stops during the login has not refused it.
+        let is_cut_off = ["Local: Broker transport failure", "Local: Timed out"]
+            .iter()
+            .any(|text| reason.contains(text));
         self.outage.send_modify(|outage| match code {
             // Its text only counts the brokers.
             Some(Code::AllBrokersDown) => outage.is_total = true,
-            Some(Code::Authentication | Code::SSL) => {
+            Some(Code::Authentication | Code::SSL) if !is_cut_off => {
                 (outage.reason, outage.is_refusal) = (reason, true);
             }
             _ if outage.is_refusal => {}

@@ -57,9 +57,9 @@ impl Group {
     /// Commits the end of each partition, if the group has no offset.
     pub(super) fn start_at_end(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         self.call("set the first offsets", |client| {
-            let (partitions, is_complete) = self.partitions(client, topics)?;
-            if !is_complete {
-                return Err(KafkaError::MetadataFetch(Code::LeaderNotAvailable));
+            let (partitions, left_out) = self.partitions(client, topics)?;
+            if let Some(code) = left_out {
+                return Err(KafkaError::MetadataFetch(code));
             }
             if partitions.count() == 0 {
                 return Ok(());
@@ -171,13 +171,13 @@ impl Group {
         result.map_err(|error| self.failed(action, &error))
     }
 
-    /// The partitions that have a leader, and whether all have one. A missing topic or leader does not stop the others.
+    /// The partitions that can be read, and why an existing one cannot. A missing topic or leader does not stop the others.
     fn partitions(
         &self,
         client: &Client,
         topics: &BTreeSet<String>,
-    ) -> KafkaResult<(TopicPartitionList, bool)> {
-        let (mut list, mut is_complete) = (TopicPartitionList::new(), true);
+    ) -> KafkaResult<(TopicPartitionList, Option<Code>)> {
+        let (mut list, mut left_out) = (TopicPartitionList::new(), None);
         for name in topics {
             let metadata = client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?;
             let mut error = None;
@@ -191,14 +191,14 @@ impl Group {
                     }
                 }
             }
-            is_complete &= matches!(error, None | Some(Code::UnknownTopicOrPartition));
+            left_out = left_out.or(error.filter(|code| *code != Code::UnknownTopicOrPartition));
             let why = error.map(|code| match code {
                 Code::UnknownTopicOrPartition => "it does not exist; create it".to_owned(),
                 other => other.to_string(),
             });
             self.unreadable.lock().insert(name.clone(), why);
         }
-        Ok((list, is_complete))
+        Ok((list, left_out))
     }
 
     /// `None` if the server does not describe groups, or not to this user.

@@ -17,7 +17,6 @@ use outbox_core::broker::{
 use parking_lot::Mutex;
 
 use self::{client::blocking, group::Group, settings::Settings, topics::Topics};
-#[doc(hidden)]
 pub use self::{publisher::KafkaPublisher, source::KafkaSource};
 
 /// How long `connect` waits for a broker's answer.
@@ -126,8 +125,8 @@ impl KafkaBuilder {
 
     /// Connects. `servers` is one `host:port`, or several separated by commas.
     ///
-    /// If no broker answers within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health has
-    /// the reason.
+    /// If no broker answers within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health
+    /// reports the outage.
     ///
     /// # Errors
     ///

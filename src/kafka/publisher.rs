@@ -121,7 +121,7 @@ impl Shared {
     /// librdkafka reports failed connections, and not successful ones. So each error is followed by requests for metadata, until a
     /// broker answers.
     async fn watch(self: Arc<Self>, mut outage: watch::Receiver<Outage>) {
-        let mut number = 0;
+        let (mut number, mut logged) = (0, None);
         while let Some(producer) = self.working_producer() {
             let probe = move || producer.client().fetch_metadata(None, PROBE_TIMEOUT);
             let mut answer = pin!(blocking(move || probe().is_ok()));
@@ -136,6 +136,9 @@ impl Shared {
             if is_reachable {
                 self.context.answered();
                 number += u64::from(self.connection.borrow().is_none());
+            } else if logged.replace(number) != Some(number) {
+                let reason = outage.borrow().reason.clone();
+                tracing::warn!(reason, "no broker of Kafka answers");
             }
             self.connection.send_replace(is_reachable.then_some(number));
             sleep(PROBE_PAUSE).await;

@@ -22,8 +22,17 @@ pub(super) fn headers(message: &WireMessage, is_topic_shared: bool) -> OwnedHead
         })
 }
 
-/// The message of a record. `None` if its subject matches none of `filters`.
-pub(super) fn message(record: &BorrowedMessage<'_>, filters: &[String]) -> Option<WireMessage> {
+/// Why a record is not for a consumer.
+pub(super) enum Skipped {
+    OtherSubject,
+    NoSubject,
+}
+
+/// The message of a record whose subject matches one of `filters`.
+pub(super) fn message(
+    record: &BorrowedMessage<'_>,
+    filters: &[String],
+) -> Result<WireMessage, Skipped> {
     let (mut subject, mut pairs) = (None, Vec::new());
     if let Some(headers) = record.headers() {
         // rdkafka panics at a name that is not UTF-8. Such a header must not stop the partition.
@@ -42,7 +51,8 @@ pub(super) fn message(record: &BorrowedMessage<'_>, filters: &[String]) -> Optio
     // A consumer whose subject is the name of a topic gets all records of the topic.
     let is_whole = subject.is_none() || filters.iter().any(|it| it == record.topic());
     let whole = is_whole.then(|| record.topic()).filter(is_handled);
-    let subject = subject.filter(is_handled).or(whole)?;
+    let skipped = subject.map_or(Skipped::NoSubject, |_| Skipped::OtherSubject);
+    let subject = subject.filter(is_handled).or(whole).ok_or(skipped)?;
 
     let mut headers = binding::import(pairs.iter().copied());
     if let Some(key) = record.key().filter(|key| !key.is_empty())
@@ -51,7 +61,7 @@ pub(super) fn message(record: &BorrowedMessage<'_>, filters: &[String]) -> Optio
         headers = binding::import(pairs.into_iter().chain([(KEY, key)]));
     }
     let is_plain = headers.get("ce-specversion").is_none();
-    Some(WireMessage {
+    Ok(WireMessage {
         id: is_plain.then(|| position_id(record)),
         subject: subject.to_owned(),
         headers,

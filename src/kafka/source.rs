@@ -3,12 +3,12 @@
 //! A rebalance needs no code. Each owner of a partition starts at the committed offset, and all records before that offset are
 //! in the database. So a record can come twice, and never before an earlier one of its partition.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{collections::HashMap, fmt, mem, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt};
 use outbox_core::broker::{BrokerError, Source, SourceSpec, WireMessage};
 use rdkafka::{
-    Offset, TopicPartitionList,
+    Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
@@ -18,7 +18,7 @@ use super::{
     Kafka,
     client::{Context, Detached, blocking},
     group::Group,
-    record,
+    record::{self, Skipped},
 };
 
 /// `receive` returns after it has skipped records for so long, so that the store does not take it for idle.
@@ -30,8 +30,9 @@ pub struct KafkaSource {
     group: Arc<Group>,
     subjects: Vec<String>,
     committed: HashMap<(String, i32), Offset>,
-    /// An error ends the source. The position can then be after records that `receive` has not returned.
+    /// An error ends the source, after `receive` has returned the messages before it.
     error: Option<KafkaError>,
+    has_warned: bool,
 }
 
 impl KafkaSource {
@@ -49,12 +50,8 @@ impl KafkaSource {
             subjects: spec.subjects.clone(),
             committed: HashMap::new(),
             error: None,
+            has_warned: false,
         })
-    }
-
-    fn check(&self) -> Result<(), BrokerError> {
-        let failed = |error| Err(self.group.failed("read the records", error));
-        self.error.as_ref().map_or(Ok(()), failed)
     }
 }
 
@@ -72,20 +69,28 @@ impl Source for KafkaSource {
             };
             match next {
                 Some(Ok(record)) => match record::message(&record, &self.subjects) {
-                    Some(message) => messages.push(message),
-                    None if began.elapsed() > SKIP_FOR => break,
-                    None => {}
+                    Ok(message) => messages.push(message),
+                    Err(Skipped::NoSubject) if !mem::replace(&mut self.has_warned, true) => {
+                        tracing::warn!(
+                            topic = record.topic(),
+                            "a consumer skips records without the header `outbox-subject`; their subject is the name of their topic"
+                        );
+                    }
+                    Err(_) if began.elapsed() > SKIP_FOR => break,
+                    Err(_) => {}
                 },
                 Some(Err(error)) if is_transient(&error) => {}
                 Some(Err(error)) => self.error = Some(error),
                 None => break,
             }
         }
-        self.check().map(|()| messages)
+        match &self.error {
+            Some(error) if messages.is_empty() => Err(self.group.failed("read the records", error)),
+            _ => Ok(messages),
+        }
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {
-        self.check()?;
         let failed = |error| self.group.failed("commit the offsets", &error);
         // The position is also after skipped records and transaction markers. It has only the partitions that this member owns.
         let mut position = self.consumer.position().map_err(failed)?.to_topic_map();

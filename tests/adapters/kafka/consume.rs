@@ -1,18 +1,56 @@
 //! What a source delivers, and which offsets it commits.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use outbox::StartAt;
-use outbox_core::broker::{Publisher, Source, SourceBroker, SourceSpec};
+use outbox::{Kafka, StartAt, broker::StreamPosition};
+use outbox_core::{
+    broker::{Publisher, Source, SourceBroker, SourceSpec},
+    conformance::{Setup, source},
+    foreign,
+};
 use outbox_tests::{KafkaCluster, eventually, unique};
 use rdkafka::{
     message::{Header, OwnedHeaders},
-    producer::FutureRecord,
+    producer::{FutureProducer, FutureRecord, Producer},
     types::{RDKafkaApiKey::OffsetCommit, RDKafkaRespErr as Error},
 };
 use tokio::time::timeout;
 
 use super::{DEADLINE, Scene, message, receive, texts};
+
+/// Reads as the store does, until nothing waits. No message may come.
+async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut impl Source) {
+    eventually("no backlog", DEADLINE, async || {
+        if let Ok(received) = timeout(Duration::from_millis(200), source.receive(9)).await {
+            assert_eq!(received.unwrap(), []);
+        }
+        source.ack().await.unwrap();
+        scene.kafka.backlog(spec).await.unwrap().pending == 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_keeps_the_rules_of_the_store() {
+    let cluster = KafkaCluster::start().await;
+    let setup = async || {
+        let topic = unique("orders");
+        cluster.create_topic(&topic, 3).await;
+        let builder = Kafka::builder().topic(&topic, [format!("{topic}.>")]);
+        Setup::new(builder.connect(cluster.servers()).await.unwrap(), topic)
+    };
+    // Together, because they mostly wait for rebalances.
+    tokio::join!(
+        Box::pin(source::a_message_arrives_unchanged(setup().await)),
+        Box::pin(source::only_unacknowledged_messages_come_again(
+            setup().await
+        )),
+        Box::pin(source::a_dropped_receive_loses_nothing(setup().await)),
+        Box::pin(source::a_second_source_keeps_the_order(setup().await)),
+        Box::pin(source::each_consumer_gets_its_subjects(setup().await)),
+        Box::pin(source::the_backlog_is_known(setup().await)),
+    );
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
@@ -69,14 +107,30 @@ async fn records_of_other_subjects_are_skipped_and_committed() {
     assert_eq!(received[0].headers.get("outbox-subject"), None);
 
     publisher.publish(message(&paid, "a", "3")).await.unwrap();
-    eventually("no backlog", DEADLINE, async || {
-        if let Ok(received) = timeout(Duration::from_millis(200), source.receive(9)).await {
-            assert_eq!(received.unwrap(), []);
-        }
-        source.ack().await.unwrap();
-        scene.kafka.backlog(&spec).await.unwrap().pending == 0
-    })
-    .await;
+    await_no_backlog(&scene, &spec, &mut source).await;
+    source.close().await;
+    let remove = async || scene.kafka.remove(&spec.name).await;
+    eventually("the removal", DEADLINE, remove).await;
+}
+
+/// No transaction is aborted, because the mock does not tell its consumers of that.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_marker_is_no_backlog() {
+    let scene = Scene::new(KafkaCluster::start().await, 1).await;
+    let mut config = scene.client();
+    let producer: FutureProducer = config
+        .set("transactional.id", &scene.topic)
+        .create()
+        .unwrap();
+    producer.init_transactions(DEADLINE).unwrap();
+    producer.begin_transaction().unwrap();
+    let record = FutureRecord::<str, str>::to(&scene.topic).payload("committed");
+    producer.send(record, DEADLINE).await.unwrap();
+    producer.commit_transaction(DEADLINE).unwrap();
+    let spec = scene.spec();
+    let mut source = scene.kafka.open(&spec).await.unwrap();
+    assert_eq!(texts(&receive(&mut source, 1).await), ["committed"]);
+    await_no_backlog(&scene, &spec, &mut source).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,20 +143,28 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
     let event = OwnedHeaders::new()
         .insert(header("ce_specversion", Some(b"1.0")))
         .insert(header("ce_partitionkey", Some(b"own")));
+    let structured = r#"{"specversion":"1.0","id":"1","source":"s","type":"t","data":7}"#;
     let record = || FutureRecord::<[u8], str>::to(&scene.topic);
     let producer = scene.producer();
     for record in [
         record().key(b"a b\xff").payload("plain").headers(odd),
         record().key(b"other").payload("event").headers(event),
         record().key(b"tombstone"),
+        record().key(b"structured").payload(structured),
     ] {
         producer.send(record, DEADLINE).await.unwrap();
     }
     let mut source = scene.kafka.open(&scene.spec()).await.unwrap();
-    let received = receive(&mut source, 3).await;
-    assert_eq!(texts(&received), ["plain", "event", ""]);
+    let mut received = receive(&mut source, 4).await;
+    let origin = StreamPosition {
+        stream: "Kafka".to_owned(),
+        sequence: 1,
+        stored_at: SystemTime::now(),
+    };
+    foreign::normalize(&mut received[3], &origin);
+    assert_eq!(texts(&received), ["plain", "event", "", "7"]);
     let keys: Vec<_> = received.iter().filter_map(|it| it.ordering_key()).collect();
-    assert_eq!(keys, ["a%20b%FF", "own", "tombstone"]);
+    assert_eq!(keys, ["a%20b%FF", "own", "tombstone", "structured"]);
     assert!(received.iter().all(|it| it.subject == scene.topic));
     assert_eq!(received[0].headers.get("tenant"), Some("a%0A%FF"));
 }

@@ -141,3 +141,19 @@ async fn an_idle_publisher_notices_an_outage_and_its_end() {
     let after = eventually("its end", DEADLINE, async || publisher.connection()).await;
     assert_ne!(Some(after), before);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_that_do_not_answer_are_an_outage() {
+    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
+    let publisher = scene.publisher().await;
+    scene.cluster.with_mock(|mock| {
+        (1..=3).for_each(|id| mock.broker_round_trip_time(id, DEADLINE * 2).unwrap());
+    });
+    eventually("the outage", DEADLINE, async || {
+        let failure = publisher.publish(message(&scene.topic, "a", "1")).await;
+        let kind = failure.unwrap_err().kind();
+        assert_ne!(kind, FailureKind::Rejected);
+        kind == FailureKind::Disconnected && publisher.connection().is_none()
+    })
+    .await;
+}

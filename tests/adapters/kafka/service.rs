@@ -7,7 +7,7 @@ use outbox::{
     admin::{MessageFilter, MessageState},
     handler, handlers,
 };
-use outbox_tests::{Database, KafkaCluster, TestDatabase, eventually, unique};
+use outbox_tests::{Database, KafkaCluster, TestDatabase, chain, eventually, unique};
 use rdkafka::{
     Message,
     consumer::{Consumer, StreamConsumer},
@@ -51,6 +51,17 @@ async fn placed(event: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerEr
 #[handler(consumer = "mails", subject = "legacy.orders")]
 async fn legacy(order: Envelope<Json<i64>>, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     save(tx, order.payload.0).await
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.orders.paid")]
+struct Paid {
+    number: i64,
+}
+
+#[handler(consumer = "mails")]
+async fn paid(event: Paid, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    save(tx, event.number).await
 }
 
 struct Shop {
@@ -291,4 +302,40 @@ async fn keys_keep_their_order_across_rebalances_and_a_dead_broker() {
         let own = seen.iter().filter(|number| *number % 4 == customer);
         assert!(own.is_sorted(), "{seen:?}");
     }
+}
+
+/// The old build reads the topic, and skips the subjects that it does not know.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_a_deploy_adds_gets_all_later_events() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let old = shop.start(handlers![placed]).await;
+    shop.place(0..1).await;
+    shop.await_effects(0..1).await;
+    let new = shop.start(handlers![placed, paid]).await;
+    let tx = shop.bus.begin().await.unwrap();
+    shop.bus.publish(&tx, &Paid { number: 1 }).await.unwrap();
+    tx.commit().await.unwrap();
+    shop.place(2..3).await;
+    eventually("an empty outbox", DEADLINE, async || {
+        shop.bus.admin().backlog().await.unwrap().pending == 0
+    })
+    .await;
+    shop.await_committed().await;
+    old.stop().await.unwrap();
+    shop.await_effects(0..3).await;
+    new.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ordered_consumer_of_two_topics_does_not_start() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let runtime = shop.bus.runtime().broker(shop.scene.kafka.clone());
+    let started = Box::pin(
+        runtime
+            .consumer(handlers![placed, legacy].ordered())
+            .start(),
+    )
+    .await;
+    let error = chain(&started.unwrap_err());
+    assert!(error.contains(".topic("), "{error}");
 }

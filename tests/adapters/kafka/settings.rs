@@ -88,8 +88,8 @@ async fn brokers_with_other_topics_are_different_brokers() {
     assert!(!first.is_same(&describe(["a.>", "c.>"]).await));
 }
 
-/// Answers as a broker that refuses each password, and repeats the password. librdkafka's mock has no SASL.
-async fn refuse_login(mut client: TcpStream) -> std::io::Result<()> {
+/// Answers as a broker that refuses each password and repeats it, or that stops at the password. librdkafka's mock has no SASL.
+async fn refuse_login(mut client: TcpStream, stops: bool) -> std::io::Result<()> {
     loop {
         let mut request = vec![0; client.read_u32().await? as usize];
         client.read_exact(&mut request).await?;
@@ -99,6 +99,7 @@ async fn refuse_login(mut client: TcpStream) -> std::io::Result<()> {
             18 => b"\0\0\x03\0\x11\0\0\0\x01\0\0\x24\0\0\0\0\0\0\0\0\0\0".to_vec(),
             // SaslHandshake: the mechanisms.
             17 => b"\0\0\0\0\0\x01\0\x05PLAIN".to_vec(),
+            _ if stops => return Ok(()),
             // SaslAuthenticate: SASL_AUTHENTICATION_FAILED.
             _ => [&[0, 58, 0, reason.len() as u8], reason.as_bytes(), &[0; 4]].concat(),
         };
@@ -108,19 +109,26 @@ async fn refuse_login(mut client: TcpStream) -> std::io::Result<()> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn wrong_credentials_are_an_error_without_the_secret() {
+async fn broker_with_login(stops: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let servers = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(refuse_login(client));
+            tokio::spawn(refuse_login(client, stops));
         }
     });
+    servers
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_credentials_are_an_error_without_the_secret() {
     let builder = Kafka::builder()
         .set("security.protocol", "sasl_plaintext")
         .set("sasl.mechanism", "PLAIN")
         .set("sasl.username", "shop")
         .set("sasl.password", SECRET);
-    assert_refused(builder, &servers, "Invalid username or password").await;
+    let refusing = broker_with_login(false).await;
+    assert_refused(builder.clone(), &refusing, "Invalid username or password").await;
+    let stopping = broker_with_login(true).await;
+    builder.connect(stopping).await.expect("only an outage");
 }
