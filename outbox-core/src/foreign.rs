@@ -52,10 +52,12 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
 }
 
-/// Prepares a message of a [`Source`](crate::broker::Source). Its position changes with each delivery, and so is no id. Call it
-/// before [`normalize`].
-pub fn mark_missing_id(message: &mut WireMessage) {
-    if message.id.is_none() && header(message, SPEC_VERSION).is_none() {
+/// Gives a CloudEvent of a [`Source`](crate::broker::Source) the id under which operators search it. Marks another message that has
+/// no id, because its position changes with each delivery. Call it before [`normalize`].
+pub fn identify(message: &mut WireMessage) {
+    if header(message, SPEC_VERSION).is_some() {
+        message.id = header(message, "ce-id").and_then(|id| id.parse().ok());
+    } else if message.id.is_none() {
         message.headers.append(wire::NO_ID, "true");
     }
 }
@@ -176,4 +178,18 @@ fn data(members: &Members<'_>) -> Option<Bytes> {
         text(members, "data").or_else(raw)
     };
     Some(data.unwrap_or_default().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cloud_event_of_a_source_is_stored_under_its_id() {
+        let (id, mut message) = (Uuid::now_v7(), WireMessage::default());
+        message.headers.append(SPEC_VERSION, "1.0");
+        message.headers.append("ce-id", id.to_string());
+        identify(&mut message);
+        assert_eq!(message.id, Some(id));
+    }
 }

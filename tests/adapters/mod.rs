@@ -4,9 +4,9 @@
 mod debezium;
 #[cfg(feature = "kafka")]
 mod kafka;
-#[cfg(all(feature = "kafka", feature = "rabbitmq"))]
-mod three_brokers;
 #[cfg(feature = "rabbitmq")]
 mod queued;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
+#[cfg(all(feature = "kafka", feature = "rabbitmq"))]
+mod three_brokers;

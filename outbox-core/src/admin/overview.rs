@@ -207,6 +207,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         let namespace = overview
             .broker
             .as_ref()
+            // An exchange or a list of topics does not name an environment.
+            .filter(|broker| broker.queues_in().is_none())
             .and_then(|broker| broker.namespace.clone());
         overview.environment = overview.environment.take().or(recorded).or(namespace);
 

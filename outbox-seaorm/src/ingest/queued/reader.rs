@@ -184,7 +184,7 @@ impl<B: SourceBroker> Input for Reader<B> {
         let stream = self.broker.describe().kind;
         let now = level.read_at + began.elapsed();
         let with_position = |mut message| {
-            foreign::mark_missing_id(&mut message);
+            foreign::identify(&mut message);
             self.sequence += 1;
             let position = StreamPosition {
                 stream: stream.clone(),
