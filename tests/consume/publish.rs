@@ -3,6 +3,7 @@
 use async_nats::HeaderMap;
 use outbox::{Bytes, IntegrationEvent, PublishOptions, relay::Relay};
 use outbox_core::broker::{Publisher, PublishingBroker, WireMessage};
+use outbox_tests::Database;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -11,10 +12,23 @@ use super::world::World;
 impl World {
     /// Makes the broker keep a subject for a consumer that has not started yet. [`World::open`] does so for the jobs of `worker`.
     pub(super) async fn declare(&self, consumer: &str, subject: &str) {
-        if let Some(source) = &self.source
-            && !self.cell.broker.keeps_all_messages()
-        {
-            Box::pin(source.declare(consumer, subject)).await;
+        let keeps_all = self.cell.broker.keeps_all_messages();
+        let Some(source) = self.source.as_ref().filter(|_| !keeps_all) else {
+            return;
+        };
+        Box::pin(source.declare(consumer, subject)).await;
+        // The numbers of a new queue would begin at the time. From 0, the last number counts the messages that have arrived.
+        let queue = format!("outbox_queue WHERE consumer = '{consumer}'");
+        if self.count(&queue).await == 0 {
+            let past = match self.cell.database {
+                Database::Sqlite => "0",
+                _ => "'1970-01-02 00:00:00'",
+            };
+            let sql = format!(
+                "INSERT INTO outbox_queue (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, low_due_at) \
+                 VALUES ('shop.{consumer}', 'shop', '{consumer}', '', 'live', 0, 0, 1, {past})"
+            );
+            self.run(&sql).await;
         }
     }
 

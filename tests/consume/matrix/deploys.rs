@@ -1,6 +1,6 @@
 //! Releases add and remove handlers and consumers.
 
-use outbox::{admin::AdminError, handlers};
+use outbox::{IntegrationEvent, admin::AdminError, handlers};
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
@@ -66,6 +66,7 @@ async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
 
 async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cell) {
     let world = World::open(cell).await;
+    world.declare("mailer", Mail::SUBJECT).await;
     let runtime = world.bus.runtime().consumer(cell.mode.larger_consumer());
     let old = world.start_runtime(runtime.consumer(handlers![send])).await;
     world.publish(&redos([1])).await;
@@ -89,6 +90,7 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
         world.remove_consumer("mailer").await,
         Err(AdminError::UnknownName { .. })
     ));
+    world.until_effects(2).await;
     world.finish(new, [1, 5], &[]).await;
     let consumers = world.consumers().await;
     assert_eq!(consumers.len(), 1, "{consumers:?}");
