@@ -22,12 +22,13 @@ pub use self::{publisher::KafkaPublisher, source::KafkaSource};
 /// How long `connect` waits for a broker's answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shorter than half of the relay's lease.
-const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(3);
+const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A Kafka cluster as the broker. Cheap to clone.
 ///
-/// **Experimental.** It has not run against Apache Kafka. Its tests run against the mock cluster of librdkafka 2.16. The
-/// tests without faults have also passed against tansu 0.6.0, as one broker with storage in memory.
+/// **Experimental.** It has not run against Apache Kafka. Its tests run against the mock cluster of librdkafka 2.16. Those without
+/// faults have also run against tansu 0.6.0, and passed except for a rebalance that tansu does not finish. A successful SASL login
+/// is not tested.
 ///
 /// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is
 /// the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the database.
