@@ -4,6 +4,7 @@
 //! broker ──► source, in one process at a time ──► bounded queue in the database ──► handlers, in all processes
 //! ```
 
+mod answer;
 mod arrivals;
 mod bound;
 mod reader;
@@ -19,18 +20,14 @@ use outbox_core::broker::{
     SourceBroker, SourceSpec, StartAt, SubscribingBroker,
 };
 use outbox_core::store::Store;
-use tokio::time::timeout;
 
-use self::reader::Reader;
 pub use self::subscription::QueuedSubscription;
+use self::{answer::answer, reader::Reader};
 use super::transfer::Transfer;
 use crate::{
     DatabaseBroker, SeaOrm,
     queue::{self, broker_error},
 };
-
-/// How long a call of an adapter may take.
-const ANSWER: Duration = Duration::from_secs(10);
 
 /// A broker such as RabbitMQ or Kafka, with the queues and dead letters in the database. `.broker(..)` wraps the broker in this
 /// type: you do not create it yourself.
@@ -75,20 +72,6 @@ impl<B: SourceBroker> QueuedBroker<B> {
         progress.read = (backlog.readers > Some(0)).then_some(true);
         Ok(progress)
     }
-}
-
-/// Limits the duration of an adapter's call.
-async fn answer<T>(
-    broker: &impl PublishingBroker,
-    call: impl Future<Output = Result<T, BrokerError>>,
-) -> Result<T, BrokerError> {
-    let answer = timeout(ANSWER, Box::pin(call)).await;
-    answer.unwrap_or_else(|_| Err(no_answer(broker, ANSWER)))
-}
-
-fn no_answer(broker: &impl PublishingBroker, within: Duration) -> BrokerError {
-    let message = format!("{} has not answered within {within:?}", broker.describe());
-    BrokerError::new(BrokerErrorKind::Unavailable, message)
 }
 
 #[diagnostic::do_not_recommend]

@@ -13,7 +13,12 @@ use outbox_core::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{answer, arrivals::Arrivals, bound::Bound, watch::Watch};
+use super::{
+    answer::{answer, no_answer},
+    arrivals::Arrivals,
+    bound::Bound,
+    watch::Watch,
+};
 use crate::{
     SeaOrm,
     ingest::input::{Input, Received},
@@ -206,7 +211,7 @@ impl<B: SourceBroker> Input for Reader<B> {
         };
         let acknowledged = timeout(ACK_TIMEOUT, source.ack()).await;
         self.ack_error = acknowledged
-            .unwrap_or_else(|_| Err(super::no_answer(&self.broker, ACK_TIMEOUT)))
+            .unwrap_or_else(|_| Err(no_answer(&self.broker, ACK_TIMEOUT)))
             .err();
     }
 

@@ -8,7 +8,7 @@ use outbox_core::broker::{
 };
 use parking_lot::Mutex;
 
-use super::answer;
+use super::answer::answer;
 use crate::{
     DatabaseDelivery, DatabaseSubscription,
     ingest::{subscription::failed, transfer::Transfer},
