@@ -11,7 +11,9 @@ use std::{
 
 use async_nats::jetstream::{AckKind, consumer::pull};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all};
-use outbox::{Bus, Consumer, HandlerError, JetStream, State, handler, handlers, relay::Relay};
+use outbox::{
+    Broker, Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers, relay::Relay,
+};
 use outbox_core::{
     broker::{ConsumerSpec, History, StartAt, SubscribingBroker},
     store::{InboxStore, InboxWriter, MessageKey},
@@ -88,7 +90,7 @@ async fn insert_batches_singly(
 }
 
 /// Removes what an earlier measurement has left.
-async fn reset(world: &World) -> Outcome {
+pub(crate) async fn reset(world: &World) -> Outcome {
     for table in [
         "outbox_inbox",
         "outbox_attempt",
@@ -121,10 +123,20 @@ pub(crate) async fn ours(world: &World, consumer: Consumer, messages: usize) -> 
     let _ = stream
         .delete_consumer(&format!("shop_{}", consumer.name()))
         .await;
-    let handled = Handled::default();
     // The broker that has read this consumer before would continue where it was.
     let broker = JetStream::connect(world.nats.nats().url()).await?;
     let runtime = world.bus.runtime().broker(broker);
+    handle(world, runtime, consumer, messages).await
+}
+
+/// Runs the consumer until it has handled `messages`, and returns how many that were per second.
+pub(crate) async fn handle<B: Broker>(
+    world: &World,
+    runtime: Runtime<B>,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    let handled = Handled::default();
     let runtime = runtime.without_relay().state(handled.clone());
     let began = Instant::now();
     let running = runtime.consumer(consumer).start().await?;
@@ -156,9 +168,13 @@ pub(crate) async fn in_database_of(
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
+    fill_queue(world, &consumer).await?;
+    handle(world, bus.runtime(), consumer, messages).await
+}
+
+/// Copies the log into the consumer's queue. Otherwise a measurement would include a backfill.
+pub(crate) async fn fill_queue(world: &World, consumer: &Consumer) -> Outcome {
     reset(world).await?;
-    let handled = Handled::default();
-    // The queue is filled first. Otherwise the measurement would include a backfill.
     let spec = ConsumerSpec {
         name: consumer.name().to_owned(),
         subjects: vec!["bench.placed".to_owned()],
@@ -185,15 +201,7 @@ pub(crate) async fn in_database_of(
     ] {
         world.db.execute_unprepared(&sql).await?;
     }
-    let runtime = bus.runtime().without_relay().state(handled.clone());
-    let began = Instant::now();
-    let running = runtime.consumer(consumer).start().await?;
-    while handled.0.load(Ordering::Relaxed) < messages {
-        tokio::time::sleep(LOOK).await;
-    }
-    let rate = messages as f64 / began.elapsed().as_secs_f64();
-    running.stop().await?;
-    Ok(rate)
+    Ok(())
 }
 
 /// Messages a second of pulling and acknowledging alone, each acknowledgement confirmed.

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use outbox::{Broker, Runtime};
+
 use crate::{
     Outcome, Plan,
     event::Shape,
@@ -15,30 +17,41 @@ const LOOK: Duration = Duration::from_millis(5);
 
 /// Messages a second of the relay, from its start to the last row's end.
 pub(crate) async fn relay(world: &World, rows: usize) -> Outcome<f64> {
-    let began = Instant::now();
-    let runtime = world.bus.runtime().broker(world.broker.clone());
-    let running = runtime.start().await?;
-    // The stream is watched, and the table only in the end: to find no row among dead ones is work for
-    // the database.
     let stream = world.jetstream().await.get_stream(STREAM).await?;
-    while stream.get_info().await?.state.messages < rows as u64
+    let stored = async || Ok(stream.get_info().await?.state.messages);
+    let runtime = world.bus.runtime().broker(world.broker.clone());
+    relay_of(world, runtime, rows, stored).await
+}
+
+/// The same with any broker. `stored` counts the broker's messages.
+pub(crate) async fn relay_of<B: Broker>(
+    world: &World,
+    runtime: Runtime<B>,
+    rows: usize,
+    stored: impl AsyncFn() -> Outcome<u64>,
+) -> Outcome<f64> {
+    let began = Instant::now();
+    let running = runtime.start().await?;
+    // The broker is watched, and the table only in the end: to find no row among dead ones is work for
+    // the database.
+    while stored().await? < rows as u64
         || world.exists("SELECT 1 FROM outbox_event LIMIT 1").await?
     {
         tokio::time::sleep(LOOK).await;
     }
     let rate = rows as f64 / began.elapsed().as_secs_f64();
     running.stop().await?;
-    let stored = world.stored().await?;
+    let stored = stored().await?;
     if stored != rows as u64 {
         return Err(
-            format!("{rows} rows were drained, and the stream has {stored} messages").into(),
+            format!("{rows} rows were drained, and the broker has {stored} messages").into(),
         );
     }
     Ok(rate)
 }
 
 /// What the two halves of the work allow that are done one after the other.
-fn serial(publish: &[f64], database: &[f64]) -> Vec<f64> {
+pub(crate) fn serial(publish: &[f64], database: &[f64]) -> Vec<f64> {
     let both = publish.iter().zip(database);
     both.map(|(publish, database)| 1.0 / (1.0 / publish + 1.0 / database))
         .collect()

@@ -17,6 +17,8 @@ mod ordered;
 mod peers;
 mod plot;
 mod publish;
+#[cfg(feature = "rabbitmq")]
+mod rabbitmq;
 mod replication;
 mod report;
 mod steady;
@@ -40,6 +42,7 @@ outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--r
 
 Scenarios, all by default: publish drain growth consume queue ordered latency processes replication steady
            modes backfill idle operators traces
+           with `--features rabbitmq`: rabbitmq rabbitmq-backlog (five times --rows messages wait)
            for a profiler: relay (nothing but drains), handler (nothing but handlers)
 --database  where the tables are; may be given several times (default: postgres)
 --rounds    how often each thing is measured (default: 7)
@@ -100,6 +103,10 @@ impl Plan {
                 Arg::Value(name) => plan.scenarios.push(name.string()?),
                 other => return Err(format!("{}\n\n{HELP}", other.unexpected()).into()),
             }
+        }
+        let needs_rabbitmq = |name: &String| name.starts_with("rabbitmq");
+        if !cfg!(feature = "rabbitmq") && plan.scenarios.iter().any(needs_rabbitmq) {
+            return Err("the scenarios of RabbitMQ need `--features rabbitmq`".into());
         }
         if plan.databases.is_empty() {
             plan.databases.push(Database::Postgres);
@@ -193,6 +200,8 @@ async fn run(plan: &Plan) -> Outcome<Report> {
         if plan.wants("backfill") {
             backfill::measure(&world, plan, &mut report).await?;
         }
+        #[cfg(feature = "rabbitmq")]
+        rabbitmq::measure(&world, plan, &mut report).await?;
         if plan.wants("idle") {
             idle::measure(&world, &mut report).await?;
         }

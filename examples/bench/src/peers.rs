@@ -20,7 +20,7 @@ use crate::{Outcome, world::World};
 pub(crate) const BATCH: u32 = 1000;
 /// Rows of a batch as those who write a relay by hand mostly have them.
 pub(crate) const SMALL_BATCH: u32 = 100;
-const WINDOW: usize = 512;
+pub(crate) const WINDOW: usize = 512;
 
 const MAX_BYTES: usize = 8 << 20;
 
@@ -92,18 +92,28 @@ fn rate(count: usize, began: Instant) -> f64 {
     count as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Messages a second of publishing alone: the rows as they are, from memory.
-pub(crate) async fn publish(world: &World) -> Outcome<f64> {
+/// Converts each row of the outbox.
+pub(crate) async fn read_all<T>(
+    world: &World,
+    convert: impl Fn(&OutboxRow) -> Outcome<T>,
+) -> Outcome<Vec<T>> {
     let mut messages = Vec::new();
     let mut floor = 0;
     loop {
         let rows = world.bus.store().read("default", &query(floor)).await?;
-        let Some(last) = rows.last() else { break };
+        let Some(last) = rows.last() else {
+            return Ok(messages);
+        };
         floor = last.seq;
         for row in &rows {
-            messages.push(Message::of(row)?);
+            messages.push(convert(row)?);
         }
     }
+}
+
+/// Messages a second of publishing alone: the rows as they are, from memory.
+pub(crate) async fn publish(world: &World) -> Outcome<f64> {
+    let messages = read_all(world, Message::of).await?;
     let mut pipeline = Pipeline::new(world.jetstream().await);
     let count = messages.len();
     tokio::spawn(async move {

@@ -49,10 +49,13 @@ impl CpuTime {
             let Some((name, time)) = of(&process.path()) else {
                 continue;
             };
-            match name.as_str() {
-                "postgres" | "mariadbd" | "mysqld" => database += time,
-                "nats-server" => broker += time,
-                _ => {}
+            let sum = match name.as_str() {
+                "postgres" | "mariadbd" | "mysqld" => &mut database,
+                "nats-server" | "beam.smp" => &mut broker,
+                _ => continue,
+            };
+            if is_descendant(&process.path()).unwrap_or(false) {
+                *sum += time;
             }
         }
         let own = of("/proc/self".as_ref()).map_or(Duration::ZERO, |(_, time)| time);
@@ -74,6 +77,15 @@ impl CpuTime {
             micros(self.broker, before.broker),
         ]
     }
+}
+
+/// Whether this process has started the other one. The machine can have other servers. `None` at the root of the tree.
+fn is_descendant(process: &std::path::Path) -> Option<bool> {
+    let stat = std::fs::read_to_string(process.join("stat")).ok()?;
+    let parent = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?;
+    Some(
+        parent.parse() == Ok(std::process::id()) || is_descendant(&process.with_file_name(parent))?,
+    )
 }
 
 /// Name and CPU time of a process, its ended children included.
