@@ -72,7 +72,9 @@ async fn a_strict_server_with_tls_refuses_only_what_it_must() {
             "permissions",
         ),
     ] {
-        let error = builder.connect(url).await.unwrap_err();
+        // A handshake that takes over 5 s counts as an outage, and `connect` returns `Ok`.
+        let refusal = async || builder.clone().connect(&url).await.err();
+        let error = eventually(reason, SOON, refusal).await;
         assert!(error.to_string().contains(reason), "{error}");
     }
     let broker = complete.connect(url).await.unwrap();
