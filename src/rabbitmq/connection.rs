@@ -13,6 +13,8 @@ use lapin::{
 };
 use outbox_core::broker::{BrokerError, BrokerErrorKind, BrokerInfo};
 
+use super::transport;
+
 /// How long a handshake or a confirmation may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -33,12 +35,8 @@ impl Endpoint {
     /// RabbitMQ's tools show `purpose` in the connection's name.
     pub(super) async fn connect(&self, purpose: &str) -> lapin::Result<Connection> {
         let name = format!("outbox {purpose}");
-        let connecting = lapin::Connection::connect_uri_with_config(
-            self.uri.clone(),
-            ConnectionProperties::default().with_connection_name(name.into()),
-            self.tls.clone(),
-            lapin::runtime::default_runtime()?,
-        );
+        let properties = ConnectionProperties::default().with_connection_name(name.into());
+        let connecting = transport::connect(self.uri.clone(), self.tls.clone(), properties);
         within_timeout(connecting).await.map(Connection)
     }
 

@@ -10,7 +10,7 @@ use lapin::{
 use outbox_core::{binding, broker::WireMessage, subject, wire};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::connection::short_string;
+use super::{connection::short_string, repair::SUBSTITUTE};
 
 /// The delivery mode of messages that are written to the disk.
 const PERSISTENT: u8 = 2;
@@ -18,6 +18,8 @@ const PERSISTENT: u8 = 2;
 const RESERVED: usize = 2048;
 /// The most bytes that AMQP adds to the name and the value of a header.
 const HEADER_OVERHEAD: usize = 11;
+/// The most bytes that the repeated names of arrays and tables add to a message. One frame could otherwise exceed the database's column.
+const MAX_REPEATED: usize = 1 << 20;
 
 /// Returns the routing key and the properties, or why RabbitMQ cannot take the message.
 pub(super) fn encode(
@@ -59,22 +61,31 @@ pub(super) fn encode(
     Ok((routing_key, properties.with_headers(headers.into())))
 }
 
-pub(super) fn decode(delivery: Delivery) -> WireMessage {
+/// `exchange` and `subjects` are the bindings that the consumer has made.
+pub(super) fn decode(delivery: Delivery, exchange: &str, subjects: &[String]) -> WireMessage {
     let properties = &delivery.properties;
-    let mut headers = Vec::new();
+    let (mut headers, mut room) = (Vec::new(), MAX_REPEATED);
     if let Some(content_type) = properties.content_type() {
         headers.push((binding::CONTENT_TYPE.into(), content_type.as_str().into()));
     }
     for (name, value) in properties.headers().iter().flatten() {
         // These count the deliveries to the database, not the attempts of a handler.
         if !matches!(name.as_str(), "x-delivery-count" | "x-acquired-count") {
-            flatten(name.as_str(), value, &mut headers);
+            flatten(name.as_str(), value, &mut headers, &mut room);
         }
     }
     let subject = delivery.routing_key.to_string();
-    let id = properties.message_id().as_ref().filter(|id| !id.is_empty());
+    // With `CC`, another key than the routing key can have matched a binding.
+    let is_routed = delivery.exchange.as_str() == exchange && headers.iter().all(|it| it.0 != "CC");
+    if !is_routed && !subjects.iter().any(|it| subject::matches(it, &subject)) {
+        headers.push((binding::MISROUTED.into(), "true".into()));
+    }
+    // Different ids can be equal after a repair, and the inbox would drop a message.
+    let is_intact = |text: &str| !text.as_bytes().contains(&SUBSTITUTE);
+    let id = properties.message_id().as_ref().map(ShortString::as_str);
+    let id = id.filter(|id| !id.is_empty() && is_intact(id) && is_intact(&subject));
     WireMessage {
-        id: id.map(|id| wire::message_id(&subject, id.as_str())),
+        id: id.map(|id| wire::message_id(&subject, id)),
         subject,
         headers: binding::import(headers),
         payload: delivery.data.into(),
@@ -82,15 +93,21 @@ pub(super) fn decode(delivery: Delivery) -> WireMessage {
 }
 
 /// Adds a value as text. An array repeats its name, and the fields of a table are named `table.field`.
-fn flatten(name: &str, value: &AMQPValue, headers: &mut Vec<(String, Vec<u8>)>) {
+fn flatten(name: &str, value: &AMQPValue, headers: &mut Vec<(String, Vec<u8>)>, room: &mut usize) {
+    let mut add_part = |name: &str, part| {
+        if let Some(left) = room.checked_sub(name.len()) {
+            *room = left;
+            flatten(name, part, headers, room);
+        }
+    };
     let text = match value {
         AMQPValue::LongString(it) => return headers.push((name.into(), it.as_bytes().into())),
         AMQPValue::ByteArray(it) => return headers.push((name.into(), it.as_slice().into())),
         AMQPValue::FieldArray(values) => {
-            return values.into_iter().for_each(|it| flatten(name, it, headers));
+            return values.into_iter().for_each(|it| add_part(name, it));
         }
         AMQPValue::FieldTable(table) => {
-            let add = |(field, it)| flatten(&format!("{name}.{field}"), it, headers);
+            let add = |(field, it)| add_part(&format!("{name}.{field}"), it);
             return table.into_iter().for_each(add);
         }
         AMQPValue::Void => return,

@@ -6,7 +6,9 @@ mod connection;
 mod message;
 mod publisher;
 mod queues;
+mod repair;
 mod source;
+mod transport;
 
 use std::{collections::HashMap, fmt, sync::Arc, time::Instant};
 

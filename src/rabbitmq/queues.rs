@@ -94,7 +94,7 @@ impl SourceBroker for RabbitMq {
     }
 
     async fn open(&self, spec: &SourceSpec) -> Result<RabbitMqSource, BrokerError> {
-        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?).await
+        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?, &spec.subjects).await
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {

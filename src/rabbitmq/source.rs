@@ -25,6 +25,7 @@ pub struct RabbitMqSource {
     channel: Channel,
     consumer: Consumer,
     endpoint: Arc<Endpoint>,
+    subjects: Vec<String>,
     /// The delivery tag of the last message that was returned and is not acknowledged.
     unacknowledged: Option<u64>,
 }
@@ -33,6 +34,7 @@ impl RabbitMqSource {
     pub(super) async fn open(
         endpoint: &Arc<Endpoint>,
         queue: ShortString,
+        subjects: &[String],
     ) -> Result<Self, BrokerError> {
         let action = format!("read the queue `{queue}`");
         let opening = async {
@@ -47,6 +49,7 @@ impl RabbitMqSource {
                 connection,
                 channel,
                 endpoint: Arc::clone(endpoint),
+                subjects: subjects.to_vec(),
                 unacknowledged: None,
             })
         };
@@ -74,7 +77,8 @@ impl Source for RabbitMqSource {
                 self.error(&error)
             })?;
             self.unacknowledged = Some(delivery.delivery_tag);
-            messages.push(message::decode(delivery));
+            let exchange = self.endpoint.exchange.as_str();
+            messages.push(message::decode(delivery, exchange, &self.subjects));
             if messages.len() >= max {
                 break;
             }

@@ -9,6 +9,7 @@ use crate::{
     policy::Backoff,
     store::{InboxStore, Process},
     telemetry::{Chain, one_line},
+    wire,
 };
 
 /// The delay before another process gets the message.
@@ -46,8 +47,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
         }
-        // An operator has asked for a replayed message, so it is not dropped.
-        if !attempt.message.replayed {
+        // An operator has asked for a replayed message, and a misrouted one is not for a removed handler. So neither is dropped.
+        let is_misrouted = wire::header(&flight.delivered.message, wire::MISROUTED).is_some();
+        if !attempt.message.replayed && !is_misrouted {
             let mut spec = self.settings.spec();
             let mut is_newer = false;
             for process in own {

@@ -2,6 +2,7 @@
 
 mod access;
 mod conformance;
+mod hostile;
 mod interop;
 mod outages;
 mod publishing;

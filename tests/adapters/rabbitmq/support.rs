@@ -76,8 +76,12 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn new(name: &str, broker: &RabbitMq) -> Self {
-        let db = Database::Postgres.fresh().await;
-        let table = "CREATE TABLE mails (place BIGSERIAL PRIMARY KEY, number BIGINT NOT NULL)";
+        Self::on(Database::Postgres, name, broker).await
+    }
+
+    pub(super) async fn on(database: Database, name: &str, broker: &RabbitMq) -> Self {
+        let db = database.fresh().await;
+        let table = "CREATE TABLE mails (place SERIAL PRIMARY KEY, number BIGINT NOT NULL)";
         db.connection.execute_unprepared(table).await.unwrap();
         let bus = Bus::new(name, db.connection.clone());
         bus.store().migrate().await.unwrap();
