@@ -15,9 +15,11 @@ use rdkafka::{
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::{
     client::{Context, Detached},
+    misconfigured,
     settings::Settings,
 };
 
@@ -29,6 +31,9 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long health reports that unread records were deleted.
 const REPORT_LOSS: Duration = Duration::from_hours(1);
 
+/// The start of an offset's metadata. The installation id follows.
+const OWNER: &str = "outbox-installation=";
+
 type Client = BaseConsumer<Context>;
 
 pub(super) struct Group {
@@ -38,6 +43,8 @@ pub(super) struct Group {
     pub(super) context: Context,
     client: Mutex<Option<Arc<Detached<Client>>>>,
     members: Mutex<Option<(Instant, Option<u32>)>>,
+    /// The metadata of each committed offset. It names the installation that has the records.
+    pub(super) owner: Mutex<String>,
     /// Per topic, why it could not be read at the last look.
     unreadable: Mutex<HashMap<String, Option<String>>>,
 }
@@ -50,8 +57,40 @@ impl Group {
             settings,
             client: Mutex::default(),
             members: Mutex::default(),
+            owner: Mutex::default(),
             unreadable: Mutex::default(),
         }
+    }
+
+    /// Refuses offsets that another installation has committed.
+    pub(super) fn claim(
+        &self,
+        topics: &BTreeSet<String>,
+        installation: Uuid,
+    ) -> Result<(), BrokerError> {
+        let own = format!("{OWNER}{installation}");
+        let is_foreign = self.call("read the offsets", |client| {
+            let (partitions, _) = self.partitions(client, topics)?;
+            if partitions.count() == 0 {
+                return Ok(false);
+            }
+            let committed = client.committed_offsets(partitions, REQUEST_TIMEOUT)?;
+            let is_foreign = |metadata: &str| metadata.starts_with(OWNER) && metadata != own;
+            Ok(committed
+                .elements()
+                .iter()
+                .any(|it| is_foreign(it.metadata())))
+        });
+        if is_foreign? {
+            return Err(misconfigured(format!(
+                "the Kafka consumer group `{}` belongs to another database, and each database would get only a part of the records. \
+                 Use another service name or cluster. If this database replaces the other one, reset the group's offsets, for example \
+                 with `kafka-consumer-groups.sh --reset-offsets --shift-by 0 --all-topics --execute`",
+                self.name
+            )));
+        }
+        *self.owner.lock() = own;
+        Ok(())
     }
 
     /// Commits the end of each partition, if the group has no offset.

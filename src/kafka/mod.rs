@@ -15,6 +15,7 @@ use outbox_core::broker::{
     SourceSpec, StartAt,
 };
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use self::{client::blocking, group::Group, settings::Settings, topics::Topics};
 pub use self::{publisher::KafkaPublisher, source::KafkaSource};
@@ -190,6 +191,11 @@ impl SourceBroker for Kafka {
 
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         self.topics.validate(spec)
+    }
+
+    async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
+        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
+        blocking(move || group.claim(&topics, installation)).await?
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {

@@ -100,6 +100,9 @@ impl Source for KafkaSource {
             return Ok(());
         }
         let offsets = TopicPartitionList::from_topic_map(&position).map_err(failed)?;
+        for mut partition in offsets.elements() {
+            partition.set_metadata(&*self.group.owner.lock());
+        }
         let consumer = Arc::clone(&self.consumer);
         match blocking(move || consumer.commit(&offsets, CommitMode::Sync)).await? {
             Ok(()) => self.committed = position,

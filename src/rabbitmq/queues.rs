@@ -3,15 +3,19 @@
 use std::time::{Duration, Instant};
 
 use lapin::{
-    Channel,
-    options::{QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions},
+    Channel, ExchangeKind,
+    options::{
+        ExchangeDeclareOptions, ExchangeDeleteOptions, QueueBindOptions, QueueDeclareOptions,
+        QueueDeleteOptions,
+    },
     types::{AMQPValue, FieldTable, ShortString},
 };
 use outbox_core::broker::{BrokerError, SourceBacklog, SourceBroker, SourceSpec};
+use uuid::Uuid;
 
 use super::{
     RabbitMq, RabbitMqSource,
-    connection::{NOT_FOUND, invalid, reply_code, short_string},
+    connection::{NOT_FOUND, PRECONDITION_FAILED, invalid, reply_code, short_string},
 };
 
 /// How long health reports a deleted queue.
@@ -21,6 +25,11 @@ impl RabbitMq {
     fn queue(&self, consumer: &str) -> Result<ShortString, BrokerError> {
         let name = format!("{}.{consumer}", self.endpoint.exchange);
         short_string(&format!("the name of the queue `{name}`"), &name).map_err(invalid)
+    }
+
+    /// The exchange that records which database owns a consumer.
+    fn owner_marker(&self, consumer: &str) -> Result<ShortString, BrokerError> {
+        self.queue(&format!("{consumer}.owner"))
     }
 
     /// Runs an operation on a new channel. `action` is a verb, for errors.
@@ -63,6 +72,35 @@ impl RabbitMq {
 
 impl SourceBroker for RabbitMq {
     type Source = RabbitMqSource;
+
+    /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange. So an unused
+    /// exchange has the installation id in that argument.
+    async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
+        let (queue, marker) = (self.queue(&spec.name)?, self.owner_marker(&spec.name)?);
+        let mut arguments = FieldTable::default();
+        let owner = AMQPValue::LongString(format!("{queue}.{installation}").into());
+        arguments.insert("alternate-exchange".into(), owner);
+        let options = ExchangeDeclareOptions {
+            durable: true,
+            internal: true,
+            ..ExchangeDeclareOptions::default()
+        };
+        let name = marker.clone();
+        let declare = |channel: Channel, _| async move {
+            let declared = channel.exchange_declare(name, ExchangeKind::Fanout, options, arguments);
+            match declared.await {
+                Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => Ok(false),
+                declared => declared.map(|()| true),
+            }
+        };
+        match self.on_queue("declare", &queue, declare).await? {
+            true => Ok(()),
+            false => Err(invalid(format!(
+                "the queue `{queue}` in RabbitMQ belongs to another database, and each database would get only a part of its \
+                 messages. Use another exchange or virtual host. If this database replaces the other one, delete the exchange `{marker}`"
+            ))),
+        }
+    }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
@@ -126,10 +164,13 @@ impl SourceBroker for RabbitMq {
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
         let queue = self.queue(name)?;
+        let marker = self.owner_marker(name)?;
         self.declared.lock().remove(&queue);
         let delete = |channel: Channel, queue| async move {
             let deleted = channel.queue_delete(queue, QueueDeleteOptions::default());
-            deleted.await.map(drop)
+            deleted.await?;
+            let options = ExchangeDeleteOptions::default();
+            channel.exchange_delete(marker, options).await
         };
         self.on_queue("delete", &queue, delete).await
     }

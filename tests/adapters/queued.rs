@@ -319,12 +319,8 @@ async fn the_command_replays_and_removes_without_a_client_of_the_broker() {
     .await;
     running.stop().await.unwrap();
     assert_eq!(service.count("effects").await, 6);
-    cli.says(
-        "remove-consumer worker --yes",
-        0,
-        "Also delete the queue or group of `shop.worker`",
-    )
-    .await;
+    cli.says("remove-consumer worker --yes", 0, "ends with `shop.worker`")
+        .await;
 }
 
 /// A redelivery of such a message cannot be told from a new message with the same content.
@@ -417,6 +413,23 @@ async fn a_second_database_and_every_instance_are_refused() {
         chain(&refused).contains("is read by a process that is not in this database"),
         "{refused:?}"
     );
+    running.stop().await.unwrap();
+
+    // The broker remembers the owner while no process runs.
+    let other = Service::with_broker(original.broker.clone()).await;
+    let refused = chain(&other.refusal(handlers![work]).await);
+    let (_, marker) = refused.split_once("delete the exchange `").expect(&refused);
+    let url = shared_rabbitmq().await.url();
+    let operator = lapin::Connection::connect(&url, Default::default())
+        .await
+        .unwrap();
+    let channel = operator.create_channel().await.unwrap();
+    let deleted = channel.exchange_delete(marker.trim_end_matches('`').into(), Default::default());
+    deleted.await.unwrap();
+    other.run_freely();
+    let running = other.start(handlers![work]).await;
+    other.publish("a", [2]).await;
+    other.await_count("effects", 1).await;
     running.stop().await.unwrap();
 
     #[handler(consumer = "cache")]

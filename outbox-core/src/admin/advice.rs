@@ -126,7 +126,7 @@ impl Problem {
                 Show(View::Processes),
             ),
             Self::SubjectUnavailable { .. } => (
-                "Check that the relay can reach the broker, and that the stream exists and has room. The relay then publishes the events.",
+                "Correct what the error names. A stream, queue or topic must take this subject, and have room. The relay then publishes the events.",
                 Show(View::Messages(M::Blocked, None)),
             ),
             Self::MessagesSkipped { .. } => (

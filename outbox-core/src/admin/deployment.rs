@@ -27,8 +27,8 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         ));
         plan.warnings.extend(self.unseen_broker(&processes).map(|broker| {
             format!(
-                "This tool has no connection to {broker}. Also delete the queue or group of `{}.{name}` there. Otherwise it keeps \
-                 collecting messages.",
+                "This tool has no connection to {broker}, and has not counted the messages there. Also delete the queue or group \
+                 whose name ends with `{}.{name}`. Otherwise it keeps collecting messages.",
                 self.bus.service()
             )
         }));

@@ -2,6 +2,8 @@
 
 use std::future::Future;
 
+use uuid::Uuid;
+
 use super::{
     error::BrokerError, message::WireMessage, publishing::PublishingBroker, subscribing::StartAt,
 };
@@ -24,6 +26,22 @@ pub trait SourceBroker: PublishingBroker {
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let _ = spec;
         Ok(())
+    }
+
+    /// Records that the consumer belongs to the database with this [installation id](super::Owner::installation). Each runtime calls it
+    /// at its start, before [`declare`](Self::declare). The default records nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Configuration`](super::BrokerErrorKind::Configuration) if the broker has recorded another installation. Each database would
+    /// get only a part of the messages. The text says how to change the owner.
+    fn claim(
+        &self,
+        spec: &SourceSpec,
+        installation: Uuid,
+    ) -> impl Future<Output = Result<(), BrokerError>> + Send {
+        let _ = (spec, installation);
+        async { Ok(()) }
     }
 
     /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.

@@ -339,3 +339,24 @@ async fn an_ordered_consumer_of_two_topics_does_not_start() {
     let error = chain(&started.unwrap_err());
     assert!(error.contains(".topic("), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_database_does_not_read_the_group() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let running = shop.start(handlers![placed]).await;
+    shop.place(0..3).await;
+    shop.await_effects(0..3).await;
+    shop.await_committed().await;
+    running.stop().await.unwrap();
+
+    let other = Database::Postgres.fresh().await;
+    let bus = Bus::new(&shop.scene.topic, other.connection.clone());
+    bus.migrate().await.unwrap();
+    let runtime = bus.runtime().broker(shop.scene.kafka.clone());
+    let running = runtime.consumer(handlers![placed]).start().await;
+    // On a busy machine, the start does not wait for the broker's answer.
+    match running {
+        Ok(running) => await_problem(&running, "belongs to another database", true).await,
+        Err(error) => assert!(outbox_tests::chain(&error).contains("belongs to another database")),
+    }
+}

@@ -22,13 +22,13 @@ pub(super) fn add_backlog(
     if is_running && progress.pending < NEARLY_EMPTY {
         return None;
     }
-    let samples = processes.iter().flat_map(|it| &it.status.samples);
+    let live = processes.iter().filter(|it| it.is_live());
+    let samples = live.flat_map(|it| &it.status.samples);
     let recent = samples.filter(|it| it.minute + 1 >= Sample::current_minute());
     let own = recent.filter(|it| it.consumer.as_ref() == Some(&consumer.name));
     let reported = own.map(|it| (it.minute, it.pending)).max();
     progress.pending = progress.pending.max(reported.unwrap_or_default().1);
-    // Another rule reports a consumer without a process whose messages are known.
-    let is_unknown = consumer.processes == 0 && progress.pending + progress.ack_pending == 0;
+    let is_unknown = consumer.processes == 0 && reported.is_none();
     is_unknown.then(|| Problem::ConsumerInactive {
         consumer: consumer.name.clone(),
         count: None,

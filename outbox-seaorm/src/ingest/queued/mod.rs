@@ -103,6 +103,9 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
             ..self.spec(&spec.name, spec.subjects.clone())
         };
         self.broker.validate(&source)?;
+        if let Some(owner) = self.store.owner().await.map_err(broker_error)? {
+            answer(&self.broker, self.broker.claim(&source, owner.installation)).await?;
+        }
         if spec.start != source.start && !self.queues.knows(&spec.name).await? {
             source.start = spec.start;
         }
