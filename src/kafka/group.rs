@@ -206,6 +206,10 @@ impl Group {
         let result = call(&client);
         // Passes the client's errors and logs to the context.
         while client.poll(Duration::from_millis(1)).is_some() {}
+        if result.is_err() {
+            // After an outage, a client can time out forever. The next call gets a new one.
+            *self.client.lock() = None;
+        }
         let result = result.inspect(|_| self.context.answered());
         result.map_err(|error| self.failed(action, &error))
     }
