@@ -138,6 +138,8 @@ impl Settings {
     where
         T: FromClientConfigAndContext<Context> + Send + 'static,
     {
+        // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
+        openssl_sys::init();
         let mut config = self.config.clone();
         if let Some(group) = group {
             config.set("group.id", group);

@@ -47,6 +47,8 @@ impl KafkaCluster {
 
     /// A new mock, for a test that needs faults.
     pub async fn mock() -> Self {
+        // As in the adapter: the end of the program must not free OpenSSL while a client runs.
+        openssl_sys::init();
         let (mock, jobs) = mpsc::channel::<Job>();
         let (started, servers) = tokio::sync::oneshot::channel();
         thread::spawn(move || {

@@ -20,7 +20,7 @@ Exit codes: 0 done, 1 failed or unknown, 2 wrong usage, 3 `check`, `contract` or
 
 /// Shows which messages wait or fail, and why. Replays and discards dead letters.
 ///
-/// It connects to the database and the broker itself, so it works while the services are down.
+/// It connects to the database and NATS itself, so it works while the services are down.
 #[derive(Debug, Parser)]
 #[command(name = "outbox", version, after_help = AFTER_HELP)]
 pub(super) struct Arguments {

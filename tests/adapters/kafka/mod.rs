@@ -23,7 +23,8 @@ use rdkafka::{
 };
 use tokio::time::timeout;
 
-const DEADLINE: Duration = Duration::from_secs(90);
+/// Much longer than librdkafka's own time-outs of a minute.
+const DEADLINE: Duration = Duration::from_secs(180);
 
 /// A cluster with one topic.
 struct Scene {
