@@ -18,10 +18,6 @@ use crate::{
 /// The name under which [`export`] returns the media type, and [`import`] expects it.
 pub const CONTENT_TYPE: &str = wire::CONTENT_TYPE;
 
-/// The header that a source adds to a message that has reached a consumer past its subjects, such as one that was sent straight to
-/// its queue. Without a handler, such a message becomes a dead letter. Otherwise it would be dropped, like those of a removed handler.
-pub const MISROUTED: &str = wire::MISROUTED;
-
 /// The prefixes of attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
 const PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
 

@@ -44,7 +44,6 @@ pub const RAW_HEADERS: &str = "outbox-raw-headers";
 
 /// Marks a message whose broker gave it no id. Its copies cannot be recognised without an `id` function.
 pub(crate) const NO_ID: &str = "outbox-no-id";
-pub(crate) const MISROUTED: &str = "outbox-misrouted";
 
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
@@ -297,10 +296,7 @@ fn own_headers(message: &WireMessage) -> Headers {
     };
     let is_own = |name: &str| {
         let lower = name.to_ascii_lowercase();
-        !(is_attribute(&lower)
-            || lower.starts_with("nats-")
-            || lower == NO_ID
-            || lower == MISROUTED)
+        !(is_attribute(&lower) || lower.starts_with("nats-") || lower == NO_ID)
     };
     let own = message.headers.iter().filter(|(name, _)| is_own(name));
     own.map(|(name, value)| (name.to_owned(), value.to_owned()))

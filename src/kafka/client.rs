@@ -2,7 +2,7 @@
 
 use std::{ops::Deref, sync::Arc, thread};
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use outbox_core::broker::BrokerError;
 use rdkafka::{
     ClientContext,
     config::RDKafkaLogLevel,
@@ -108,41 +108,47 @@ pub(super) fn blocking<T: Send + 'static>(
     // If the thread cannot start, the sender is dropped.
     drop(thread.spawn(move || drop(sender.send(call()))));
     async {
-        let message = "a thread for a call to Kafka has failed";
-        let failed = |_| BrokerError::new(BrokerErrorKind::Unavailable, message);
+        let failed = |_| BrokerError::unavailable("a thread for a call to Kafka has failed");
         receiver.await.map_err(failed)
     }
 }
 
 /// A client that is dropped on another thread, because closing it waits for the brokers.
-pub(super) struct Detached<T: Send + 'static>(Option<T>);
+pub(super) struct Detached<T: Send + Sync + 'static> {
+    client: Arc<T>,
+    /// Dropped after `client`, and so the last reference.
+    last: LastReference<T>,
+}
 
-impl<T: Send + 'static> Detached<T> {
-    pub(super) const fn new(client: T) -> Self {
-        Self(Some(client))
+struct LastReference<T: Send + Sync + 'static>(Option<Arc<T>>);
+
+impl<T: Send + Sync + 'static> Detached<T> {
+    pub(super) fn new(client: T) -> Self {
+        let client = Arc::new(client);
+        let last = LastReference(Some(Arc::clone(&client)));
+        Self { client, last }
     }
 
     /// Waits until the client is closed.
     pub(super) async fn close(mut self) {
-        let client = self.0.take();
-        drop(blocking(move || drop(client)).await);
+        let last = self.last.0.take();
+        drop(self);
+        drop(blocking(move || drop(last)).await);
     }
 }
 
-impl<T: Send + 'static> Deref for Detached<T> {
+impl<T: Send + Sync + 'static> Deref for Detached<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        match &self.0 {
-            Some(client) => client,
-            None => unreachable!("only `drop` takes the client"),
-        }
+        &self.client
     }
 }
 
-impl<T: Send + 'static> Drop for Detached<T> {
+impl<T: Send + Sync + 'static> Drop for LastReference<T> {
     fn drop(&mut self) {
-        let client = self.0.take();
-        drop(blocking(move || drop(client)));
+        if let Some(client) = self.0.take() {
+            drop(blocking(move || drop(client)));
+        }
     }
 }

@@ -1,10 +1,6 @@
 //! Reads and sets the offsets of a consumer group, without being a member. The calls block.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog};
 use parking_lot::Mutex;
@@ -19,7 +15,6 @@ use uuid::Uuid;
 
 use super::{
     client::{Context, Detached},
-    misconfigured,
     settings::Settings,
 };
 
@@ -45,8 +40,6 @@ pub(super) struct Group {
     members: Mutex<Option<(Instant, Option<u32>)>>,
     /// The metadata of each committed offset. It names the installation that has the records.
     pub(super) owner: Mutex<String>,
-    /// Per topic, why it could not be read at the last look.
-    unreadable: Mutex<HashMap<String, Option<String>>>,
 }
 
 impl Group {
@@ -58,7 +51,6 @@ impl Group {
             client: Mutex::default(),
             members: Mutex::default(),
             owner: Mutex::default(),
-            unreadable: Mutex::default(),
         }
     }
 
@@ -70,11 +62,7 @@ impl Group {
     ) -> Result<(), BrokerError> {
         let own = format!("{OWNER}{installation}");
         let is_foreign = self.call("read the offsets", |client| {
-            let (partitions, _) = self.partitions(client, topics)?;
-            if partitions.count() == 0 {
-                return Ok(false);
-            }
-            let committed = client.committed_offsets(partitions, REQUEST_TIMEOUT)?;
+            let committed = committed(client, &partitions(client, topics)?.0)?;
             let is_foreign = |metadata: &str| metadata.starts_with(OWNER) && metadata != own;
             Ok(committed
                 .elements()
@@ -82,7 +70,7 @@ impl Group {
                 .any(|it| is_foreign(it.metadata())))
         });
         if is_foreign? {
-            return Err(misconfigured(format!(
+            return Err(BrokerError::configuration(format!(
                 "the Kafka consumer group `{}` belongs to another database, and each database would get only a part of the records. \
                  Use another service name or cluster. If this database replaces the other one, reset the group's offsets, for example \
                  with `kafka-consumer-groups.sh --reset-offsets --shift-by 0 --all-topics --execute`",
@@ -96,15 +84,12 @@ impl Group {
     /// Commits the end of each partition, if the group has no offset.
     pub(super) fn start_at_end(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         self.call("set the first offsets", |client| {
-            let (partitions, left_out) = self.partitions(client, topics)?;
-            if let Some(code) = left_out {
+            let (partitions, unreadable) = partitions(client, topics)?;
+            let mut codes = unreadable.into_iter().map(|(_, code)| code);
+            if let Some(code) = codes.find(|code| *code != Code::UnknownTopicOrPartition) {
                 return Err(KafkaError::MetadataFetch(code));
             }
-            if partitions.count() == 0 {
-                return Ok(());
-            }
-            let committed = client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT)?;
-            if numbers(&committed)?.iter().any(Option::is_some) {
+            if partitions.count() == 0 || has_offsets(client, &partitions)? {
                 return Ok(());
             }
             let ends = offsets_at(client, &partitions, Offset::End)?;
@@ -113,21 +98,42 @@ impl Group {
         })
     }
 
+    /// Refuses to read from the beginning after Kafka has forgotten the offsets. The inbox can have forgotten the oldest records, too.
+    pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
+        let has_expired = self.call("read the offsets", |client| {
+            let (partitions, _) = partitions(client, topics)?;
+            Ok(!has_offsets(client, &partitions)? && pending(client, &partitions)? > 0)
+        });
+        match has_expired? {
+            false => Ok(()),
+            true => Err(BrokerError::configuration(format!(
+                "Kafka has forgotten the offsets of the consumer group `{0}`, and old records could have their effects again. Set the offsets \
+                 to a time shortly before the first unhandled record: `kafka-consumer-groups.sh --group {0} --reset-offsets --all-topics \
+                 --to-datetime TIME --execute`",
+                self.name
+            ))),
+        }
+    }
+
     pub(super) fn backlog(&self, topics: &BTreeSet<String>) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
-            let (partitions, _) = self.partitions(client, topics)?;
-            let mut pending = 0;
-            if partitions.count() > 0 {
-                let next = client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT)?;
-                let starts = numbers(&offsets_at(client, &partitions, Offset::Beginning)?)?;
-                let ends = numbers(&offsets_at(client, &partitions, Offset::End)?)?;
-                for ((next, start), end) in numbers(&next)?.into_iter().zip(starts).zip(ends) {
-                    let next = next.max(start).unwrap_or_default();
-                    pending += end.unwrap_or_default().saturating_sub(next);
-                }
-            }
-            let readers = self.members(client);
-            Ok(SourceBacklog { pending, readers })
+            let (partitions, unreadable) = partitions(client, topics)?;
+            let unreadable = unreadable.first().map(|(topic, code)| {
+                let why = match code {
+                    Code::UnknownTopicOrPartition => "it does not exist; create it".to_owned(),
+                    other => other.to_string(),
+                };
+                format!(
+                    "`{}` cannot read the Kafka topic `{topic}`: {why}",
+                    self.name
+                )
+            });
+            Ok(SourceBacklog {
+                pending: pending(client, &partitions)?,
+                readers: self.members(client),
+                is_missing: false,
+                problem: self.loss().or(unreadable),
+            })
         })
     }
 
@@ -155,23 +161,13 @@ impl Group {
         }
     }
 
-    /// Why the group misses records.
-    pub(super) fn problem(&self, topics: &BTreeSet<String>) -> Option<String> {
+    fn loss(&self) -> Option<String> {
         let reset = self.context.reset.borrow().clone();
-        let loss = reset.filter(|(at, _)| at.elapsed() < REPORT_LOSS);
-        let loss = loss.map(|(_, detail)| {
-            format!(
-                "Kafka has deleted records before `{}` read them: publish them again, and raise the topic's retention ({detail})",
-                self.name
-            )
-        });
-        let unreadable = |topic: &String| {
-            let (group, why) = (&self.name, self.unreadable.lock().get(topic)?.clone()?);
-            Some(format!(
-                "`{group}` cannot read the Kafka topic `{topic}`: {why}"
-            ))
-        };
-        loss.or_else(|| topics.iter().find_map(unreadable))
+        let (_, detail) = reset.filter(|(at, _)| at.elapsed() < REPORT_LOSS)?;
+        Some(format!(
+            "Kafka has deleted records before `{}` read them: publish them again, and raise the topic's retention ({detail})",
+            self.name
+        ))
     }
 
     pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
@@ -214,36 +210,6 @@ impl Group {
         result.map_err(|error| self.failed(action, &error))
     }
 
-    /// The partitions that can be read, and why an existing one cannot. A missing topic or leader does not stop the others.
-    fn partitions(
-        &self,
-        client: &Client,
-        topics: &BTreeSet<String>,
-    ) -> KafkaResult<(TopicPartitionList, Option<Code>)> {
-        let (mut list, mut left_out) = (TopicPartitionList::new(), None);
-        for name in topics {
-            let metadata = client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?;
-            let mut error = None;
-            for topic in metadata.topics() {
-                error = topic.error().map(Code::from);
-                for partition in topic.partitions() {
-                    if partition.leader() < 0 {
-                        error = Some(Code::LeaderNotAvailable);
-                    } else {
-                        list.add_partition(name, partition.id());
-                    }
-                }
-            }
-            left_out = left_out.or(error.filter(|code| *code != Code::UnknownTopicOrPartition));
-            let why = error.map(|code| match code {
-                Code::UnknownTopicOrPartition => "it does not exist; create it".to_owned(),
-                other => other.to_string(),
-            });
-            self.unreadable.lock().insert(name.clone(), why);
-        }
-        Ok((list, left_out))
-    }
-
     /// `None` if the server does not describe groups, or not to this user.
     fn members(&self, client: &Client) -> Option<u32> {
         let known = *self.members.lock();
@@ -258,6 +224,57 @@ impl Group {
         *self.members.lock() = Some((Instant::now(), count));
         count
     }
+}
+
+/// The partitions that can be read, and the topics that have others. A missing topic or leader does not stop the rest.
+fn partitions(
+    client: &Client,
+    topics: &BTreeSet<String>,
+) -> KafkaResult<(TopicPartitionList, Vec<(String, Code)>)> {
+    let (mut list, mut unreadable) = (TopicPartitionList::new(), Vec::new());
+    for name in topics {
+        for topic in client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?.topics() {
+            unreadable.extend(topic.error().map(|code| (name.clone(), code.into())));
+            for partition in topic.partitions() {
+                match partition.leader() {
+                    ..0 => unreadable.push((name.clone(), Code::LeaderNotAvailable)),
+                    _ => drop(list.add_partition(name, partition.id())),
+                }
+            }
+        }
+    }
+    Ok((list, unreadable))
+}
+
+fn committed(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<TopicPartitionList> {
+    match partitions.count() {
+        0 => Ok(TopicPartitionList::new()),
+        _ => client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT),
+    }
+}
+
+fn has_offsets(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<bool> {
+    Ok(numbers(&committed(client, partitions)?)?
+        .iter()
+        .any(Option::is_some))
+}
+
+/// Counts the records after the committed offsets.
+fn pending(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<u64> {
+    if partitions.count() == 0 {
+        return Ok(0);
+    }
+    let next = numbers(&committed(client, partitions)?)?;
+    let starts = numbers(&offsets_at(client, partitions, Offset::Beginning)?)?;
+    let ends = numbers(&offsets_at(client, partitions, Offset::End)?)?;
+    let firsts = next
+        .into_iter()
+        .zip(starts)
+        .map(|(next, start)| next.max(start));
+    let counts = firsts
+        .zip(ends)
+        .map(|(first, end)| end.unwrap_or(0).saturating_sub(first.unwrap_or(0)));
+    Ok(counts.sum())
 }
 
 /// Asks each leader once for the first or last offsets of its partitions.

@@ -2,28 +2,33 @@
 
 mod client;
 mod group;
-mod publisher;
 mod record;
+mod session;
 mod settings;
 mod source;
 mod topics;
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, SourceBacklog, SourceBroker,
-    SourceSpec, StartAt,
+    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, ReconnectingPublisher,
+    SourceBacklog, SourceBroker, SourceSpec, StartAt,
 };
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use self::{client::blocking, group::Group, settings::Settings, topics::Topics};
-pub use self::{publisher::KafkaPublisher, source::KafkaSource};
+pub use self::source::KafkaSource;
+use self::{
+    client::blocking, group::Group, session::KafkaSession, settings::Settings, topics::Topics,
+};
 
-/// How long `connect` waits for a broker's answer.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Shorter than half of the relay's lease.
-const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Kafka forgets the offsets of a group without members after 7 days by default, and after one day before version 2.0.
+const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 
 /// A Kafka cluster as the broker. Cheap to clone.
 ///
@@ -61,6 +66,20 @@ impl Kafka {
     /// Creates a builder, to set credentials, TLS and topics.
     pub fn builder() -> KafkaBuilder {
         KafkaBuilder::default()
+    }
+
+    fn session(&self) -> impl Future<Output = Result<KafkaSession, BrokerError>> + use<> {
+        KafkaSession::open(Arc::clone(&self.settings), Arc::clone(&self.topics))
+    }
+
+    /// Runs a blocking call for the group and the topics of a consumer.
+    async fn on_group<T: Send + 'static>(
+        &self,
+        spec: &SourceSpec,
+        call: impl FnOnce(&Group, &BTreeSet<String>) -> Result<T, BrokerError> + Send + 'static,
+    ) -> Result<T, BrokerError> {
+        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
+        blocking(move || call(&group, &topics)).await?
     }
 
     /// The group with this name. Its client is kept, because the store asks for the backlog every few seconds.
@@ -127,7 +146,7 @@ impl KafkaBuilder {
 
     /// Connects. `servers` is one `host:port`, or several separated by commas.
     ///
-    /// If no broker answers within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health
+    /// If no broker answers within 4 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health
     /// reports the outage.
     ///
     /// # Errors
@@ -140,19 +159,12 @@ impl KafkaBuilder {
             topics: Arc::new(Topics::new(self.topics)?),
             groups: Arc::default(),
         };
-        let publisher = KafkaPublisher::open(&kafka, CONNECT_TIMEOUT).await?;
-        match publisher.outage() {
-            Some(outage) if outage.is_refusal => {
-                return Err(misconfigured(format!(
-                    "the login to {} failed: {}; check the `security.protocol`, `sasl.*` and `ssl.*` settings",
-                    kafka.describe(),
-                    outage.reason
-                )));
+        match kafka.session().await {
+            Err(error) if error.kind() != BrokerErrorKind::Unavailable => return Err(error),
+            Err(error) => {
+                tracing::warn!(broker = %kafka.describe(), %error, "events wait in the outbox")
             }
-            Some(outage) => {
-                tracing::warn!(broker = %kafka.describe(), reason = outage.reason, "no connection to Kafka; events wait in the outbox");
-            }
-            None => {}
+            Ok(_) => {}
         }
         Ok(kafka)
     }
@@ -170,10 +182,11 @@ impl fmt::Debug for KafkaBuilder {
 }
 
 impl PublishingBroker for Kafka {
-    type Publisher = KafkaPublisher;
+    type Publisher = ReconnectingPublisher;
 
-    async fn publisher(&self) -> Result<KafkaPublisher, BrokerError> {
-        KafkaPublisher::open(self, PUBLISHER_TIMEOUT).await
+    async fn publisher(&self) -> Result<ReconnectingPublisher, BrokerError> {
+        let kafka = self.clone();
+        ReconnectingPublisher::start(move || kafka.session()).await
     }
 
     fn describe(&self) -> BrokerInfo {
@@ -194,17 +207,19 @@ impl SourceBroker for Kafka {
     }
 
     async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
-        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
-        blocking(move || group.claim(&topics, installation)).await?
+        self.on_group(spec, move |group, topics| group.claim(topics, installation))
+            .await
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        if spec.idle_for > Some(SHORTEST_EXPIRY) {
+            self.on_group(spec, Group::refuse_expired).await?;
+        }
         // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
         if spec.start != StartAt::Now {
             return Ok(());
         }
-        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
-        blocking(move || group.start_at_end(&topics)).await?
+        self.on_group(spec, Group::start_at_end).await
     }
 
     async fn open(&self, spec: &SourceSpec) -> Result<KafkaSource, BrokerError> {
@@ -212,13 +227,7 @@ impl SourceBroker for Kafka {
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
-        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
-        blocking(move || group.backlog(&topics)).await?
-    }
-
-    fn problem(&self, spec: &SourceSpec) -> Option<String> {
-        let topics = self.topics.of_consumer(spec);
-        self.group(&spec.name).problem(&topics)
+        self.on_group(spec, Group::backlog).await
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
@@ -230,8 +239,4 @@ impl SourceBroker for Kafka {
         self.groups.lock().remove(name);
         Ok(())
     }
-}
-
-fn misconfigured(message: impl Into<String>) -> BrokerError {
-    BrokerError::new(BrokerErrorKind::Configuration, message)
 }

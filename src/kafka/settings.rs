@@ -8,16 +8,15 @@ use rdkafka::{
     types::RDKafkaConfRes,
 };
 
-use super::{
-    client::{Context, Detached},
-    misconfigured,
-};
+use super::client::{Context, Detached};
 
 /// The user can change these.
-const DEFAULTS: [(&str, &str); 11] = [
+const DEFAULTS: [(&str, &str); 12] = [
     ("client.id", "outbox"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "1000"),
+    // The default of Kafka's topics. That of librdkafka is below the limit of `publish`.
+    ("message.max.bytes", "1048588"),
     // New topics and partitions are found within this time.
     ("topic.metadata.refresh.interval.ms", "5000"),
     // Shorter than `message.timeout.ms`, so that an unknown topic is reported as that.
@@ -66,7 +65,7 @@ const FIXED: [(&[&str], &str, &str); 15] = [
     (
         &["allow.auto.create.topics"],
         "false",
-        "a misspelled subject would create a topic that nobody reads",
+        "a misspelled subject would create an unread topic",
     ),
     (
         &["bootstrap.servers", "metadata.broker.list"],
@@ -89,7 +88,7 @@ impl Settings {
     pub(super) fn new(servers: &str, given: Vec<(String, String)>) -> Result<Self, BrokerError> {
         let servers: Vec<_> = servers.split(',').map(|it| it.trim().to_owned()).collect();
         if servers.iter().any(|it| it.is_empty() || it.contains('@')) {
-            return Err(misconfigured(
+            return Err(BrokerError::configuration(
                 "the servers of Kafka must be `host:port`, separated by commas; give credentials with `.set(\"sasl.password\", ..)`",
             ));
         }
@@ -106,7 +105,7 @@ impl Settings {
                 Some((_, allowed, _)) if *allowed == value => continue,
                 Some((.., why)) => {
                     let message = format!("remove the Kafka setting `{name}`: {why}");
-                    return Err(misconfigured(message));
+                    return Err(BrokerError::configuration(message));
                 }
                 None => {}
             }
@@ -136,7 +135,7 @@ impl Settings {
         context: &Context,
     ) -> Result<Detached<T>, BrokerError>
     where
-        T: FromClientConfigAndContext<Context> + Send + 'static,
+        T: FromClientConfigAndContext<Context> + Send + Sync + 'static,
     {
         // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
         openssl_sys::init();
@@ -146,7 +145,7 @@ impl Settings {
         }
         let created = config.create_with_context(context.clone());
         created.map(Detached::new).map_err(|error| {
-            misconfigured(match error {
+            BrokerError::configuration(match error {
                 // The error and its description have the value.
                 KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
                     format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")

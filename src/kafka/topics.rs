@@ -7,8 +7,6 @@ use outbox_core::{
     subject,
 };
 
-use super::misconfigured;
-
 pub(super) const NAME_RULE: &str = "1 to 249 ASCII letters, digits, `.`, `_` and `-`";
 
 /// The topic of each filter. Each other subject is its own topic.
@@ -20,19 +18,19 @@ impl Topics {
         let mut known = BTreeMap::<String, String>::new();
         for (topic, filters) in topics {
             if !is_legal(&topic) || filters.is_empty() {
-                return Err(misconfigured(format!(
+                return Err(BrokerError::configuration(format!(
                     "the Kafka topic {topic:?} needs at least one filter, and a name of {NAME_RULE}"
                 )));
             }
             for filter in filters {
                 if !is_filter(&filter) {
-                    return Err(misconfigured(format!(
+                    return Err(BrokerError::configuration(format!(
                         "the filter {filter:?} of the Kafka topic `{topic}` must be a subject, with `*` for one token or a last `>` for the rest"
                     )));
                 }
                 let mut others = known.iter().filter(|(_, other)| **other != topic);
                 if let Some((other, its)) = others.find(|it| subject::overlaps(it.0, &filter)) {
-                    return Err(misconfigured(format!(
+                    return Err(BrokerError::configuration(format!(
                         "the filters `{other}` of the Kafka topic `{its}` and `{filter}` of `{topic}` overlap; give each subject one topic"
                     )));
                 }
@@ -63,14 +61,14 @@ impl Topics {
     pub(super) fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let name = &spec.name;
         if let Some(subject) = spec.subjects.iter().find(|it| self.of(it).is_none()) {
-            return Err(misconfigured(format!(
+            return Err(BrokerError::configuration(format!(
                 "consumer `{name}` handles `{subject}`, which cannot be the name of a Kafka topic; put these subjects in one topic with \
                  `Kafka::builder().topic(\"name\", [\"{subject}\"])`, here and in their publishers"
             )));
         }
         let topics = self.of_consumer(spec);
         if spec.ordered && topics.len() > 1 {
-            return Err(misconfigured(format!(
+            return Err(BrokerError::configuration(format!(
                 "consumer `{name}` is ordered, and Kafka keeps no order between its topics {topics:?}; put its subjects in one topic with \
                  `Kafka::builder().topic(\"name\", {:?})`, here and in their publishers",
                 spec.subjects

@@ -13,7 +13,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use super::{
     RabbitMq,
-    connection::{Endpoint, invalid, short_string, within_timeout},
+    connection::{Endpoint, short_string, within_timeout},
 };
 
 /// In seconds. The server drops a frozen reader after two or three heartbeats, and the next reader waits until then.
@@ -61,19 +61,19 @@ impl RabbitMqBuilder {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the URL or a certificate is invalid, if the server refuses the credentials or the virtual host, or if
+    /// [`BrokerError`] if the URL or a certificate is if the server refuses the credentials or the virtual host, or if
     /// the exchange cannot be declared.
     pub async fn connect(self, url: impl Into<String>) -> Result<RabbitMq, BrokerError> {
         let uri = parse(&url.into())?;
         let exchange = self.exchange.as_deref().unwrap_or("events");
         let broker = RabbitMq {
             endpoint: Arc::new(Endpoint {
-                exchange: short_string("the exchange", exchange).map_err(invalid)?,
+                exchange: short_string("the exchange", exchange)
+                    .map_err(BrokerError::configuration)?,
                 tls: self.tls(&uri)?,
                 uri,
             }),
             control: Arc::default(),
-            declared: Arc::default(),
         };
         let declared = within_timeout(async {
             let (_connection, channel) = broker.channel().await?;
@@ -102,10 +102,12 @@ impl RabbitMqBuilder {
         let has_provider =
             cfg!(feature = "ring") || rustls::crypto::CryptoProvider::get_default().is_some();
         match uri.scheme {
-            AMQPScheme::AMQP if tls.cert_chain.is_some() || tls.identity.is_some() => Err(invalid(
-                "certificates are set for RabbitMQ, and its URL has no TLS: use `amqps://`",
-            )),
-            AMQPScheme::AMQPS if !has_provider => Err(invalid(
+            AMQPScheme::AMQP if tls.cert_chain.is_some() || tls.identity.is_some() => {
+                Err(BrokerError::configuration(
+                    "certificates are set for RabbitMQ, and its URL has no TLS: use `amqps://`",
+                ))
+            }
+            AMQPScheme::AMQPS if !has_provider => Err(BrokerError::configuration(
                 "TLS to RabbitMQ needs a crypto provider: enable the feature `ring` of outbox, or call \
                  `rustls::crypto::CryptoProvider::install_default` first",
             )),
@@ -116,7 +118,7 @@ impl RabbitMqBuilder {
 
 fn parse(url: &str) -> Result<AMQPUri, BrokerError> {
     let refuse = |why: &str| {
-        invalid(format!(
+        BrokerError::configuration(format!(
             "the URL of RabbitMQ is invalid: {why}. Write `amqp://user:password@host:5672/vhost`, and percent-encode special characters"
         ))
     };
@@ -135,6 +137,7 @@ fn parse(url: &str) -> Result<AMQPUri, BrokerError> {
 }
 
 fn read(path: &Path) -> Result<String, BrokerError> {
-    std::fs::read_to_string(path)
-        .map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))
+    std::fs::read_to_string(path).map_err(|error| {
+        BrokerError::configuration(format!("cannot read {}: {error}", path.display()))
+    })
 }

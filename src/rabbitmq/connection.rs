@@ -11,7 +11,7 @@ use lapin::{
     types::{FieldTable, ShortString},
     uri::AMQPUri,
 };
-use outbox_core::broker::{BrokerError, BrokerErrorKind, BrokerInfo};
+use outbox_core::broker::{BrokerError, BrokerInfo};
 
 use super::transport;
 
@@ -72,11 +72,11 @@ impl Endpoint {
             }
             _ => {
                 let text = format!("{}: cannot {action}: {error}", self.describe());
-                return BrokerError::new(BrokerErrorKind::Unavailable, text);
+                return BrokerError::unavailable(text);
             }
         };
         let broker = self.describe();
-        invalid(format!("{broker}: cannot {action}: {error}; {advice}"))
+        BrokerError::configuration(format!("{broker}: cannot {action}: {error}; {advice}"))
     }
 }
 
@@ -118,10 +118,6 @@ pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
         ErrorKind::ProtocolError(error) => Some(error.get_id()),
         _ => None,
     }
-}
-
-pub(super) fn invalid(message: impl Into<String>) -> BrokerError {
-    BrokerError::new(BrokerErrorKind::Configuration, message)
 }
 
 /// `ShortString::from` panics if the text is too long.

@@ -61,8 +61,7 @@ pub(super) fn encode(
     Ok((routing_key, properties.with_headers(headers.into())))
 }
 
-/// `exchange` and `subjects` are the bindings that the consumer has made.
-pub(super) fn decode(delivery: Delivery, exchange: &str, subjects: &[String]) -> WireMessage {
+pub(super) fn decode(delivery: Delivery) -> WireMessage {
     let properties = &delivery.properties;
     let (mut headers, mut room) = (Vec::new(), MAX_REPEATED);
     if let Some(content_type) = properties.content_type() {
@@ -75,11 +74,6 @@ pub(super) fn decode(delivery: Delivery, exchange: &str, subjects: &[String]) ->
         }
     }
     let subject = delivery.routing_key.to_string();
-    // With `CC`, another key than the routing key can have matched a binding.
-    let is_routed = delivery.exchange.as_str() == exchange && headers.iter().all(|it| it.0 != "CC");
-    if !is_routed && !subjects.iter().any(|it| subject::matches(it, &subject)) {
-        headers.push((binding::MISROUTED.into(), "true".into()));
-    }
     // Different ids can be equal after a repair, and the inbox would drop a message.
     let is_intact = |text: &str| !text.as_bytes().contains(&SUBSTITUTE);
     let id = properties.message_id().as_ref().map(ShortString::as_str);

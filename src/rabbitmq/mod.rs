@@ -4,19 +4,21 @@ mod builder;
 mod confirms;
 mod connection;
 mod message;
-mod publisher;
 mod queues;
 mod repair;
+mod session;
 mod source;
 mod transport;
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Instant};
+use std::{fmt, sync::Arc};
 
-use lapin::types::ShortString;
-use outbox_core::broker::{BrokerError, BrokerInfo, PublishingBroker};
+use outbox_core::broker::{BrokerError, BrokerInfo, PublishingBroker, ReconnectingPublisher};
 
-use self::connection::{Connection, Endpoint};
-pub use self::{builder::RabbitMqBuilder, publisher::RabbitMqPublisher, source::RabbitMqSource};
+pub use self::{builder::RabbitMqBuilder, source::RabbitMqSource};
+use self::{
+    connection::{Connection, Endpoint},
+    session::RabbitMqSession,
+};
 
 /// A topic exchange of RabbitMQ, as the broker of a runtime or as a target of its relay. Cheap to clone.
 ///
@@ -34,8 +36,6 @@ pub struct RabbitMq {
     endpoint: Arc<Endpoint>,
     /// Declares and counts queues. A memory alarm does not block it, because it does not publish.
     control: Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>,
-    /// The queues that this process has declared, and when it last found each one deleted.
-    declared: Arc<parking_lot::Mutex<HashMap<ShortString, Option<Instant>>>>,
 }
 
 impl RabbitMq {
@@ -68,10 +68,11 @@ impl RabbitMq {
 }
 
 impl PublishingBroker for RabbitMq {
-    type Publisher = RabbitMqPublisher;
+    type Publisher = ReconnectingPublisher;
 
-    async fn publisher(&self) -> Result<RabbitMqPublisher, BrokerError> {
-        RabbitMqPublisher::start(Arc::clone(&self.endpoint)).await
+    async fn publisher(&self) -> Result<ReconnectingPublisher, BrokerError> {
+        let endpoint = Arc::clone(&self.endpoint);
+        ReconnectingPublisher::start(move || RabbitMqSession::open(Arc::clone(&endpoint))).await
     }
 
     fn describe(&self) -> BrokerInfo {

@@ -1,7 +1,5 @@
 //! The queue of each consumer, and its bindings.
 
-use std::time::{Duration, Instant};
-
 use lapin::{
     Channel, ExchangeKind,
     options::{
@@ -15,16 +13,14 @@ use uuid::Uuid;
 
 use super::{
     RabbitMq, RabbitMqSource,
-    connection::{NOT_FOUND, PRECONDITION_FAILED, invalid, reply_code, short_string},
+    connection::{NOT_FOUND, PRECONDITION_FAILED, reply_code, short_string},
 };
-
-/// How long health reports a deleted queue.
-const REPORT_LOSS_FOR: Duration = Duration::from_hours(1);
 
 impl RabbitMq {
     fn queue(&self, consumer: &str) -> Result<ShortString, BrokerError> {
         let name = format!("{}.{consumer}", self.endpoint.exchange);
-        short_string(&format!("the name of the queue `{name}`"), &name).map_err(invalid)
+        short_string(&format!("the name of the queue `{name}`"), &name)
+            .map_err(BrokerError::configuration)
     }
 
     /// The exchange that records which database owns a consumer.
@@ -95,7 +91,7 @@ impl SourceBroker for RabbitMq {
         };
         match self.on_queue("declare", &queue, declare).await? {
             true => Ok(()),
-            false => Err(invalid(format!(
+            false => Err(BrokerError::configuration(format!(
                 "the queue `{queue}` in RabbitMQ belongs to another database, and each database would get only a part of its \
                  messages. Use another exchange or virtual host. If this database replaces the other one, delete the exchange `{marker}`"
             ))),
@@ -104,8 +100,6 @@ impl SourceBroker for RabbitMq {
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
-        let is_known = self.declared.lock().contains_key(&queue);
-        let was_deleted = is_known && self.inspect(&queue).await?.is_none();
         let declare = |channel: Channel, queue: ShortString| async move {
             self.endpoint.declare_exchange(&channel).await?;
             let options = QueueDeclareOptions::durable();
@@ -119,34 +113,21 @@ impl SourceBroker for RabbitMq {
             }
             Ok(())
         };
-        // First, because the declaration can create the queue and then fail.
-        if was_deleted {
-            tracing::error!(consumer = %spec.name, "{}", loss(&queue));
-            self.declared
-                .lock()
-                .insert(queue.clone(), Some(Instant::now()));
-        }
-        self.on_queue("declare", &queue, declare).await?;
-        self.declared.lock().entry(queue).or_default();
-        Ok(())
+        self.on_queue("declare", &queue, declare).await
     }
 
     async fn open(&self, spec: &SourceSpec) -> Result<RabbitMqSource, BrokerError> {
-        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?, &spec.subjects).await
+        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?).await
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let queue = self.inspect(&self.queue(&spec.name)?).await?;
         Ok(SourceBacklog {
             pending: queue.as_ref().map_or(0, |it| it.message_count().into()),
-            readers: Some(queue.map_or(0, |it| it.consumer_count())),
+            readers: Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count)),
+            is_missing: queue.is_none(),
+            problem: None,
         })
-    }
-
-    fn problem(&self, spec: &SourceSpec) -> Option<String> {
-        let queue = self.queue(&spec.name).ok()?;
-        let deleted_at = (*self.declared.lock().get(&queue)?)?;
-        (deleted_at.elapsed() < REPORT_LOSS_FOR).then(|| loss(&queue))
     }
 
     async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
@@ -165,7 +146,6 @@ impl SourceBroker for RabbitMq {
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
         let queue = self.queue(name)?;
         let marker = self.owner_marker(name)?;
-        self.declared.lock().remove(&queue);
         let delete = |channel: Channel, queue| async move {
             let deleted = channel.queue_delete(queue, QueueDeleteOptions::default());
             deleted.await?;
@@ -174,13 +154,6 @@ impl SourceBroker for RabbitMq {
         };
         self.on_queue("delete", &queue, delete).await
     }
-}
-
-fn loss(queue: &ShortString) -> String {
-    format!(
-        "the queue `{queue}` was deleted in RabbitMQ, and is declared again. The consumer has lost the messages that were in it, and \
-         those that only other queues took meanwhile: publish them again"
-    )
 }
 
 fn queue_arguments() -> FieldTable {
@@ -200,11 +173,11 @@ fn binding_keys(spec: &SourceSpec) -> Result<Vec<ShortString>, BrokerError> {
     let key = |filter: &String| {
         let what = format!("the subject `{filter}` of the consumer `{}`", spec.name);
         if filter.split('.').any(|token| token == "#") {
-            return Err(invalid(format!(
+            return Err(BrokerError::configuration(format!(
                 "{what} has the token `#`, which is a wildcard in RabbitMQ: write `>` for a wildcard, or rename the subject"
             )));
         }
-        short_string(&what, &filter.replace('>', "*.#")).map_err(invalid)
+        short_string(&what, &filter.replace('>', "*.#")).map_err(BrokerError::configuration)
     };
     spec.subjects.iter().map(key).collect()
 }

@@ -25,7 +25,6 @@ pub struct RabbitMqSource {
     channel: Channel,
     consumer: Consumer,
     endpoint: Arc<Endpoint>,
-    subjects: Vec<String>,
     /// The delivery tag of the last message that was returned and is not acknowledged.
     unacknowledged: Option<u64>,
 }
@@ -34,7 +33,6 @@ impl RabbitMqSource {
     pub(super) async fn open(
         endpoint: &Arc<Endpoint>,
         queue: ShortString,
-        subjects: &[String],
     ) -> Result<Self, BrokerError> {
         let action = format!("read the queue `{queue}`");
         let opening = async {
@@ -49,7 +47,6 @@ impl RabbitMqSource {
                 connection,
                 channel,
                 endpoint: Arc::clone(endpoint),
-                subjects: subjects.to_vec(),
                 unacknowledged: None,
             })
         };
@@ -77,8 +74,7 @@ impl Source for RabbitMqSource {
                 self.error(&error)
             })?;
             self.unacknowledged = Some(delivery.delivery_tag);
-            let exchange = self.endpoint.exchange.as_str();
-            messages.push(message::decode(delivery, exchange, &self.subjects));
+            messages.push(message::decode(delivery));
             if messages.len() >= max {
                 break;
             }

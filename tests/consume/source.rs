@@ -147,7 +147,7 @@ impl Source {
             with_client!(&self.client, _, publisher => publisher.publish(message).await);
         match result {
             Ok(_) => self.stored.lock().unwrap().push(subject),
-            Err(failure) if failure.kind() == FailureKind::NoStream => return false,
+            Err(failure) if failure.kind() == FailureKind::Unroutable => return false,
             Err(failure) => panic!("{failure}"),
         }
         true
@@ -166,5 +166,6 @@ fn spec(name: String, subjects: Vec<String>) -> SourceSpec {
         subjects,
         start: StartAt::default(),
         ordered: false,
+        idle_for: None,
     }
 }

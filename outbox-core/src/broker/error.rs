@@ -41,6 +41,16 @@ impl BrokerError {
         }
     }
 
+    /// An error of the kind [`Unavailable`](BrokerErrorKind::Unavailable).
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(BrokerErrorKind::Unavailable, message)
+    }
+
+    /// An error of the kind [`Configuration`](BrokerErrorKind::Configuration).
+    pub fn configuration(message: impl Into<String>) -> Self {
+        Self::new(BrokerErrorKind::Configuration, message)
+    }
+
     /// Adds the cause.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<BoxError>) -> Self {

@@ -9,6 +9,7 @@ mod into_broker;
 mod message;
 mod progress;
 mod publishing;
+mod reconnecting;
 mod source;
 mod subscribing;
 
@@ -23,6 +24,7 @@ pub use {
     message::{StreamPosition, WireMessage},
     progress::{BlockedMessage, ConsumerProgress, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
+    reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},
     source::{Source, SourceBacklog, SourceBroker, SourceSpec},
     subscribing::{
         ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, Instance, StartAt,

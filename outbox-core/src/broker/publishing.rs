@@ -102,6 +102,8 @@ pub enum FailureKind {
     Unavailable,
     /// No stream carries the subject (or none answers for it).
     NoStream,
+    /// The broker has no queue or topic for the subject. The relay holds the event with this reason, and counts no attempt.
+    Unroutable,
     /// No answer in time: it may have been stored.
     TimedOut,
     /// This message or its subject was refused: too large, not permitted, ...

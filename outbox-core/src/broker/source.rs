@@ -1,6 +1,6 @@
 //! A broker whose messages are moved into the queues in the database.
 
-use std::future::Future;
+use std::{future::Future, time::Duration};
 
 use uuid::Uuid;
 
@@ -17,8 +17,8 @@ pub trait SourceBroker: PublishingBroker {
     /// The messages of one consumer.
     type Source: Source;
 
-    /// Refuses a consumer whose promises the broker cannot keep. Each runtime calls it at its start, with the subjects of its own
-    /// handlers. The other methods can also get the subjects of other builds. The default refuses nothing.
+    /// Refuses a consumer whose promises the broker cannot keep. Each runtime calls it at its start, with the subjects of the
+    /// handlers in its build. The other methods can also get the subjects of other builds. The default refuses nothing.
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ pub trait SourceBroker: PublishingBroker {
         spec: &SourceSpec,
     ) -> impl Future<Output = Result<Self::Source, BrokerError>> + Send;
 
-    /// Counts the messages that wait for the consumer. A consumer that is not declared has none.
+    /// Counts the messages that wait for the consumer. A consumer that is not declared has none. Each runtime calls it every few seconds.
     ///
     /// # Errors
     ///
@@ -75,13 +75,6 @@ pub trait SourceBroker: PublishingBroker {
         &self,
         spec: &SourceSpec,
     ) -> impl Future<Output = Result<SourceBacklog, BrokerError>> + Send;
-
-    /// Why the consumer misses messages although no call fails, such as a missing topic. Health shows it. Does not ask the server:
-    /// each runtime also calls [`backlog`](Self::backlog) every few seconds.
-    fn problem(&self, spec: &SourceSpec) -> Option<String> {
-        let _ = spec;
-        None
-    }
 
     /// Stops keeping the messages of `spec.subjects`, because their handlers were removed. The default suits brokers that keep all
     /// messages for all consumers.
@@ -135,7 +128,7 @@ pub trait Source: Send + 'static {
 }
 
 /// A consumer of a [`SourceBroker`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct SourceSpec {
     /// The names of service and consumer, such as `shop.mails`.
@@ -147,14 +140,24 @@ pub struct SourceSpec {
     pub start: StartAt,
     /// Whether the messages of each ordering key must arrive in the order in which they were published.
     pub ordered: bool,
+    /// How long ago the consumer last handled a message. Only the first `declare` of a subscription gets it, and only if the consumer has
+    /// read from this broker before.
+    ///
+    /// The inbox forgets old messages. So a broker that has forgotten the consumer meanwhile must not deliver them again.
+    pub idle_for: Option<Duration>,
 }
 
 /// What a [`SourceBroker`] has for one consumer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct SourceBacklog {
     /// Messages that wait in the broker.
     pub pending: u64,
     /// The open sources of all processes, and other programs that read the consumer. `None` if that is not known.
     pub readers: Option<u32>,
+    /// The broker keeps no messages for the consumer, because the consumer does not exist there. If the consumer has existed, the store
+    /// reports a loss. It is `false` for a broker that keeps all messages for all consumers.
+    pub is_missing: bool,
+    /// Why the consumer misses messages although no call fails, such as a missing topic. Health shows it.
+    pub problem: Option<String>,
 }

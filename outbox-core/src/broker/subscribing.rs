@@ -77,7 +77,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// If the message is of a needed subject, or if the broker may not be changed, returns `false`, which is the default.
     /// Otherwise removes all subjects from the consumer that are not needed, and returns `true`. The caller then
-    /// acknowledges the message without handling it.
+    /// acknowledges the message without handling it, if the broker [can backfill](Self::can_backfill).
     ///
     /// # Errors
     ///
@@ -89,6 +89,13 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
         let _ = (spec, subject);
         async { Ok(false) }
+    }
+
+    /// Whether an added handler gets the older messages of its subject. The default is `true`.
+    ///
+    /// Otherwise the waiting messages of a removed handler become dead letters, because a rollback could not bring them back.
+    fn can_backfill(&self) -> bool {
+        true
     }
 
     /// Deletes a consumer with its position and its waiting replays. Its dead letters stay. `false` if it does not exist.

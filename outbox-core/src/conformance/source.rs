@@ -22,6 +22,7 @@ impl<B: SourceBroker> Setup<B> {
             subjects: vec![self.subject()],
             start: StartAt::Beginning,
             ordered: true,
+            idle_for: None,
         };
         self.broker.declare(&spec).await.expect("declared");
         spec

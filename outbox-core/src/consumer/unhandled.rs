@@ -9,7 +9,6 @@ use crate::{
     policy::Backoff,
     store::{InboxStore, Process},
     telemetry::{Chain, one_line},
-    wire,
 };
 
 /// The delay before another process gets the message.
@@ -47,9 +46,8 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
         }
-        // An operator has asked for a replayed message, and a misrouted one is not for a removed handler. So neither is dropped.
-        let is_misrouted = wire::header(&flight.delivered.message, wire::MISROUTED).is_some();
-        if !attempt.message.replayed && !is_misrouted {
+        // An operator has asked for a replayed message, so it is not dropped.
+        if !attempt.message.replayed {
             let mut spec = self.settings.spec();
             let mut is_newer = false;
             for process in own {
@@ -63,6 +61,17 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 is_newer |= process.id == self.process;
             }
             match self.broker.unsubscribe(&spec, subject).await {
+                Ok(true) if !self.broker.can_backfill() => {
+                    let failure = Failure {
+                        class: FailureClass::Fatal(DeadReason::UnknownType),
+                        text: format!(
+                            "consumer `{name}` has no handler for the subject `{}`, and its broker cannot deliver the message \
+                             again; discard the message, or add a handler and replay it",
+                            one_line(subject, 200)
+                        ),
+                    };
+                    return self.fail(attempt, &failure, Duration::ZERO).await;
+                }
                 Ok(true) => {
                     self.retries().remove(attempt.log_id());
                     tracing::debug!(consumer = name, message_id = %attempt.message.envelope.id, "the message's handler was removed");

@@ -3,6 +3,9 @@
 //! A circuit opens when a publish fails and the event is not the cause. After a pause it is half-open: one row is sent,
 //! then two, then four. It closes when enough of them are confirmed, or when no row waits for it.
 //!
+//! An unroutable subject can stay so for days. Its rows wait in the held table, where each row has the reason. Each walk returns
+//! one of them, and the first answer closes the circuit.
+//!
 //! A subject with fields has one circuit per value, because each tenant can have its own stream. The number of circuits is
 //! limited. A failed row for which there is no circuit moves to the held table, and a walk returns it.
 
@@ -49,11 +52,17 @@ struct Circuit {
     trials: Vec<i64>,
     /// How many may do so at the same time.
     allowed: usize,
+    /// Its rows wait in the held table.
+    is_unroutable: bool,
 }
 
 impl Circuit {
     fn waiting(&self) -> usize {
         self.queue.len() + self.late.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.waiting() + self.trials.len() == 0
     }
 
     fn takes_a_trial(&self) -> bool {
@@ -151,6 +160,34 @@ impl Circuits {
         waiting.map(|circuit| circuit.until).min()
     }
 
+    /// The reason, if a row of this subject is to be held now. A row that has `returned` tries the circuit instead.
+    pub(super) fn holds(&mut self, subject: &str, returned: bool, now: Instant) -> Option<String> {
+        let circuit = self.open.get_mut(subject).filter(|it| it.is_unroutable)?;
+        if circuit.is_empty() && (returned || circuit.until <= now) {
+            circuit.until = now;
+            return None;
+        }
+        Some(circuit.reason.clone())
+    }
+
+    /// Whether a held row of this subject may return. An unroutable subject gets one row at a time.
+    pub(super) fn takes_held(&mut self, subject: &str, now: Instant) -> bool {
+        let Some(circuit) = self.open.get_mut(subject) else {
+            return true;
+        };
+        let takes = circuit.is_unroutable && circuit.is_empty() && circuit.until <= now;
+        if takes {
+            circuit.until = now + EMPTY;
+        }
+        takes
+    }
+
+    /// Closes the circuits of unroutable subjects for which a whole walk has found no row.
+    pub(super) fn close_unused(&mut self, walk_began: Instant) {
+        self.open
+            .retain(|_, it| !it.is_unroutable || !it.is_empty() || it.until > walk_began);
+    }
+
     /// Keeps a row if its circuit is open.
     pub(super) fn keep(&mut self, subject: &str, seq: i64) -> bool {
         let circuit = self.open.get_mut(subject);
@@ -180,7 +217,7 @@ impl Circuits {
         circuit.end_trial(seq);
         circuit.allowed += 1;
         circuit.rounds = 0;
-        let done = circuit.allowed > TRUSTED || circuit.waiting() + circuit.trials.len() == 0;
+        let done = circuit.is_unroutable || circuit.allowed > TRUSTED || circuit.is_empty();
         done.then(|| self.close(subject, now)).flatten()
     }
 
@@ -188,8 +225,10 @@ impl Circuits {
     pub(super) fn left(&mut self, subject: &str, seq: i64, now: Instant) -> Option<VecDeque<i64>> {
         let circuit = self.open.get_mut(subject)?;
         circuit.end_trial(seq);
-        let alone = circuit.waiting() + circuit.trials.len() == 0;
-        alone.then(|| self.close(subject, now)).flatten()
+        circuit
+            .is_empty()
+            .then(|| self.close(subject, now))
+            .flatten()
     }
 
     fn close(&mut self, subject: &str, now: Instant) -> Option<VecDeque<i64>> {
@@ -231,6 +270,7 @@ impl Circuits {
                 late: VecDeque::new(),
                 trials: Vec::new(),
                 allowed: 1,
+                is_unroutable: false,
             });
         // Rows that were sent together fail together, and count as one failure.
         if circuit.end_trial(seq) || circuit.rounds == 0 {
@@ -238,13 +278,28 @@ impl Circuits {
             circuit.until = now + PAUSE.delay(circuit.rounds);
             reason.clone_into(&mut circuit.reason);
         }
-        circuit.allowed = 1;
+        (circuit.allowed, circuit.is_unroutable) = (1, false);
         circuit.silent_since = circuit.silent_since.or(timed_out);
         if timed_out.is_some() {
             circuit.late.push_back(seq);
         } else {
             circuit.queue.push_back(seq);
         }
+    }
+
+    /// The broker has no destination for the row's subject. Returns the rows to hold, this one included.
+    pub(super) fn unroutable(&mut self, row: &OutboxRow, reason: &str, now: Instant) -> Vec<i64> {
+        self.failed(row, None, reason, now);
+        let Some(circuit) = self.open.get_mut(&row.subject) else {
+            return Vec::new();
+        };
+        circuit.is_unroutable = true;
+        reason.clone_into(&mut circuit.reason);
+        circuit
+            .queue
+            .drain(..)
+            .chain(circuit.late.drain(..))
+            .collect()
     }
 
     /// The rows that wait for a circuit.
@@ -270,9 +325,8 @@ impl Circuits {
 
     /// Closes the circuits whose rows were taken out of memory some time ago.
     pub(super) fn close_empty(&mut self, now: Instant) {
-        self.open.retain(|_, circuit| {
-            circuit.until > now || circuit.waiting() + circuit.trials.len() > 0
-        });
+        self.open
+            .retain(|_, it| it.is_unroutable || !it.is_empty() || it.until > now);
     }
 
     /// Takes the rows out of memory that wait behind the first `few` of each circuit, the last ones first.

@@ -158,7 +158,7 @@ impl Returning {
         heads: Vec<HeldHead>,
         limit: usize,
         bytes: usize,
-        scheduler: &Scheduler,
+        scheduler: &mut Scheduler,
         now: Instant,
     ) {
         let full = heads.len() >= limit;
@@ -185,7 +185,7 @@ impl Returning {
             if head.key.as_ref().is_some_and(|key| stay.contains(key)) {
                 continue;
             }
-            let goes = head.due && head.reason != HeldReason::Dead && scheduler.takes(&head);
+            let goes = head.due && head.reason != HeldReason::Dead && scheduler.takes(&head, now);
             let fits = head.size <= left || self.chosen.is_empty();
             left_behind |= goes && !fits;
             if goes && fits {
@@ -226,6 +226,7 @@ impl Returning {
         match next {
             Some(next) => *place = next,
             None => {
+                scheduler.circuits.close_unused(*began);
                 let took = now.saturating_duration_since(*began);
                 let pause = match self.seen {
                     Held::Nothing => WALK_EVERY_IF_EMPTY,

@@ -231,9 +231,9 @@ impl Scheduler {
     }
 
     /// Whether held rows of this subject and key may come back.
-    pub(super) fn takes(&self, head: &HeldHead) -> bool {
+    pub(super) fn takes(&mut self, head: &HeldHead, now: Instant) -> bool {
         let shut = head.key.as_deref().and_then(|key| self.keys.get(key));
-        !self.circuits.is_open(&head.subject) && !shut.is_some_and(|key| key.held_stay)
+        !shut.is_some_and(|key| key.held_stay) && self.circuits.takes_held(&head.subject, now)
     }
 
     /// Whether this row is to come back alone, since the next one of its key may fail as well.
@@ -251,6 +251,10 @@ impl Scheduler {
         }
         while let Some(seq) = self.ready.pop_front() {
             let row = self.rows.get(&seq)?;
+            if let Some(reason) = self.circuits.holds(&row.data.subject, row.returned, now) {
+                self.hold_until_walk(seq, Some(reason));
+                continue;
+            }
             if self.circuits.keep(&row.data.subject, seq) {
                 continue;
             }
@@ -259,7 +263,7 @@ impl Scheduler {
             }
             self.probes.push(seq, &row.data.subject, row.returned);
         }
-        self.probes.next()
+        self.circuits.next_trial(now).or_else(|| self.probes.next())
     }
 
     /// A row that is to be published.
@@ -339,13 +343,19 @@ impl Scheduler {
                 self.stream_answered(seq, now);
                 self.refused(seq, failure.to_string(), false, now);
             }
-            FailureKind::Unavailable | FailureKind::NoStream | FailureKind::TimedOut => {
-                if !self.circuits.is_open(subject)
-                    && !self.circuits.has_room_for(row.data.subject_filter())
-                {
-                    self.circuits.forget_answer(subject);
-                    return self.hold_until_walk(seq);
+            _ if !self.circuits.is_open(subject)
+                && !self.circuits.has_room_for(row.data.subject_filter()) =>
+            {
+                self.circuits.forget_answer(subject);
+                self.hold_until_walk(seq, Some(failure.to_string()));
+            }
+            FailureKind::Unroutable => {
+                let reason = failure.to_string();
+                for seq in self.circuits.unroutable(&row.data, &reason, now) {
+                    self.hold_until_walk(seq, Some(reason.clone()));
                 }
+            }
+            FailureKind::Unavailable | FailureKind::NoStream | FailureKind::TimedOut => {
                 let late = (kind == FailureKind::TimedOut).then_some(row.sent);
                 self.circuits
                     .failed(&row.data, late, &failure.to_string(), now);
@@ -470,13 +480,13 @@ impl Scheduler {
         }
     }
 
-    /// Holds a row whose subject has no circuit. A search for its key would return it at once, again and again.
-    fn hold_until_walk(&mut self, seq: i64) {
+    /// Holds a row that no circuit keeps in memory. A search for its key would return it at once, again and again.
+    fn hold_until_walk(&mut self, seq: i64, error: Option<String>) {
         let name = self.rows.get(&seq).and_then(|row| row.key.as_ref());
         if let Some(key) = name.and_then(|name| self.keys.get_mut(name)) {
             key.held_stay = false;
         }
-        self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
+        self.hold(seq, HeldReason::Blocked, Duration::ZERO, error);
     }
 
     /// Whether later rows of its key wait for a row that is held for this reason.
@@ -535,7 +545,7 @@ impl Scheduler {
     pub(super) fn make_room(&mut self, now: Instant) {
         let quarter = self.capacity / 4;
         for seq in self.probes.take_all_but(quarter / 4, quarter) {
-            self.hold_until_walk(seq);
+            self.hold_until_walk(seq, None);
         }
         for few in TRIALS {
             for seq in self.circuits.take_all_but(few) {
@@ -567,7 +577,7 @@ impl Scheduler {
                 self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
             }
             for seq in self.probes.take_all_but(0, 0) {
-                self.hold_until_walk(seq);
+                self.hold_until_walk(seq, None);
             }
         }
     }

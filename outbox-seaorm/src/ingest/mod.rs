@@ -188,6 +188,10 @@ impl<B: Broker> SubscribingBroker for OrderedBroker<B> {
         Ok(self.queues.remove_consumer(name).await? || in_broker)
     }
 
+    fn can_backfill(&self) -> bool {
+        self.broker.can_backfill()
+    }
+
     fn keeps_order(&self) -> bool {
         true
     }

@@ -73,7 +73,7 @@ pub(crate) use self::{
     level::{Level, count_blocked, level},
     ready::Subscriptions,
     retention::delete_old,
-    source_gate::transfer_lease,
+    source_gate::{times_caught_up, transfer_lease},
 };
 use crate::SeaOrm;
 

@@ -33,6 +33,21 @@ pub(crate) fn transfer_lease(queue: &str, broker: &BrokerInfo) -> String {
     format!("transfer {queue} {:08x}", id.as_fields().0)
 }
 
+/// How often the source of a transfer has had no more messages. `None` if the transfer has never had its lease.
+pub(crate) async fn times_caught_up(
+    store: &SeaOrm,
+    lease: &str,
+) -> Result<Option<i64>, StoreError> {
+    let sql = format!(
+        "SELECT times_caught_up FROM {} WHERE name = ?",
+        store.tables().lease
+    );
+    let statement = store.sql(&sql, vec![lease.into()]);
+    store
+        .fetch_one(READ, statement, |row| row.get("times_caught_up"))
+        .await
+}
+
 /// The gate of one leader.
 #[derive(Debug, Default)]
 pub(super) struct SourceGate {
@@ -49,15 +64,9 @@ impl SourceGate {
         if self.is_open {
             return Ok(());
         }
-        let sql = format!(
-            "SELECT times_caught_up FROM {} WHERE name = ?",
-            store.tables().lease
-        );
         let mut waiting = Vec::new();
         for (queue, lease, subjects) in store.processes().await?.iter().flat_map(transfers) {
-            let statement = store.sql(&sql, vec![lease.as_str().into()]);
-            let count = store.fetch_one(READ, statement, |row| row.get("times_caught_up"));
-            let count = count.await?.unwrap_or(0);
+            let count = times_caught_up(store, &lease).await?.unwrap_or(0);
             let first = self.first_counts.entry(lease).or_insert(count);
             // The lease's row may have been deleted.
             *first = count.min(*first);

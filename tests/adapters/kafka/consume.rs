@@ -209,7 +209,9 @@ async fn records_that_the_retention_deleted_unread_are_reported() {
 
     let mut source = scene.kafka.open(&spec).await.unwrap();
     receive(&mut source, 5).await;
-    let problem = scene.kafka.problem(&spec).expect("a problem");
+    let backlog = async || scene.kafka.backlog(&spec).await;
+    let problem = eventually("a backlog", DEADLINE, backlog).await.problem;
+    let problem = problem.expect("a problem");
     assert!(
         problem.contains("deleted") && problem.contains(&scene.topic),
         "{problem}"

@@ -62,6 +62,7 @@ impl Scene {
             subjects: vec![self.topic.clone()],
             start: StartAt::Beginning,
             ordered: false,
+            idle_for: None,
         }
     }
 

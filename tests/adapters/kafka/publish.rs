@@ -42,7 +42,7 @@ async fn a_missing_topic_fails_alone_until_it_is_created() {
     let (publisher, missing) = (scene.publisher().await, unique("missing"));
     let failure = eventually("the reason", DEADLINE, async || {
         let published = publisher.publish(message(&missing, "a", "1")).await;
-        Some(published.unwrap_err()).filter(|it| it.kind() == FailureKind::NoStream)
+        Some(published.unwrap_err()).filter(|it| it.kind() == FailureKind::Unroutable)
     })
     .await;
     assert!(failure.to_string().contains(&missing), "{failure}");

@@ -7,10 +7,11 @@ use outbox::{
     admin::{MessageFilter, MessageState},
     handler, handlers,
 };
+use outbox_core::broker::SourceSpec;
 use outbox_tests::{Database, KafkaCluster, TestDatabase, chain, eventually, unique};
 use rdkafka::{
-    Message,
-    consumer::{Consumer, StreamConsumer},
+    Message, Offset, TopicPartitionList,
+    consumer::{CommitMode, Consumer, StreamConsumer},
     message::{Header, Headers, OwnedHeaders},
     mocking::MockCoordinator,
     producer::FutureRecord,
@@ -63,6 +64,10 @@ struct Paid {
 async fn paid(event: Paid, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     save(tx, event.number).await
 }
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "legacy.imported")]
+struct Imported;
 
 struct Shop {
     scene: Scene,
@@ -141,6 +146,18 @@ impl Shop {
         let mut spec = self.scene.spec();
         spec.subjects = vec!["shop.>".to_owned()];
         self.scene.await_backlog(&spec, 0).await;
+    }
+}
+
+async fn await_refusal(bus: &Bus, scene: &Scene, consumer: outbox::Consumer, text: &str) {
+    let runtime = bus.runtime().broker(scene.kafka.clone());
+    match Box::pin(runtime.consumer(consumer).start()).await {
+        // On a busy machine, the start does not wait for the broker's answer.
+        Ok(running) => {
+            await_problem(&running, text, true).await;
+            drop(running.stop().await);
+        }
+        Err(error) => assert!(chain(&error).contains(text), "{error:?}"),
     }
 }
 
@@ -229,6 +246,89 @@ async fn a_consumer_that_has_started_now_skips_nothing_at_a_restart() {
     shop.write_legacy("0").await;
     let running = shop.start(consumer()).await;
     shop.await_effects(0..1).await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_for_an_unknown_topic_is_held_with_its_reason() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let running = shop.start(handlers![placed]).await;
+    let tx = shop.bus.begin().await.unwrap();
+    shop.bus.publish(&tx, &Imported).await.unwrap();
+    tx.commit().await.unwrap();
+    shop.place(0..4).await;
+    shop.await_effects(0..4).await;
+    let (admin, all) = (
+        shop.bus.admin().broker(shop.scene.kafka.clone()),
+        MessageFilter::default(),
+    );
+    eventually("the reason", DEADLINE, async || {
+        let held = format!("{:?}", admin.messages(MessageState::Blocked, &all).await);
+        held.contains("Kafka has no topic")
+            .then_some(())
+            .ok_or(held)
+    })
+    .await;
+    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    let spec = SourceSpec {
+        subjects: vec![Imported::SUBJECT.to_owned()],
+        ..shop.scene.spec()
+    };
+    shop.scene.await_backlog(&spec, 1).await;
+    await_problem(&running, "", false).await;
+    running.stop().await.unwrap();
+}
+
+/// No commit succeeds, so Kafka has no offsets, as after their expiry.
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_offsets_are_refused_until_an_operator_sets_them() {
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    let scene = &shop.scene;
+    scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    scene.fail(
+        OffsetCommit,
+        &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS; 1000],
+    );
+    let running = shop.start(handlers![legacy]).await;
+    for number in 0..2 {
+        shop.write_legacy(&number.to_string()).await;
+        shop.await_effects(0..number + 1).await;
+    }
+    running.stop().await.unwrap();
+    // The inbox has forgotten the first record, and the service was stopped for eight days.
+    let age = "DELETE FROM outbox_inbox WHERE processed_at = (SELECT MIN(processed_at) FROM outbox_inbox); \
+               UPDATE outbox_inbox SET processed_at = processed_at - INTERVAL '8 days'; DELETE FROM outbox_queue_message";
+    shop.db.connection.execute_unprepared(age).await.unwrap();
+    shop.write_legacy("2").await;
+    await_refusal(
+        &shop.bus,
+        scene,
+        handlers![legacy],
+        "has forgotten the offsets",
+    )
+    .await;
+
+    scene
+        .cluster
+        .with_mock(|mock| mock.clear_request_errors(OffsetCommit));
+    // The mock takes commits only from members.
+    let mut config = scene.client();
+    config
+        .set("auto.offset.reset", "earliest")
+        .set("enable.auto.commit", "false");
+    config.set("session.timeout.ms", "10000");
+    let operator: StreamConsumer = config.set("group.id", scene.spec().name).create().unwrap();
+    operator.subscribe(&[&shop.legacy_topic]).unwrap();
+    drop(timeout(DEADLINE, operator.recv()).await.unwrap().unwrap());
+    let mut offsets = TopicPartitionList::new();
+    offsets
+        .add_partition_offset(&shop.legacy_topic, 0, Offset::Offset(2))
+        .unwrap();
+    let commit = async || operator.commit(&offsets, CommitMode::Sync);
+    eventually("the reset", DEADLINE, commit).await;
+    drop(operator);
+    let running = shop.start(handlers![legacy]).await;
+    shop.await_effects(0..3).await;
     running.stop().await.unwrap();
 }
 
@@ -352,11 +452,11 @@ async fn a_second_database_does_not_read_the_group() {
     let other = Database::Postgres.fresh().await;
     let bus = Bus::new(&shop.scene.topic, other.connection.clone());
     bus.migrate().await.unwrap();
-    let runtime = bus.runtime().broker(shop.scene.kafka.clone());
-    let running = runtime.consumer(handlers![placed]).start().await;
-    // On a busy machine, the start does not wait for the broker's answer.
-    match running {
-        Ok(running) => await_problem(&running, "belongs to another database", true).await,
-        Err(error) => assert!(outbox_tests::chain(&error).contains("belongs to another database")),
-    }
+    await_refusal(
+        &bus,
+        &shop.scene,
+        handlers![placed],
+        "belongs to another database",
+    )
+    .await;
 }

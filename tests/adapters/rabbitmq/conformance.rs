@@ -22,6 +22,7 @@ async fn with_queue() -> Setup<RabbitMq> {
         subjects: vec!["shop.>".into()],
         start: StartAt::Now,
         ordered: false,
+        idle_for: None,
     };
     setup.broker.declare(&spec).await.expect("declare");
     setup

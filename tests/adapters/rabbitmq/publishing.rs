@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use outbox::admin::{MessageFilter, MessageState};
 use outbox_core::broker::{FailureKind, Publisher, PublishingBroker, SourceBroker};
 use outbox_tests::{Proxy, eventually, shared_rabbitmq, unique};
 
@@ -21,7 +22,7 @@ async fn routable_and_unroutable_messages_in_flight_get_their_own_results() {
         tokio::spawn(async move {
             for number in sender..sender + 30 {
                 let (subject, expected) = match number % 3 {
-                    0 => ("shop.nowhere", Some(FailureKind::NoStream)),
+                    0 => ("shop.nowhere", Some(FailureKind::Unroutable)),
                     _ => (PLACED, None),
                 };
                 let result = publisher.publish(message(subject, number)).await;
@@ -65,7 +66,7 @@ async fn what_amqp_cannot_carry_is_rejected_alone() {
 }
 
 #[tokio::test]
-async fn an_unroutable_event_waits_with_its_reason_until_a_queue_is_bound() {
+async fn an_unroutable_event_is_held_with_its_reason_until_a_queue_is_bound() {
     let (broker, _) = exchange().await;
     let shop = Service::new("shop", &broker).await;
     let relay = Box::pin(shop.runtime().start()).await.unwrap();
@@ -81,8 +82,22 @@ async fn an_unroutable_event_waits_with_its_reason_until_a_queue_is_bound() {
     })
     .await;
 
-    let rows: Vec<i64> = shop.column("SELECT COUNT(*) FROM outbox_event").await;
-    assert_eq!(rows, [100]);
+    // The first event of each key has the reason. The others wait for that event.
+    eventually("all are held", SOON, async || {
+        let sql = "SELECT COUNT(*) FROM outbox_held WHERE attempts = 0 AND reason = 'blocked' \
+                   UNION ALL SELECT COUNT(*) FROM outbox_held WHERE last_error LIKE 'no queue in RabbitMQ is bound%'";
+        let rows: Vec<i64> = shop.column(sql).await;
+        (rows == [100, CUSTOMERS]).then_some(()).ok_or(format!("{rows:?}"))
+    })
+    .await;
+    let blocked = admin
+        .messages(MessageState::Blocked, &MessageFilter::default())
+        .await;
+    let blocked = format!("{blocked:?}");
+    assert!(
+        blocked.contains("no queue in RabbitMQ is bound"),
+        "{blocked}"
+    );
 
     let depot = Service::new("depot", &broker).await;
     let consumer = depot.start(mails()).await;

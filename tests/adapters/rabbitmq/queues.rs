@@ -55,14 +55,14 @@ async fn wildcards_match_as_in_subjects() {
     for subject in ["a.c", "a.b.b.c", "a.#", "b", "#", "c.de"] {
         assert_eq!(
             result(subject).await,
-            Some(FailureKind::NoStream),
+            Some(FailureKind::Unroutable),
             "{subject}"
         );
     }
     assert_eq!(broker.backlog(&mails).await.unwrap().pending, 6);
 
     broker.unbind(&spec("shop.mails", &["b.>"])).await.unwrap();
-    assert_eq!(result("b.c").await, Some(FailureKind::NoStream));
+    assert_eq!(result("b.c").await, Some(FailureKind::Unroutable));
     assert_eq!(result("a.b.c").await, None);
 
     let long = "x".repeat(256);
@@ -90,18 +90,28 @@ async fn a_deleted_queue_binding_or_exchange_is_declared_again() {
     deleted.await.unwrap();
     shop.place(3..6).await;
     shop.await_mails(0..6).await;
-    let loss = format!("the queue `{queue}` was deleted");
-    let is_logged = async || log.lines().iter().any(|it| it.contains(&loss));
+    let loss = "the queue of `shop.mails` was deleted";
+    let is_logged = async || log.lines().iter().any(|it| it.contains(loss));
     eventually("the loss is logged", SOON, is_logged).await;
-    await_problem(&running, &loss).await;
+    await_problem(&running, loss).await;
 
     let (from, none) = ((&*exchange).into(), FieldTable::default());
-    let unbound = operator.queue_unbind(queue.into(), from, PLACED.into(), none);
+    let unbound = operator.queue_unbind((&*queue).into(), from, PLACED.into(), none);
     unbound.await.unwrap();
     let deleted = operator.exchange_delete(exchange.into(), Default::default());
     deleted.await.unwrap();
     shop.place(6..9).await;
     shop.await_mails(0..9).await;
+    running.stop().await.unwrap();
+
+    // A restart is no loss. A queue that is deleted while no process runs is one.
+    let running = shop.start(mails()).await;
+    await_health(&running).await;
+    running.stop().await.unwrap();
+    let deleted = operator.queue_delete(queue.into(), QueueDeleteOptions::default());
+    deleted.await.unwrap();
+    let running = shop.start(mails()).await;
+    await_problem(&running, loss).await;
     running.stop().await.unwrap();
 }
 

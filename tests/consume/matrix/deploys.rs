@@ -91,20 +91,40 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
         Err(AdminError::UnknownName { .. })
     ));
     world.until_effects(2).await;
-    world.finish(new, [1, 5], &[]).await;
+    // RabbitMQ and Kafka do not deliver an acknowledged message again, so the messages become dead letters.
+    if world.source.is_some() {
+        world.until_dead().await;
+    }
+    world.settle(&new).await;
+    new.stop().await.unwrap();
+    let letters = world.dead_letters().await;
+    let expected = match world.source {
+        None => 0..=0,
+        // Kafka keeps the records that the consumer had not read when it unsubscribed.
+        Some(_) if cell.broker.keeps_all_messages() => 1..=3,
+        Some(_) => 3..=3,
+    };
+    assert!(expected.contains(&letters.len()), "{letters:?}");
+    assert_eq!(world.effects().await, [1, 5]);
     let consumers = world.consumers().await;
     assert_eq!(consumers.len(), 1, "{consumers:?}");
     assert_eq!(consumers[0].subjects, ["shop.jobs.added"]);
-    assert_eq!(world.count("outbox_inbox").await, 2);
+    assert_eq!(
+        world
+            .count("outbox_inbox WHERE processed_at IS NOT NULL")
+            .await,
+        2
+    );
 
     // The deploy is rolled back.
     let old = world.start_consumer(cell.mode.larger_consumer()).await;
     world.publish(&redos([6])).await;
-    // RabbitMQ and Kafka do not deliver again what the consumer has acknowledged without a handler.
-    let handled = match world.source {
-        Some(_) => vec![1, 5, 6],
-        None => Vec::from_iter(1..=6),
-    };
-    world.until_effects(handled.len() as i64).await;
+    for letter in &letters {
+        world.replay(letter).await;
+    }
+    let count = world.source.as_ref().map_or(6, |_| 3 + letters.len());
+    world.until_effects(count as i64).await;
+    let handled = std::collections::BTreeSet::from_iter(world.effects().await);
+    assert_eq!(handled.len(), count);
     world.finish(old, handled, &[]).await;
 }

@@ -243,6 +243,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                 let publish = publish.instrument(span);
                 window.push(publish.map(move |answer| -> Answer { (seq, answer) }));
             }
+            // Choosing the next message can hold rows.
+            if self.store_retry_at.is_none() {
+                self.start_move(now);
+            }
             if self.finished(window.is_empty()) {
                 return End::Stopped;
             }

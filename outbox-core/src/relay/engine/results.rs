@@ -91,9 +91,11 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                             heads,
                             limit as usize,
                             bytes,
-                            &self.scheduler,
+                            &mut self.scheduler,
                             now,
                         );
+                        // A search can close circuits.
+                        self.report();
                     }
                     None => self.returning.failed(now),
                 }

@@ -296,7 +296,9 @@ impl World {
             }
         } else if self.broken.contains(&row.subject) || flaky {
             match self.rng.usize(..4) {
+                _ if row.subject == "s0" && !flaky => FailureKind::Unroutable,
                 0 => FailureKind::Disconnected,
+                2 => FailureKind::Unroutable,
                 1 => FailureKind::TimedOut,
                 _ => FailureKind::Unavailable,
             }
@@ -469,7 +471,7 @@ impl World {
                 let found = found.unwrap_or_default();
                 relay
                     .returning
-                    .found(search, found, FOUND, 3, &relay.scheduler, now);
+                    .found(search, found, FOUND, 3, &mut relay.scheduler, now);
             }
             Task::BringBack(..) => {}
         }

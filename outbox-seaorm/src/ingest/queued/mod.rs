@@ -7,11 +7,12 @@
 mod answer;
 mod arrivals;
 mod bound;
+mod problems;
 mod reader;
 mod subscription;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::future::try_join_all;
 use outbox_core::broker::{
@@ -19,10 +20,11 @@ use outbox_core::broker::{
     DeadLetter, DeadLetterBroker, FoundMessage, MessageQuery, Owner, PublishingBroker,
     SourceBroker, SourceSpec, StartAt, SubscribingBroker,
 };
-use outbox_core::store::Store;
+use outbox_core::store::{InboxStore, Store};
+use parking_lot::Mutex;
 
 pub use self::subscription::QueuedSubscription;
-use self::{answer::answer, reader::Reader};
+use self::{answer::answer, problems::Problems, reader::Reader};
 use super::transfer::Transfer;
 use crate::{
     DatabaseBroker, SeaOrm,
@@ -39,6 +41,8 @@ pub struct QueuedBroker<B> {
     store: SeaOrm,
     broker: B,
     queues: DatabaseBroker,
+    /// By consumer. A loss is still reported after the consumer has subscribed again.
+    problems: Arc<Mutex<HashMap<String, Problems>>>,
 }
 
 impl<B: SourceBroker> QueuedBroker<B> {
@@ -47,6 +51,7 @@ impl<B: SourceBroker> QueuedBroker<B> {
             queues: DatabaseBroker::new(store.clone()),
             store,
             broker,
+            problems: Arc::default(),
         }
     }
 
@@ -54,9 +59,15 @@ impl<B: SourceBroker> QueuedBroker<B> {
         SourceSpec {
             name: self.store.service.qualify(consumer),
             subjects,
-            start: StartAt::default(),
-            ordered: false,
+            ..SourceSpec::default()
         }
+    }
+
+    /// Whether a transfer has ever filled the queue from this broker. Its lease's row stays after the release.
+    async fn has_read(&self, queue: &str) -> Result<bool, BrokerError> {
+        let lease = queue::transfer_lease(queue, &self.describe());
+        let count = queue::times_caught_up(&self.store, &lease).await;
+        Ok(count.map_err(broker_error)?.is_some())
     }
 
     /// Adds the messages that wait in the broker.
@@ -94,7 +105,10 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
     type Subscription = QueuedSubscription<B>;
 
     fn owned_by(&self, owner: &Owner) -> Self {
-        Self::new(self.store.for_service(&owner.service), self.broker.clone())
+        Self {
+            problems: Arc::clone(&self.problems),
+            ..Self::new(self.store.for_service(&owner.service), self.broker.clone())
+        }
     }
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Self::Subscription, BrokerError> {
@@ -106,20 +120,34 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
         if let Some(owner) = self.store.owner().await.map_err(broker_error)? {
             answer(&self.broker, self.broker.claim(&source, owner.installation)).await?;
         }
-        if spec.start != source.start && !self.queues.knows(&spec.name).await? {
+        let problems = self
+            .problems
+            .lock()
+            .entry(source.name.clone())
+            .or_default()
+            .clone();
+        if !self.queues.knows(&spec.name).await? {
             source.start = spec.start;
+        } else if self.has_read(&source.name).await? {
+            let handled = self.store.handled(&spec.name).await.map_err(broker_error)?;
+            source.idle_for = handled.map(|(_, latest)| latest);
+            if answer(&self.broker, self.broker.backlog(&source))
+                .await?
+                .is_missing
+            {
+                problems.report_loss(&self.broker.describe().to_string(), &source.name);
+            }
         }
         // First, so that a refused consumer adds no subject to the queue of a running one.
         answer(&self.broker, self.broker.declare(&source)).await?;
-        source.start = StartAt::Beginning;
-        let problem = Arc::default();
+        (source.start, source.idle_for) = (StartAt::Beginning, None);
         let (store, broker) = (self.store.clone(), self.broker.clone());
-        let reader = Reader::new(store, broker, source.clone(), Arc::clone(&problem));
+        let reader = Reader::new(store, broker, source.clone(), problems.clone());
         Ok(QueuedSubscription {
             queue: self.queues.subscribe(spec).await?,
             transfer: Some(Transfer::new(&self.store, spec, &self.describe(), reader)),
             consumer: Some((self.broker.clone(), source)),
-            problem,
+            problems,
         })
     }
 
@@ -147,6 +175,10 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
         let qualified = self.store.service.qualify(name);
         answer(&self.broker, self.broker.remove(&qualified)).await?;
         self.queues.remove_consumer(name).await
+    }
+
+    fn can_backfill(&self) -> bool {
+        false
     }
 
     fn keeps_order(&self) -> bool {
@@ -223,7 +255,7 @@ impl<B: SourceBroker> DeadLetterBroker for QueuedBroker<B> {
             queue: self.queues.subscribe_replays(spec).await?,
             transfer: None,
             consumer: None,
-            problem: Arc::default(),
+            problems: Problems::default(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Reads a [`Source`] for a transfer, while the queue has room.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{
@@ -10,13 +10,13 @@ use outbox_core::{
     },
     foreign,
 };
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     answer::{answer, no_answer},
     arrivals::Arrivals,
     bound::Bound,
+    problems::Problems,
     watch::Watch,
 };
 use crate::{
@@ -47,6 +47,7 @@ pub(super) struct Reader<B: SourceBroker> {
     bound: Bound,
     arrivals: Arrivals,
     watch: Watch,
+    problems: Problems,
     checked_at: Instant,
     /// The number that the last message got.
     sequence: u64,
@@ -56,15 +57,10 @@ pub(super) struct Reader<B: SourceBroker> {
 }
 
 impl<B: SourceBroker> Reader<B> {
-    /// The reader writes to `problem` why messages do not arrive.
-    pub(super) fn new(
-        store: SeaOrm,
-        broker: B,
-        spec: SourceSpec,
-        problem: Arc<Mutex<Option<String>>>,
-    ) -> Self {
+    pub(super) fn new(store: SeaOrm, broker: B, spec: SourceSpec, problems: Problems) -> Self {
         Self {
-            watch: Watch::new(broker.describe().kind, spec.name.clone(), problem),
+            watch: Watch::new(broker.describe().kind, spec.name.clone(), problems.clone()),
+            problems,
             store,
             broker,
             spec,
@@ -118,14 +114,24 @@ impl<B: SourceBroker> Reader<B> {
         Ok(None)
     }
 
+    /// The consumer was declared before, so a missing one was deleted.
+    async fn backlog(&mut self) -> Result<SourceBacklog, BrokerError> {
+        let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
+        if backlog.is_missing {
+            let broker = self.broker.describe().to_string();
+            self.problems.report_loss(&broker, &self.spec.name);
+        }
+        Ok(backlog)
+    }
+
     /// Asks the broker for its backlog. Declares the consumer again, because an operator can have deleted a part of it.
     async fn check(&mut self) -> Result<SourceBacklog, BrokerError> {
-        if self.checked_at.elapsed() > CHECK_EVERY {
+        let backlog = self.backlog().await?;
+        if backlog.is_missing || self.checked_at.elapsed() > CHECK_EVERY {
             answer(&self.broker, self.broker.declare(&self.spec)).await?;
             self.checked_at = Instant::now();
         }
-        let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
-        self.watch.observe(backlog);
+        self.watch.observe(&backlog);
         let now = self.level().await?.read_at;
         self.arrivals.counted(self.sequence + backlog.pending, now);
         Ok(backlog)
@@ -133,6 +139,9 @@ impl<B: SourceBroker> Reader<B> {
 
     /// The next messages. None if the source has had none for some seconds.
     async fn next(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
+        if self.source.is_none() {
+            self.backlog().await?;
+        }
         let source = match &mut self.source {
             Some(source) => source,
             empty @ None => {

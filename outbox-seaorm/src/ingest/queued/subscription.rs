@@ -1,14 +1,13 @@
 //! The subscription to a queue that a transfer fills.
 
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+use std::{fmt, future::Future, time::Duration};
 
 use futures_util::FutureExt;
 use outbox_core::broker::{
     BrokerError, ConsumerBacklog, Delivered, SourceBroker, SourceSpec, Subscription,
 };
-use parking_lot::Mutex;
 
-use super::answer::answer;
+use super::{answer::answer, problems::Problems};
 use crate::{
     DatabaseDelivery, DatabaseSubscription,
     ingest::{subscription::failed, transfer::Transfer},
@@ -20,8 +19,7 @@ pub struct QueuedSubscription<B> {
     /// Both are `None` for replayed dead letters, which do not come from the broker.
     pub(super) transfer: Option<Transfer>,
     pub(super) consumer: Option<(B, SourceSpec)>,
-    /// Why the transfer gets no messages.
-    pub(super) problem: Arc<Mutex<Option<String>>>,
+    pub(super) problems: Problems,
 }
 
 type Deliveries = Vec<Delivered<DatabaseDelivery>>;
@@ -75,17 +73,19 @@ impl<B: SourceBroker> Subscription for QueuedSubscription<B> {
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
         let (queue, consumer) = (self.queue.pending(), self.consumer.clone());
+        let problems = self.problems.clone();
         async move {
             let mut backlog = queue.await?;
             if let Some((broker, spec)) = consumer {
-                backlog.pending += answer(&broker, broker.backlog(&spec)).await?.pending;
+                let in_broker = answer(&broker, broker.backlog(&spec)).await?;
+                backlog.pending += in_broker.pending;
+                problems.set_of_broker(in_broker.problem);
             }
             Ok(backlog)
         }
     }
 
     fn problem(&self) -> Option<String> {
-        let (broker, spec) = self.consumer.as_ref()?;
-        broker.problem(spec).or_else(|| self.problem.lock().clone())
+        self.problems.first()
     }
 }

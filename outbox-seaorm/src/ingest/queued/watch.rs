@@ -1,19 +1,20 @@
 //! Notices that messages do not arrive although the source reports no error.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use outbox_core::broker::SourceBacklog;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::problems::Problems;
+
 /// Longer than a broker needs to notice that the reader before this one has died.
-const PATIENCE: Duration = Duration::from_secs(35);
+const GRACE_PERIOD: Duration = Duration::from_secs(35);
 
 #[derive(Debug)]
 pub(super) struct Watch {
     broker: String,
     consumer: String,
-    problem: Arc<Mutex<Option<String>>>,
+    problems: Problems,
     /// Whether the source had nothing when it was last asked.
     is_idle: bool,
     /// Since when messages wait in the broker, and the source has none.
@@ -23,15 +24,11 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) const fn new(
-        broker: String,
-        consumer: String,
-        problem: Arc<Mutex<Option<String>>>,
-    ) -> Self {
+    pub(super) const fn new(broker: String, consumer: String, problems: Problems) -> Self {
         Self {
             broker,
             consumer,
-            problem,
+            problems,
             is_idle: false,
             starved_since: None,
             shared_since: None,
@@ -55,20 +52,20 @@ impl Watch {
     /// This process no longer reads the consumer.
     pub(super) fn reset(&mut self) {
         self.active();
-        self.observe(SourceBacklog::default());
+        self.observe(&SourceBacklog::default());
     }
 
-    pub(super) fn observe(&mut self, backlog: SourceBacklog) {
+    pub(super) fn observe(&mut self, backlog: &SourceBacklog) {
         let lasts = |since: &mut Option<Instant>, holds: bool| {
             *since = holds.then(|| since.unwrap_or_else(Instant::now));
-            since.is_some_and(|since| since.elapsed() > PATIENCE)
+            since.is_some_and(|since| since.elapsed() > GRACE_PERIOD)
         };
         let is_shared = lasts(&mut self.shared_since, backlog.readers > Some(1));
         let is_starved = lasts(&mut self.starved_since, self.is_idle && backlog.pending > 0);
         let Self {
             broker, consumer, ..
         } = &*self;
-        *self.problem.lock() = if is_shared {
+        let problem = if is_shared {
             Some(format!(
                 "another program also reads `{consumer}` in {broker}, and can take its messages: stop that program. It may be this \
                  service with a copy of the database"
@@ -78,5 +75,6 @@ impl Watch {
                 format!("{broker} has messages for `{consumer}`, and delivers none: check the broker, and who else reads them")
             })
         };
+        self.problems.set_of_reader(problem);
     }
 }

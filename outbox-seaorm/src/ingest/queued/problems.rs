@@ -1,0 +1,49 @@
+//! Why a consumer misses messages although no call fails.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// How long health reports a loss.
+const REPORT_LOSS_FOR: Duration = Duration::from_hours(1);
+
+/// The problems of one consumer in this process. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Problems(Arc<Mutex<Known>>);
+
+#[derive(Debug, Default)]
+struct Known {
+    loss: Option<(Instant, String)>,
+    of_broker: Option<String>,
+    of_reader: Option<String>,
+}
+
+impl Problems {
+    /// The broker no longer has a consumer that it has had.
+    pub(super) fn report_loss(&self, broker: &str, consumer: &str) {
+        let text = format!(
+            "the queue of `{consumer}` was deleted in {broker}, and is declared again. The consumer has lost the messages that were in \
+             it, and those that only other queues took meanwhile: publish them again"
+        );
+        tracing::error!(consumer, "{text}");
+        self.0.lock().loss = Some((Instant::now(), text));
+    }
+
+    pub(super) fn set_of_broker(&self, problem: Option<String>) {
+        self.0.lock().of_broker = problem;
+    }
+
+    pub(super) fn set_of_reader(&self, problem: Option<String>) {
+        self.0.lock().of_reader = problem;
+    }
+
+    /// The current problem, or else a recent loss.
+    pub(super) fn first(&self) -> Option<String> {
+        let known = self.0.lock();
+        let loss = known.loss.as_ref();
+        let loss = loss.filter(|(at, _)| at.elapsed() < REPORT_LOSS_FOR);
+        let current = known.of_broker.as_ref().or(known.of_reader.as_ref());
+        current.or(loss.map(|(_, text)| text)).cloned()
+    }
+}
