@@ -102,7 +102,10 @@ impl SourceBroker for RabbitMq {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
         let declare = |channel: Channel, queue: ShortString| async move {
             self.endpoint.declare_exchange(&channel).await?;
-            let options = QueueDeclareOptions::durable();
+            let options = QueueDeclareOptions {
+                passive: spec.exists,
+                ..QueueDeclareOptions::durable()
+            };
             let declared = channel.queue_declare(queue.clone(), options, queue_arguments());
             declared.await?;
             for key in keys {

@@ -198,7 +198,7 @@ impl Service {
             subjects: vec![Job::SUBJECT.to_owned()],
             start: outbox::StartAt::Beginning,
             ordered: false,
-            idle_for: None,
+            ..SourceSpec::default()
         };
         self.broker.backlog(&spec).await.unwrap().pending as i64
     }

@@ -166,6 +166,6 @@ fn spec(name: String, subjects: Vec<String>) -> SourceSpec {
         subjects,
         start: StartAt::default(),
         ordered: false,
-        idle_for: None,
+        ..SourceSpec::default()
     }
 }

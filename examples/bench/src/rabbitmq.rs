@@ -114,7 +114,7 @@ impl Server {
             subjects: vec![SUBJECT.to_owned()],
             start: StartAt::default(),
             ordered: false,
-            idle_for: None,
+            ..SourceSpec::default()
         };
         self.broker.remove(CONSUMER).await?;
         Ok(self.broker.declare(&spec).await?)

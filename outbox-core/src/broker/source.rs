@@ -140,6 +140,9 @@ pub struct SourceSpec {
     pub start: StartAt,
     /// Whether the messages of each ordering key must arrive in the order in which they were published.
     pub ordered: bool,
+    /// The [backlog](SourceBacklog::is_missing) has just found the consumer. `declare` must then fail instead of creating it, so that a
+    /// deletion in between is reported.
+    pub exists: bool,
     /// How long ago the consumer last handled a message. Only the first `declare` of a subscription gets it, and only if the consumer has
     /// read from this broker before.
     ///

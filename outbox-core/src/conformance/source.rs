@@ -22,7 +22,7 @@ impl<B: SourceBroker> Setup<B> {
             subjects: vec![self.subject()],
             start: StartAt::Beginning,
             ordered: true,
-            idle_for: None,
+            ..SourceSpec::default()
         };
         self.broker.declare(&spec).await.expect("declared");
         spec

@@ -62,7 +62,7 @@ impl Scene {
             subjects: vec![self.topic.clone()],
             start: StartAt::Beginning,
             ordered: false,
-            idle_for: None,
+            ..SourceSpec::default()
         }
     }
 

@@ -63,7 +63,7 @@ async fn a_consumer_needs_topics_for_its_wildcards_and_one_topic_for_order() {
             subjects: subjects.map(str::to_owned).into(),
             start: StartAt::Beginning,
             ordered,
-            idle_for: None,
+            ..SourceSpec::default()
         };
         let declared = kafka.validate(&spec);
         assert_eq!(declared.is_ok(), is_allowed, "{spec:?}");

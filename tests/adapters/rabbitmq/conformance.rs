@@ -22,7 +22,7 @@ async fn with_queue() -> Setup<RabbitMq> {
         subjects: vec!["shop.>".into()],
         start: StartAt::Now,
         ordered: false,
-        idle_for: None,
+        ..SourceSpec::default()
     };
     setup.broker.declare(&spec).await.expect("declare");
     setup

@@ -92,8 +92,8 @@ async fn a_deleted_queue_binding_or_exchange_is_declared_again() {
     shop.await_mails(0..6).await;
     let loss = "the queue of `shop.mails` was deleted";
     let is_logged = async || log.lines().iter().any(|it| it.contains(loss));
-    eventually("the loss is logged", SOON, is_logged).await;
     await_problem(&running, loss).await;
+    eventually("the loss is logged", SOON, is_logged).await;
 
     let (from, none) = ((&*exchange).into(), FieldTable::default());
     let unbound = operator.queue_unbind((&*queue).into(), from, PLACED.into(), none);

@@ -181,7 +181,7 @@ pub(super) fn spec(name: &str, subjects: &[&str]) -> SourceSpec {
         subjects: subjects.iter().map(|&it| it.into()).collect(),
         start: StartAt::Beginning,
         ordered: true,
-        idle_for: None,
+        ..SourceSpec::default()
     }
 }
 

@@ -131,10 +131,9 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
         } else if self.has_read(&source.name).await? {
             let handled = self.store.handled(&spec.name).await.map_err(broker_error)?;
             source.idle_for = handled.map(|(_, latest)| latest);
-            if answer(&self.broker, self.broker.backlog(&source))
-                .await?
-                .is_missing
-            {
+            let backlog = answer(&self.broker, self.broker.backlog(&source)).await?;
+            source.exists = !backlog.is_missing;
+            if backlog.is_missing {
                 problems.report_loss(&self.broker.describe().to_string(), &source.name);
             }
         }

@@ -117,6 +117,7 @@ impl<B: SourceBroker> Reader<B> {
     /// The consumer was declared before, so a missing one was deleted.
     async fn backlog(&mut self) -> Result<SourceBacklog, BrokerError> {
         let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
+        self.spec.exists = !backlog.is_missing;
         if backlog.is_missing {
             let broker = self.broker.describe().to_string();
             self.problems.report_loss(&broker, &self.spec.name);
