@@ -163,6 +163,10 @@ impl Scheduler {
         !self.ready.is_empty()
     }
 
+    pub(super) fn has_moves(&self) -> bool {
+        !self.moves.is_empty()
+    }
+
     /// Nothing waits to be deleted or moved.
     pub(super) fn settled_all(&self) -> bool {
         self.confirmed.is_empty() && self.moves.is_empty()

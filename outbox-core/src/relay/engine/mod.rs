@@ -244,7 +244,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                 window.push(publish.map(move |answer| -> Answer { (seq, answer) }));
             }
             // Choosing the next message can hold rows.
-            if self.store_retry_at.is_none() {
+            if self.scheduler.has_moves() && self.store_retry_at.is_none() {
                 self.start_move(now);
             }
             if self.finished(window.is_empty()) {
