@@ -3,6 +3,7 @@
 
 mod adapters;
 mod broker;
+mod checks;
 mod conformance;
 mod consume;
 mod faults;

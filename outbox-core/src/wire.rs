@@ -90,6 +90,18 @@ pub fn decode_payload<E: IntegrationEvent>(version: u16, payload: &[u8]) -> Resu
     }
 }
 
+/// The versions that an event's type can read, each with its content type. The newest is last.
+#[must_use]
+pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
+    let is_unknown =
+        |error: DecodeError| error.kind() == crate::error::DecodeErrorKind::UnknownVersion;
+    let older = (1..E::VERSION).filter(|version| !E::upcast(*version, &[]).is_err_and(is_unknown));
+    let versions = older.chain([E::VERSION]);
+    versions
+        .map(|version| (version, E::content_type(version)))
+        .collect()
+}
+
 /// Makes the message of an outbox row.
 ///
 /// # Errors

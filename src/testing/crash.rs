@@ -16,16 +16,14 @@ use outbox_core::failpoint;
 use sea_orm::{Database, DatabaseConnection};
 
 use super::Test;
-use crate::{BoxError, Bus, Runtime, causes::with_causes};
+use crate::{BoxError, Bus, BusBuilder, Runtime, causes::with_causes};
 
 /// Environment variables for the process that is killed: its database file, the step, and the number of the call.
 const FILE: &str = "OUTBOX_CRASH_FILE";
 const PLACE: &str = "OUTBOX_CRASH_PLACE";
 const CALL: &str = "OUTBOX_CRASH_CALL";
-/// How often each step is a place to die at, since it can belong to another handler each time.
-const PASSES: usize = 3;
 /// How long a process may run.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The other process continues so much later. The lease and the reservations of the killed one have ended then.
 const LATER: Duration = Duration::from_hours(1);
 
@@ -33,6 +31,11 @@ const LATER: Duration = Duration::from_hours(1);
 pub trait Scenario {
     /// Creates the service's own tables in an empty SQLite database.
     fn prepare(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
+
+    /// Adds the settings of the service's bus, such as `bus.forward_header("tenant")`. The default adds none.
+    fn configure(&self, bus: BusBuilder) -> BusBuilder {
+        bus
+    }
 
     /// Builds the service's runtime, as its `main` does. Its broker is the one in the database.
     fn service(&self, bus: &Bus) -> Runtime;
@@ -56,8 +59,12 @@ impl fmt::Debug for CrashError {
     }
 }
 
-/// Runs a scenario again and again. Each run kills the process after a different write to the database: while events are written, published
-/// and handled, and while transactions commit. Then another process continues the work, and your check runs. Returns the number of runs.
+/// Runs a scenario again and again. Each run kills the process at a different step: after each write of outbox, after each begin and commit
+/// of its transactions, and after each handler has returned. Then another process continues the work, and your check runs. Returns the
+/// number of runs. It grows with the number of messages, so keep the scenario small.
+///
+/// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls: in the database
+/// if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list` returns the path.
 ///
 /// Call it in a test of its own. It starts the same test in other processes.
 ///
@@ -199,7 +206,7 @@ async fn walk(
             let continued = run(scenario, file, Some(LATER)).await;
             if let Err(error) = continued {
                 let why = with_causes(error.as_ref());
-                failures.push(format!("after a crash behind \"{place}\": {why}"));
+                failures.push(format!("crash after \"{place}\": {why}"));
             }
         }
     }
@@ -252,10 +259,10 @@ fn kill_at(test: &Caller, file: &Path, place: &str) -> Result<bool, BoxError> {
                 _ => Ok(true),
             };
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             child.kill()?;
             child.wait()?;
-            let seconds = PATIENCE.as_secs();
+            let seconds = TIMEOUT.as_secs();
             return Err(format!("the scenario did not end within {seconds} s").into());
         }
         thread::sleep(Duration::from_millis(5));
@@ -273,7 +280,7 @@ async fn run(
         failpoint::observe(passed);
     }
     let now = SystemTime::now() + later.unwrap_or_default();
-    let test = Test::starting_at(db.clone(), now, |bus| bus).await?;
+    let test = Test::starting_at(db.clone(), now, |bus| scenario.configure(bus)).await?;
     let running = scenario.service(test.bus()).start().await?;
     if later.is_none() {
         scenario.act(test.bus()).await?;
@@ -284,13 +291,11 @@ async fn run(
         checked(scenario, &db).await?;
         return Ok(db.close().await?);
     }
-    let places = PASSED.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut places: Vec<_> = places.iter().collect();
-    places.sort_by_key(|(_, order)| **order);
-    let places: String = places
-        .into_iter()
-        .map(|(place, _)| format!("{place}\n"))
-        .collect();
+    let places = PASSED
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .places
+        .join("\n");
     Ok(fs::write(list(file), places)?)
 }
 
@@ -306,8 +311,18 @@ async fn checked(scenario: &impl Scenario, db: &DatabaseConnection) -> Result<()
     })
 }
 
-/// The places, each with its position.
-static PASSED: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+/// The steps that this process has passed.
+struct Passed {
+    /// How often it has passed each step.
+    counts: BTreeMap<String, usize>,
+    /// Each step with its count, in their order.
+    places: Vec<String>,
+}
+
+static PASSED: Mutex<Passed> = Mutex::new(Passed {
+    counts: BTreeMap::new(),
+    places: Vec::new(),
+});
 
 /// Ends this process at the wanted place.
 fn passed(step: &str) {
@@ -316,20 +331,15 @@ fn passed(step: &str) {
     if step.ends_with(": SELECT") || step.ends_with(": PRAGMA") {
         return;
     }
-    let mut places = PASSED.lock().unwrap_or_else(PoisonError::into_inner);
-    let position = places.len();
-    for pass in 1..=PASSES {
-        let place = match pass {
-            1 => step.to_owned(),
-            _ => format!("{step} (time {pass})"),
-        };
-        if places.contains_key(&place) {
-            continue;
-        }
-        if place == *WANTED.get_or_init(|| env::var(PLACE).unwrap_or_default()) {
-            process::abort();
-        }
-        places.insert(place, position);
-        return;
+    let mut passed = PASSED.lock().unwrap_or_else(PoisonError::into_inner);
+    let count = passed.counts.entry(step.to_owned()).or_default();
+    *count += 1;
+    let place = match *count {
+        1 => step.to_owned(),
+        count => format!("{step} (time {count})"),
+    };
+    if place == *WANTED.get_or_init(|| env::var(PLACE).unwrap_or_default()) {
+        process::abort();
     }
+    passed.places.push(place);
 }

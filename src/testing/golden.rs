@@ -7,14 +7,17 @@ use std::{
 };
 
 use outbox_core::{media_type, wire};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::field_types::{self, FieldTypes};
 use crate::{IntegrationEvent, codec::Codec, hex};
 
 /// The folder of the examples, in your crate.
 const FOLDER: &str = "tests/golden";
 /// The environment variable that accepts changes.
 const ACCEPT: &str = "OUTBOX_ACCEPT";
+const NEW_VERSION: &str = "Add a new version of the event, and deploy its consumers first";
 
 /// Compares an event with the examples in `tests/golden`, which has one file for each version of each event. Call it in a test:
 ///
@@ -29,10 +32,13 @@ const ACCEPT: &str = "OUTBOX_ACCEPT";
 /// }
 /// ```
 ///
-/// The test fails if the type cannot read an example any more, or if the event lacks a field that the example has. Then add a
-/// new version of the event. The test also fails if there is no example yet, or if the event has a new field. Then run
+/// The test fails if the type cannot read an example any more, if the event lacks a field that the example has, or if a field has another
+/// type. Then add a new version of the event. The test also fails if there is no example yet, or if the event has a new field. Then run
 /// `OUTBOX_ACCEPT=1 cargo test`, which adds the event to the examples. The older examples stay, and the type must be able to read
 /// all of them.
+///
+/// A second file, `*.types.json`, records which values each field of the example accepts. It cannot describe what the example does not
+/// contain. So give each `Option` a value and each list an item, and use [`golden_as`] for each variant that has fields.
 ///
 /// With another codec than JSON, an example is the payload in hexadecimal digits. The test then fails if the event's bytes differ
 /// from the latest example, so give the event fixed values and no `HashMap`. It also fails if the type drops a part of an example.
@@ -66,6 +72,9 @@ fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> 
     let dot = if example.is_empty() { "" } else { "." };
     let name = format!("{}{dot}{example}", E::TYPE).replace(|c| !allowed(c), "_");
     let new = to_example(event).map_err(|error| format!("{}: {error}", E::TYPE))?;
+    read::<E>(E::VERSION, &new).map_err(|error| {
+        format!("`{}` cannot read this event's own example: {error}. An integer in an example must fit into 64 bits", E::TYPE)
+    })?;
     for version in 1..=E::VERSION {
         let ending = if is_json::<E>(version) {
             "json"
@@ -73,7 +82,7 @@ fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> 
             "hex.json"
         };
         let path = folder.join(format!("{name}.v{version}.{ending}"));
-        let examples = examples(&path)?;
+        let examples: Vec<Value> = load(&path)?.unwrap_or_default();
         for example in &examples {
             if let Err(error) = read::<E>(version, example) {
                 return Err(format!(
@@ -84,13 +93,50 @@ fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> 
                 ));
             }
         }
-        if version == E::VERSION
-            && let Some(problem) = difference::<E>(examples.last(), &new)
-        {
-            return accept(&path, examples, new, &problem);
+        if version == E::VERSION {
+            let types = folder.join(format!("{name}.v{version}.types.json"));
+            compare_latest::<E>(&path, examples, &types, &new)?;
         }
     }
     Ok(())
+}
+
+/// Compares the event with the latest example of its version, and with the recorded types.
+fn compare_latest<E: IntegrationEvent>(
+    path: &Path,
+    mut examples: Vec<Value>,
+    types_path: &Path,
+    new: &Value,
+) -> Result<(), String> {
+    let difference = difference::<E>(examples.last(), new);
+    let types = is_json::<E>(E::VERSION).then(|| field_types::describe::<E>(new));
+    let old: Option<FieldTypes> = load(types_path)?;
+    let change = old.as_ref().zip(types.as_ref());
+    let change = change.and_then(|(old, new)| field_types::change(old, new));
+    let change = change.map(|change| {
+        format!(
+            "{change}. One of the two types cannot read all messages of the other. {NEW_VERSION}"
+        )
+    });
+    let unrecorded = (old.is_none() && types.is_some())
+        .then(|| "the types of its fields are not recorded yet".to_owned());
+    let problems: Vec<_> = difference.iter().cloned().chain(change).collect();
+    let problem = (!problems.is_empty()).then(|| problems.join(". Also, "));
+    let Some(problem) = problem.or(unrecorded) else {
+        return Ok(());
+    };
+    if env::var_os(ACCEPT).is_none() {
+        return Err(format!(
+            "{}: {problem}. To accept this: `{ACCEPT}=1 cargo test`",
+            path.display()
+        ));
+    }
+    // The other examples stay, because such messages can still be stored.
+    if examples.last() != Some(new) {
+        examples.push(new.clone());
+    }
+    save(path, &examples.into())?;
+    types.map_or(Ok(()), |types| save(types_path, &Value::from_iter(types)))
 }
 
 fn is_json<E: IntegrationEvent>(version: u16) -> bool {
@@ -127,10 +173,10 @@ fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String
     Ok(())
 }
 
-/// What a file has. There is none before the first example.
-fn examples(path: &Path) -> Result<Vec<Value>, String> {
+/// `None` if the file does not exist.
+fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, String> {
     let read = match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| error.to_string()),
     };
     read.and_then(|text| serde_json::from_slice(&text).map_err(|error| error.to_string()))
@@ -148,8 +194,7 @@ fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Optio
     }
     if let Some(lost) = lost(latest, new, "the payload") {
         return Some(format!(
-            "{lost}. Consumers with the old type of `{}` would give up each new message. Add a new version of the event, and deploy \
-             its consumers first",
+            "{lost}. Consumers with the old type of `{}` would give up each new message. {NEW_VERSION}",
             E::TYPE
         ));
     }
@@ -158,17 +203,9 @@ fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Optio
     Some(format!("{added}. Older consumers ignore it"))
 }
 
-/// Adds the example if that is wanted. The others stay, because such messages can still be stored.
-fn accept(path: &Path, mut examples: Vec<Value>, new: Value, problem: &str) -> Result<(), String> {
-    if env::var_os(ACCEPT).is_none() {
-        return Err(format!(
-            "{}: {problem}. To accept this: `{ACCEPT}=1 cargo test`",
-            path.display()
-        ));
-    }
-    examples.push(new);
+fn save(path: &Path, value: &Value) -> Result<(), String> {
     let written = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let written = written.and_then(|()| fs::write(path, format!("{:#}\n", Value::from(examples))));
+    let written = written.and_then(|()| fs::write(path, format!("{value:#}\n")));
     written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
@@ -183,8 +220,8 @@ fn lost(old: &Value, new: &Value, place: &str) -> Option<String> {
             }
         }),
         (Value::Array(old), Value::Array(new)) => {
-            let both = old.first().zip(new.first());
-            both.and_then(|(old, new)| lost(old, new, &format!("{place}, items")))
+            let mut both = old.iter().zip(new);
+            both.find_map(|(old, new)| lost(old, new, &format!("{place}, items")))
         }
         // A field can be empty in one of the examples.
         (Value::Null, _) | (_, Value::Null) => None,

@@ -44,6 +44,7 @@
 //! ```
 
 mod crash;
+mod field_types;
 mod golden;
 mod settle;
 
@@ -216,13 +217,21 @@ impl Test {
             .await
     }
 
-    /// Delivers each message a second time after its consumer has handled it, as after a lost acknowledgement.
+    /// Repeats each message in the two ways in which a crash can repeat it:
+    ///
+    /// - The first successful call of its handler is rolled back, and the handler runs again. So each effect outside the handler's
+    ///   transaction happens twice, unless it has an [idempotency key](crate::Context::idempotency_key).
+    /// - Its first acknowledgement is lost, and the inbox drops the copy. A consumer without an inbox handles the copy.
+    ///
+    /// Neither counts as an attempt.
     pub fn deliver_twice(&self, on: bool) {
         let faults = self.bus.store().faults();
-        faults.lose_acknowledgements.store(on, Ordering::Relaxed);
+        faults.repeat.store(on, Ordering::Relaxed);
     }
 
-    /// Lets messages overtake each other, except those of [ordered](crate::Consumer::ordered) consumers.
+    /// Delivers the messages that wait together in reverse order. An [ordered](crate::Consumer::ordered) consumer keeps the order of each key.
+    ///
+    /// Publish the events first, and then call [`settle`](Self::settle). Each message is delayed by up to a second of the test's clock.
     pub fn deliver_out_of_order(&self, on: bool) {
         let faults = self.bus.store().faults();
         faults.reorder.store(on, Ordering::Relaxed);

@@ -8,27 +8,30 @@ use tokio::time::{Instant, sleep};
 use super::{Test, TestError};
 use crate::error::StoreError;
 
-const LOOK: Duration = Duration::from_millis(5);
-/// If nothing has changed for so long, everything waits for the clock.
-const QUIET: Duration = Duration::from_millis(30);
-/// A test fails after this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(3);
+/// The consumers are told to look for messages this often, because they do not notice the clock.
+const WAKE_EVERY: Duration = Duration::from_millis(50);
+/// A test fails if it makes no progress for this time.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Test {
-    /// Waits until no event and no message is left to process, including events that handlers publish. Jumps over delays and the
-    /// pauses before retries. Some messages can have become [dead letters](Self::dead_letters).
+    /// Waits until no event and no message is left to process, including events that handlers publish. Some messages can have become
+    /// [dead letters](Self::dead_letters). An event that no consumer of the test handles is finished when it is
+    /// [published](Self::published), because another service may handle it.
     ///
-    /// This does not jump to the next period of a schedule, since a schedule never ends.
+    /// The clock stands still while anything can be processed. Then it jumps to the next delayed event or retry. It does not jump to the
+    /// next period of a schedule, since a schedule never ends.
     ///
     /// # Errors
     ///
-    /// [`TestError::Unsettled`] says what still waits after 30 seconds, for example because no consumer handles it.
+    /// [`TestError::Unsettled`] says what still waits after 30 seconds without progress. For example, no runtime runs, or a consumer is paused.
     pub async fn settle(&self) -> Result<(), TestError> {
         self.settle_within(Duration::MAX).await
     }
 
-    /// The same, but jumps forward by at most `time`. What is due later is left. Use this if a handler publishes its own next event with a
-    /// delay. The clock stops at each period of a schedule within `time`. A period takes up to a second, the relay's
+    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left.
+    ///
+    /// The clock stops at each period of a schedule. A period takes up to a second, the relay's
     /// [`idle_poll`](crate::RelayOptions::idle_poll).
     ///
     /// # Errors
@@ -37,60 +40,48 @@ impl Test {
     pub async fn settle_within(&self, time: Duration) -> Result<(), TestError> {
         let store = self.bus.store();
         let end = self.clock.now().checked_add(time);
-        let mut began = Instant::now();
-        let mut last = (None, began);
-        let mut quiet = 0;
+        let (mut progress_at, mut woken_at) = (Instant::now(), Instant::now());
+        let mut fewest = i64::MAX;
         loop {
             let left = store.unfinished().await?;
-            let Unfinished {
-                events,
-                held,
-                messages,
-                ..
-            } = left;
-            let is_late = |due: Duration| {
-                !due.is_zero() && end.is_some_and(|end| self.clock.now() + due > end)
-            };
-            let counts = |due: &Duration| due.is_zero() || end.is_some() && !is_late(*due);
-            let period = left.next_period.filter(counts);
-            if events + held + messages == 0 && period.is_none() {
-                return Ok(());
+            let count = left.events + left.held + left.messages;
+            if count < fewest {
+                (fewest, progress_at) = (count, Instant::now());
             }
-            let state = Some((events, held, messages, left.running));
-            if last.0 != state {
-                last = (state, Instant::now());
-                quiet = 0;
-            }
-            if !left.running && last.1.elapsed() > QUIET {
+            if !left.has_work {
+                let remaining =
+                    end.map(|end| end.duration_since(self.clock.now()).unwrap_or_default());
+                let period = left.next_period.filter(|_| end.is_some());
                 let next = left.next_due.into_iter().chain(period).min();
-                if next == period && period.is_some_and(|due| !due.is_zero()) {
-                    began = Instant::now();
-                }
-                match next {
-                    Some(due) if is_late(due) => {
-                        quiet += 1;
-                        // What was ready has begun by now.
-                        if events == 0 && quiet > 3 {
-                            return Ok(());
-                        }
+                let jump = match (next, remaining) {
+                    (None, None | Some(Duration::ZERO)) if count == 0 => return Ok(()),
+                    (Some(_), Some(Duration::ZERO)) => return Ok(()),
+                    (None, _) if count > 0 => None,
+                    _ => next.into_iter().chain(remaining).min(),
+                };
+                if let Some(jump) = jump {
+                    // The clock counts whole microseconds.
+                    self.clock.advance(jump.max(Duration::from_micros(1)));
+                    store.look();
+                    if Some(jump) == period {
+                        progress_at = Instant::now();
                     }
-                    Some(due) => self.clock.advance(due + Duration::from_millis(1)),
-                    None => {}
                 }
+            } else if !left.running && woken_at.elapsed() > WAKE_EVERY {
                 store.look();
-                last.1 = Instant::now();
+                woken_at = Instant::now();
             }
-            if began.elapsed() > PATIENCE {
+            if progress_at.elapsed() > TIMEOUT {
                 return Err(self.describe(&left).await?);
             }
-            sleep(LOOK).await;
+            sleep(POLL).await;
         }
     }
 
     async fn describe(&self, left: &Unfinished) -> Result<TestError, StoreError> {
         let mut text = format!(
             "after {} s, {} events wait in the outbox, {} are held, and {} messages wait for their consumers",
-            PATIENCE.as_secs(),
+            TIMEOUT.as_secs(),
             left.events,
             left.held,
             left.messages

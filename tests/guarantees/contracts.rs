@@ -102,7 +102,10 @@ fn a_contract_has_the_fields_of_a_subject_and_the_content_type() {
     assert_eq!(channel["address"], "shop.{tenant}.orders.placed");
     assert!(channel["parameters"]["tenant"].is_object(), "{channel}");
     let reader = Contract::new("mails", "1.0.0").handles_without_schema::<Renamed>("mails");
-    assert_eq!(misfits(&document, &reader.document()), [""; 0]);
+    assert_eq!(
+        misfits(&document, &reader.document()),
+        ["cannot tell: the publisher has no schema of `shop.orders.placed` in version 1"]
+    );
     assert_eq!(
         misfits(&document, &shop()),
         [

@@ -73,7 +73,9 @@ on_every_database! {
         assert_eq!(effects(&db).await, [1, 2, 3, 4, 5, 6]);
         let order_of_effects = numbers(&db.connection, "SELECT number FROM effects").await;
         assert_ne!(order_of_effects, [1, 2, 3, 4, 5, 6], "they have changed places");
+        assert_eq!(script.starts(1), 2, "the first call was rolled back");
 
+        test.deliver_twice(false);
         test.deliver_out_of_order(false);
         test.fail_commit(1);
         assert!(order(&test, 7, PublishOptions::new()).await.is_err());

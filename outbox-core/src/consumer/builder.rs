@@ -143,6 +143,10 @@ impl Consumer {
         self.name.as_deref().or(declared).unwrap_or_default()
     }
 
+    pub(crate) fn handlers(&self) -> impl Iterator<Item = &HandlerInfo> {
+        self.handlers.iter().map(|handler| &handler.info)
+    }
+
     /// Replaces the name in the attributes of the handlers, for example with one from the configuration.
     ///
     /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1 to

@@ -46,6 +46,7 @@ pub trait Handler: Default + Send + Sync + 'static {
             (Some(subject), _) | (None, Some((_, subject))) => subject,
             (None, None) => "",
         },
+        versions: <Self::Event as Payload>::versions,
         id: Self::ID,
         key: Self::KEY,
         takes_batches: Self::TAKES_BATCHES,
@@ -73,6 +74,7 @@ pub struct HandlerInfo {
     pub(crate) route: Route<'static>,
     /// The filter that its consumer subscribes to.
     pub(crate) subject: &'static str,
+    pub(crate) versions: fn() -> Vec<(u16, &'static str)>,
     pub(crate) id: Option<UserFunction>,
     pub(crate) key: Option<UserFunction>,
     pub(crate) takes_batches: bool,

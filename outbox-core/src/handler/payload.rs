@@ -18,6 +18,12 @@ pub trait Payload: Sized + Send + 'static {
     /// The type and the subject of an event. `None` if the handler names the subject.
     const EVENT: Option<(&'static str, &'static str)> = None;
 
+    /// The versions that it can read, each with its content type. None if it is no event.
+    #[must_use]
+    fn versions() -> Vec<(u16, &'static str)> {
+        Vec::new()
+    }
+
     /// Decodes the payload of a message.
     ///
     /// # Errors
@@ -29,6 +35,10 @@ pub trait Payload: Sized + Send + 'static {
 #[diagnostic::do_not_recommend]
 impl<E: IntegrationEvent> Payload for E {
     const EVENT: Option<(&'static str, &'static str)> = Some((E::TYPE, E::SUBJECT));
+
+    fn versions() -> Vec<(u16, &'static str)> {
+        wire::readable_versions::<E>()
+    }
 
     fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
         wire::decode_event(message)

@@ -4,6 +4,7 @@ mod backlog;
 mod conflict;
 mod consumer_watch;
 mod copy;
+mod handled;
 mod health;
 mod operators;
 mod registration;

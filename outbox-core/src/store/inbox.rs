@@ -113,6 +113,14 @@ pub trait InboxStore:
     /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
+    /// Whether a test rolls back this successful call of a handler, as a crash before the commit would.
+    #[cfg(feature = "failpoints")]
+    #[doc(hidden)]
+    fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+        let _ = (consumer, messages);
+        false
+    }
+
     /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and
     /// the caller uses [`begin_recorded`](Self::begin_recorded).
     fn try_record(

@@ -86,6 +86,11 @@ impl InboxStore for SeaOrm {
         is_guard_gone && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
     }
 
+    #[cfg(feature = "testing")]
+    fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+        self.inner.faults.loses_success(consumer, messages)
+    }
+
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
         self.coalesced(
             RECORD_AFTER,

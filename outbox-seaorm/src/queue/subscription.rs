@@ -170,23 +170,22 @@ impl QueueSubscription {
         messages.into_iter().map(deliver).collect()
     }
 
-    /// Returns every other message to the queue at its first delivery, so that later ones overtake it.
+    /// Returns each message to the queue at its first delivery, so that later ones overtake it. In an ordered queue, it blocks its key meanwhile.
     #[cfg(feature = "testing")]
-    fn reordered(&self, messages: Vec<Taken>) -> Vec<Taken> {
+    fn reordered(&self, mut messages: Vec<Taken>) -> Vec<Taken> {
         let faults = &self.queue.store.inner.faults;
-        if self.queue.order.is_some() || !faults.reorder.load(std::sync::atomic::Ordering::Relaxed)
-        {
-            return messages;
+        if faults.reorder.load(std::sync::atomic::Ordering::Relaxed) {
+            for (seq, .., in_flight) in
+                messages.extract_if(.., |(_, deliveries, ..)| *deliveries == 1)
+            {
+                let (queue, delay) = (self.queue.clone(), faults.reorder_delay());
+                tokio::spawn(async move {
+                    let _in_flight = in_flight;
+                    queue.give_back(&[seq], delay).await
+                });
+            }
         }
-        let (late, now): (Vec<_>, Vec<_>) = messages
-            .into_iter()
-            .partition(|(seq, deliveries, ..)| *deliveries == 1 && seq % 2 == 1);
-        let late: Vec<_> = late.into_iter().map(|(seq, ..)| seq).collect();
-        if !late.is_empty() {
-            let queue = self.queue.clone();
-            tokio::spawn(async move { queue.give_back(&late, Duration::from_secs(1)).await });
-        }
-        now
+        messages
     }
 
     fn needs_more(&self) -> bool {

@@ -3,16 +3,26 @@
 use std::{
     collections::HashSet,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
+    time::Duration,
 };
+
+use outbox_core::store::MessageKey;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+/// The delay of the first reordered message. Each later one is due one step earlier.
+const REORDER_DELAY: Duration = Duration::from_secs(1);
+const REORDER_STEP: Duration = Duration::from_micros(10);
+const REORDER_STEPS: u32 = 90_000;
 
 /// The faults of a store and of its broker.
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// The first acknowledgement of each message is lost, so that it is delivered twice.
-    pub lose_acknowledgements: AtomicBool,
+    /// The first success of a handler for each message is rolled back, and the first acknowledgement is lost.
+    pub repeat: AtomicBool,
     /// Messages change places.
     pub reorder: AtomicBool,
     /// The broker takes no events.
@@ -20,12 +30,25 @@ pub struct Faults {
     /// The commit with this number fails, counted from now on. 0 if none does.
     pub failing_commit: AtomicU32,
     lost: Mutex<HashSet<(Arc<str>, i64)>>,
+    repeated: Mutex<HashSet<(String, Uuid)>>,
+    reordered: AtomicU32,
 }
 
 impl Faults {
     pub(crate) fn loses_acknowledgement(&self, queue: &Arc<str>, seq: i64) -> bool {
-        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        self.lose_acknowledgements.load(Ordering::Relaxed) && lost.insert((Arc::clone(queue), seq))
+        self.repeat.load(Ordering::Relaxed) && self.lost.lock().insert((Arc::clone(queue), seq))
+    }
+
+    pub(crate) fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+        let is_first =
+            |key: &&MessageKey| self.repeated.lock().insert((consumer.to_owned(), key.id()));
+        self.repeat.load(Ordering::Relaxed) && messages.iter().filter(is_first).count() > 0
+    }
+
+    /// The clock of a test stands still while messages can be handled. So these delays reverse all messages that wait together.
+    pub(crate) fn reorder_delay(&self) -> Duration {
+        let earlier = self.reordered.fetch_add(1, Ordering::Relaxed) % REORDER_STEPS;
+        REORDER_DELAY - REORDER_STEP * earlier
     }
 
     pub(crate) fn fails_commit(&self) -> bool {

@@ -28,8 +28,10 @@ pub struct Unfinished {
     pub held: i64,
     /// Messages that wait for their consumers, except those that wait for a dead one.
     pub messages: i64,
-    /// Whether a message is being handled.
+    /// Whether a message was in flight during the statement.
     pub running: bool,
+    /// Whether something can continue without the clock.
+    pub has_work: bool,
     /// How long until the next delayed event or retry is due.
     pub next_due: Option<Duration>,
     /// How long until the next period of a schedule. Zero until the timer of the following period is set.
@@ -49,11 +51,12 @@ impl SeaOrm {
     ///
     /// [`StoreError`].
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
+        let idle = self.inner.in_flight.idle();
         // Before the statement, which then sees what their handlers have published.
         let tails = self.inner.subscriptions.tails();
         let read_seq = tails.iter().map(|tail| tail.read_seq()).min();
-        let backlogs = tails.iter().map(|tail| tail.backlog());
-        let in_memory: u64 = backlogs.map(|it| it.pending + it.ack_pending).sum();
+        let backlogs: Vec<_> = tails.iter().map(|tail| tail.backlog()).collect();
+        let in_memory: u64 = backlogs.iter().map(|it| it.pending + it.ack_pending).sum();
         let tables = self.tables();
         let outboxes: Vec<_> = tables
             .outboxes()
@@ -76,7 +79,9 @@ impl SeaOrm {
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due, \
              (SELECT -MAX({period_age}) FROM {schedule} \
                WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
-             (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread",
+             (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread, \
+             (SELECT COUNT(*) FROM {queue} WHERE state <> 'live' OR delivered_seq < last_seq) + \
+             (SELECT COUNT(*) FROM {claim} WHERE state = 'active' AND due_at <= {now}) AS ready",
             outboxes.join(" + "),
             tables.queue,
             tables.queue_message,
@@ -88,6 +93,7 @@ impl SeaOrm {
             schedule = tables.schedule,
             own = self.service.owns("service"),
             held = tables.held,
+            queue = tables.queue,
             claim = tables.queue_claim,
         );
         let found = self.query(LOOK, self.sql(&sql, vec![])).await?;
@@ -97,17 +103,25 @@ impl SeaOrm {
             .ok_or(DbErr::RecordNotFound(String::new()))
             .and_then(|row| {
                 let retries = tails.iter().filter_map(|tail| tail.next_due());
+                let next_due = retries
+                    .chain(row.get::<Option<Duration>>("next_due")?)
+                    .min();
+                let next_period = row.get("next_period")?;
+                let (events, unread) = (row.get("events")?, row.get::<i64>("unread")?);
+                let running = idle.is_none() || idle != self.inner.in_flight.idle();
                 Ok(Unfinished {
-                    events: row.get("events")?,
+                    events,
                     held: row.get("held")?,
                     messages: row.get::<i64>("messages")?
-                        + row.get::<i64>("unread")?
+                        + unread
                         + i64::try_from(in_memory).unwrap_or_default(),
-                    running: self.inner.in_flight.any(),
-                    next_due: retries
-                        .chain(row.get::<Option<Duration>>("next_due")?)
-                        .min(),
-                    next_period: row.get("next_period")?,
+                    running,
+                    has_work: running
+                        || events + unread + row.get::<i64>("ready")? > 0
+                        || backlogs.iter().any(|it| it.pending > 0)
+                        || [next_due, next_period].contains(&Some(Duration::ZERO)),
+                    next_due,
+                    next_period,
                 })
             });
         unfinished.map_err(|error| failed(LOOK, &error))

@@ -47,10 +47,11 @@ pub(super) enum ProgramCommand {
         /// The AsyncAPI document of the service
         contract: PathBuf,
     },
-    /// Check that a consumer can read what a service publishes. Needs no database
+    /// Check that a consumer can read what other services publish. Needs no database
     Contract {
-        /// The AsyncAPI document of the service that publishes
-        publisher: PathBuf,
+        /// The AsyncAPI documents of the services that publish
+        #[arg(required = true)]
+        publishers: Vec<PathBuf>,
         /// The AsyncAPI document of the service that handles the events
         consumer: PathBuf,
     },

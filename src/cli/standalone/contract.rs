@@ -1,6 +1,9 @@
 //! `outbox contract` and `outbox permissions`.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use outbox_core::broker::{Owner, SubscribingBroker};
 use outbox_nats::JetStream;
@@ -13,14 +16,20 @@ use crate::{
         exit::Status,
         output::{Output, note, text::good},
     },
-    contracts::{address, misfits},
+    contracts::{address, misfits_among},
 };
 
-pub(super) fn compare(publisher: &Path, consumer: &Path, out: &Output) -> Result<Status, Error> {
-    let misfits = misfits(&read(publisher)?, &read(consumer)?);
+pub(super) fn compare(
+    publishers: &[PathBuf],
+    consumer: &Path,
+    out: &Output,
+) -> Result<Status, Error> {
+    let publishers = publishers.iter().map(|path| read(path));
+    let publishers = publishers.collect::<Result<Vec<_>, _>>()?;
+    let misfits = misfits_among(&publishers, &read(consumer)?);
     Ok(report(
         &misfits,
-        "the consumer can read all events of this service",
+        "the consumer can read all events that it handles",
         out,
     ))
 }

@@ -63,9 +63,9 @@ async fn run(arguments: &Arguments, matches: &ArgMatches, out: &Output) -> Resul
             Ok(Status::Success)
         }
         ProgramCommand::Contract {
-            publisher,
+            publishers,
             consumer,
-        } => contract::compare(publisher, consumer, out),
+        } => contract::compare(publishers, consumer, out),
         ProgramCommand::Permissions { contract } => {
             check_permissions(arguments, contract, out).await
         }

@@ -87,8 +87,12 @@ impl<S: InboxStore> Session<S> {
             slot: Some(Arc::clone(&slot)),
             failure: CallFailure::Cancelled,
         };
+        #[cfg(feature = "failpoints")]
+        let called = delivery.of(Arc::clone(&delivery.messages));
         let request = TransactionalDelivery::new(delivery, self.publisher.clone(), slot);
         let result = inner.call(request).await.and_then(|handled| {
+            #[cfg(feature = "failpoints")]
+            self.inject_faults(&called)?;
             let is_ours = |slot: &mut _| Arc::ptr_eq(&handled.0.transaction, slot);
             Ok(guard.slot.take_if(is_ours).ok_or(OTHER_RESPONSE)?)
         });
@@ -106,6 +110,23 @@ impl<S: InboxStore> Session<S> {
             self.progress.until_rolled_back(ROLLBACK_WAIT).await;
         }
         Err(error)
+    }
+
+    /// The handler has had its effects outside the database, and nothing is committed. A test can end the process or the attempt here.
+    #[cfg(feature = "failpoints")]
+    fn inject_faults(&self, delivery: &Delivery) -> Result<(), DeliveryError> {
+        let (consumer, subject) = (&delivery.consumer, &delivery.first().envelope.subject);
+        crate::failpoint::Failpoint::after(|| {
+            format!("consumer `{consumer}` handles `{subject}`: RETURN")
+        })
+        .passed();
+        if self.store().loses_success(consumer, &delivery.keys()) {
+            let reason = "a test lets the handler run twice";
+            return Err(
+                StoreError::new(StoreErrorKind::Busy, "commit a transaction", reason).into(),
+            );
+        }
+        Ok(())
     }
 
     /// Converts the error of a checkpoint or a commit that follows a successful call.
