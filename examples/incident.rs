@@ -61,9 +61,9 @@ async fn ship(
 #[derive(Debug)]
 pub struct Incident {
     number: u32,
-    /// What the alert says.
+    /// The text of the alert.
     pub alert: &'static str,
-    /// What removes the cause, if that is something outside outbox.
+    /// The step that removes the cause, if the cause is outside outbox.
     pub fix: &'static str,
     /// How many orders will be shipped in the end.
     pub orders: usize,

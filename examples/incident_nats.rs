@@ -96,7 +96,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), BoxError> {
 /// A shop whose broker has lost half of the orders.
 #[derive(Debug)]
 pub struct Incident {
-    /// What the alert says.
+    /// The text of the alert.
     pub alert: &'static str,
     /// Where the command `outbox` connects.
     pub database_url: String,

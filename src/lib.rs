@@ -150,7 +150,7 @@ pub mod dashboard;
 #[cfg_attr(docsrs, doc(cfg(feature = "testing")))]
 pub mod testing;
 
-/// What the macros expand to. No part of the public interface.
+/// Items for the code that the macros generate. No part of the public interface.
 #[doc(hidden)]
 pub mod __private {
     pub use outbox_core::__private::*;

@@ -199,7 +199,7 @@ pub struct StoreError {
     original: Option<Box<dyn Any + Send + Sync>>,
 }
 
-/// What kind of database error it is.
+/// The kind of a database error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreErrorKind {
@@ -245,13 +245,13 @@ impl StoreError {
         self.original.as_ref()?.downcast_ref()
     }
 
-    /// What kind of error it is.
+    /// The kind of the error.
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         self.kind
     }
 
-    /// What was being done.
+    /// The operation that failed.
     #[must_use]
     pub const fn operation(&self) -> &'static str {
         self.operation

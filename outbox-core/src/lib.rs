@@ -75,7 +75,7 @@ pub use schedule::Schedule;
 pub use schedule::ScheduleError;
 pub use store::{Cancellation, OpenTx, Store, TimerRef};
 
-/// What the macros expand to. No part of the public interface.
+/// Items for the code that the macros generate. No part of the public interface.
 #[doc(hidden)]
 pub mod __private {
     pub use std::{

@@ -106,7 +106,7 @@ pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
 ///
 /// # Errors
 ///
-/// What is wrong with the row: a subject or header that must not reach the broker. Rows that were
+/// The row has a subject or header that must not reach the broker. Rows that were
 /// written by [`Bus`](crate::Bus) are always right; rows edited by hand may not be.
 pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, DecodeError> {
     crate::subject::validate(&row.subject)

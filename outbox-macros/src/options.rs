@@ -120,7 +120,7 @@ fn skip_to_comma(input: ParseStream<'_>) {
     }
 }
 
-/// The error, after skipping the rest of a group: syn adds an error of its own about what is left.
+/// The error, after skipping the rest of a group: syn adds a further error about what is left.
 pub(crate) fn give_up(input: ParseStream<'_>, error: syn::Error) -> syn::Error {
     let _ = input.parse::<TokenStream>();
     error

@@ -240,7 +240,7 @@ impl JetStreamBuilder {
         self
     }
 
-    /// What happens if streams or consumers on the server are missing or have other settings. Default
+    /// The policy for streams or consumers on the server that are missing or have other settings. Default
     /// [`Topology::Ensure`].
     pub const fn topology(mut self, topology: Topology) -> Self {
         self.topology = topology;

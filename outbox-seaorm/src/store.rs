@@ -284,7 +284,7 @@ pub(crate) struct Upsert {
     pub(crate) insert: Statement,
 }
 
-/// What a statement is to a test that kills the process after it.
+/// The name of a statement for a test that kills the process after it.
 pub(crate) fn step(operation: &str, statement: &Statement) -> String {
     let verb = statement.sql.split_whitespace().next().unwrap_or_default();
     format!("{operation}: {verb}")
@@ -366,7 +366,7 @@ impl SeaOrm {
         })
     }
 
-    /// What guards a transaction on the handlers' connections.
+    /// The statement that guards a transaction on the handlers' connections.
     pub(crate) fn handling_guard(&self) -> &'static str {
         self.dialect().guard(!self.inner.connections.shared())
     }

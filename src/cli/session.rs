@@ -1,4 +1,4 @@
-//! What all commands work with.
+//! The connections that all commands use.
 
 use std::env;
 

@@ -1,4 +1,4 @@
-//! What all clients share: their callbacks, and threads for the calls of librdkafka that block.
+//! The callbacks of all clients, and threads for the calls of librdkafka that block.
 
 use std::{ops::Deref, sync::Arc, thread};
 
@@ -16,7 +16,7 @@ use tokio::{
 
 use super::settings::Settings;
 
-/// What a client has reported about its connections since a broker last answered.
+/// The errors of a client's connections since a broker last answered.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outage {
     pub(super) reason: String,

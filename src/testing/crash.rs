@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The other process continues so much later. The lease and the reservations of the killed one have ended then.
 const LATER: Duration = Duration::from_hours(1);
 
-/// What a service does in a test with crashes.
+/// A service and its user's actions, for a test with crashes.
 pub trait Scenario {
     /// Creates the service's own tables in an empty SQLite database.
     fn prepare(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
@@ -66,7 +66,7 @@ impl fmt::Debug for CrashError {
 /// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls: in the database
 /// if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list` returns the path.
 ///
-/// Call it in a test of its own. It starts the same test in other processes.
+/// Call it in a separate test. It starts the same test in other processes.
 ///
 /// ```no_run
 /// use outbox::{BoxError, Bus, Runtime, handlers, testing::{Scenario, crash_everywhere}};
@@ -157,7 +157,7 @@ fn uuid() -> String {
 /// How often each test has called [`crash_everywhere`].
 static CALLS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
-/// What starts the same test in another process.
+/// The arguments that start the same test in another process.
 struct Caller {
     name: String,
     call: String,

@@ -209,7 +209,7 @@ fn save(path: &Path, value: &Value) -> Result<(), String> {
     written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// What `old` has and `new` lacks.
+/// Describes a part that `old` has and `new` lacks.
 fn lost(old: &Value, new: &Value, place: &str) -> Option<String> {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(name, value)| {

@@ -103,7 +103,7 @@ impl Test {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn new(db: DatabaseConnection) -> Result<Self, StoreError> {
         Self::with_bus(db, |bus| bus).await
     }
@@ -112,7 +112,7 @@ impl Test {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn with_bus(
         db: DatabaseConnection,
         configure: impl FnOnce(BusBuilder) -> BusBuilder,
@@ -148,7 +148,7 @@ impl Test {
     ///
     /// # Errors
     ///
-    /// [`TestError`].
+    /// [`TestError`] if the database cannot be read, or if an event of this type cannot be decoded.
     pub async fn published<E: IntegrationEvent>(&self) -> Result<Vec<E>, TestError> {
         let mut ids = HashSet::new();
         let mut events = Vec::new();
@@ -209,7 +209,7 @@ impl Test {
     ///
     /// # Errors
     ///
-    /// [`AdminError`].
+    /// [`AdminError`] if the database cannot be read.
     pub async fn dead_letters(&self) -> Result<Vec<DeadLetterSummary>, AdminError> {
         self.bus
             .admin()

@@ -1,4 +1,4 @@
-//! What the queues in the database give to each source broker: a bound, ids, and the operators' tools. The broker is RabbitMQ.
+//! The bound, the ids and the operators' tools that the database's queues give to each source broker. The broker is RabbitMQ.
 
 use std::sync::{
     Arc,

@@ -233,7 +233,7 @@ async fn renewed_credentials_are_used_for_the_next_connection() {
     .await;
 }
 
-/// What happened is the text, and why it did the source: nothing is said twice.
+/// The text says what happened, and the source says why. Nothing is said twice.
 #[tokio::test]
 async fn errors_have_their_causes_as_sources() {
     let account =

@@ -314,7 +314,7 @@ async fn a_full_queue_is_an_error() {
     assert_eq!(broker.dead_letter_count().await.expect("a count"), 1);
 }
 
-/// A crash between the copy and the end of the letter is mended by asking again.
+/// A crash between the copy and the end of the letter is repaired by asking again.
 #[tokio::test]
 async fn a_replay_that_was_interrupted_is_finished() {
     let server = NatsServer::start().await;
@@ -398,7 +398,7 @@ async fn a_used_again_sequence_is_another_letter() {
     assert_eq!(letters[1].1.message.payload, "other");
 }
 
-/// What a page holds in memory is limited. A listing goes on after a short page.
+/// A page takes limited memory. A listing goes on after a short page.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_letters_come_in_short_pages_and_none_is_missing() {
     let server = NatsServer::start().await;

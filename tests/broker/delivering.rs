@@ -234,7 +234,7 @@ async fn an_acknowledgement_that_fails_is_an_error() {
     );
 }
 
-/// What lay here unread for longer than the ack wait belongs to others.
+/// Messages that were unread here for longer than the ack wait belong to others.
 #[tokio::test]
 async fn messages_that_waited_too_long_here_are_dropped() {
     let server = NatsServer::start().await;
@@ -441,7 +441,7 @@ async fn ends_while_messages_are_under_way(server: NatsServer) {
     others.abort();
 }
 
-/// What waits is delivered without a wait for more, and no request is left that could swallow a later message.
+/// Waiting messages are delivered at once, and no request is left that could swallow a later message.
 #[tokio::test]
 async fn what_waits_is_pulled_and_nothing_else_is_waited_for() {
     for server in super::servers().await {

@@ -1,4 +1,4 @@
-//! What any client with the right to publish may store, and what that must not do.
+//! Hostile messages, which any client with the permission to publish can store.
 
 use std::time::Duration;
 

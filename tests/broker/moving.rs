@@ -214,7 +214,7 @@ async fn a_stream_that_renames_what_it_stores_is_read() {
     }
 }
 
-/// A stream that mirrors or sources others has no subjects of its own, and is read if the code names it.
+/// A stream that mirrors or sources others has no subjects, and is read if the code names it.
 #[tokio::test]
 async fn a_stream_that_copies_another_can_be_named() {
     for server in servers().await {

@@ -375,7 +375,7 @@ async fn the_documented_permissions_cause_no_violation() {
     assert!(refused.is_empty(), "{refused:#?}");
 }
 
-/// What is asked every few seconds is refused once a minute.
+/// A request that is due every few seconds is refused once a minute.
 #[tokio::test]
 async fn a_missing_permission_does_not_fill_the_log() {
     let server = server(r#"{ publish: ["shop.>"], subscribe: ["_INBOX.>"] }"#).await;

@@ -267,7 +267,7 @@ async fn a_silent_server_times_out() {
     super::publish_at_last(&publisher, "shop.a", "c").await;
 }
 
-/// What had not left when the connection broke is not sent by the next one.
+/// The next connection does not send the messages that were queued when the last one broke.
 #[tokio::test]
 async fn nothing_is_sent_late() {
     let server = NatsServer::start().await;
@@ -340,7 +340,7 @@ async fn nothing_queued_survives_a_reconnect() {
     assert_eq!(stored, 2);
 }
 
-/// A publisher has a connection of its own, which closes when it is dropped, futures or not.
+/// A publisher has a separate connection, which closes when it is dropped, futures or not.
 #[tokio::test]
 async fn dropping_a_publisher_closes_its_connection() {
     let server = NatsServer::start().await;
@@ -455,7 +455,7 @@ async fn a_link_that_breaks_all_the_time_loses_nothing() {
     assert_eq!(stored.len(), published);
 }
 
-/// What a stream has lost is missing above its last sequence, or has another message in its place. What it removed by its
+/// A lost message is missing above its last sequence, or has another message in its place. What it removed by its
 /// own rules, or by hand, is not lost.
 #[tokio::test]
 async fn a_lost_message_is_told_from_one_that_was_removed() {

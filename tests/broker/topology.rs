@@ -228,7 +228,7 @@ async fn a_work_queue_explains_its_limit() {
     configuration(&error, &["consumer `e`", "work-queue"]);
 }
 
-/// Settings that would strand messages are put right, whoever set them, or named.
+/// Settings that would strand messages are corrected or named, even if an operator has set them.
 #[tokio::test]
 async fn a_durable_that_would_strand_messages_is_put_right() {
     let server = NatsServer::start().await;
@@ -319,7 +319,7 @@ async fn a_message_beyond_a_former_limit_is_not_forgotten() {
 }
 
 /// New subjects are added; old ones go only when that is asked for, since messages that no filter
-/// matches are passed over for good.
+/// matches are skipped permanently.
 #[tokio::test]
 async fn filters_grow_and_shrink_only_on_demand() {
     let server = NatsServer::start().await;

@@ -237,7 +237,7 @@ mod a_replay_keeps_the_id_and_an_unusual_subject {
     }
 }
 
-/// What outbox adds to a message must not make its dead letter too large for NATS.
+/// The headers that outbox adds must not make a dead letter too large for NATS.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_at_the_limits_of_nats_is_a_dead_letter_and_is_replayed_unchanged() {
     let audit = Audit::open(Broker::JetStream, Database::Sqlite).await;

@@ -28,7 +28,7 @@ pub(super) struct Job {
 #[event(subject = "shop.jobs.done")]
 struct Done {}
 
-/// What a handler does between its effect and its event, until the test calls [`Probe::repair`].
+/// The step of a handler between its effect and its event, until the test calls [`Probe::repair`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Step {
     Fail,

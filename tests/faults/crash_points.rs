@@ -65,7 +65,7 @@ const QUEUES: [&str; 6] = [
     "replay a dead letter: ",
 ];
 
-/// What carries the events.
+/// The broker of the events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Broker {
     Nats,
@@ -240,7 +240,7 @@ fn belongs_to(place: &str, kind: Database) -> bool {
     }
 }
 
-/// R5: a relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
+/// A relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
 async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {
     for place in [
         "return held rows to the outbox: INSERT",

@@ -1,4 +1,4 @@
-//! R4 and R6 for handlers that take several events at once.
+//! Handlers that take several events at once.
 
 use std::{
     collections::BTreeMap,
@@ -138,7 +138,7 @@ on_every_database! {
         assert_eq!(shipped, 230);
     }
 
-    /// R4: a new durable delivers all again. What was handled is left out of its batches.
+    /// A new durable delivers all again. What was handled is left out of its batches.
     async fn duplicates_are_left_out_of_a_batch(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 30).await;
         let desk = Desk::new(Script::always_ship());
@@ -191,7 +191,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R9: what was collected for a batch that is not full is handed back by a stop, at once and
+    /// What was collected for a batch that is not full is returned by a stop, at once and
     /// without a start.
     async fn a_stop_hands_back_what_was_collected(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 10).await;

@@ -1,4 +1,4 @@
-//! R2, R4, R5 and R8 whatever befalls the broker.
+//! Outages and faults of the broker.
 
 use std::time::Duration;
 
@@ -179,7 +179,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R6: a dead letter that cannot be stored is not lost: its message stays and comes again.
+    /// A dead letter that cannot be stored is not lost: its message stays and comes again.
     async fn a_full_dead_letter_queue_keeps_its_messages(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();

@@ -1,4 +1,4 @@
-//! R4, R5 and R6.
+//! Consumers: one effect per message, retries, and dead letters.
 
 use std::{
     sync::{Arc, Mutex},
@@ -68,7 +68,7 @@ struct Tries(Arc<Mutex<Vec<(i64, Instant)>>>);
 const BACKOFF: Duration = Duration::from_millis(600);
 const RETRY_AFTER: Duration = Duration::from_millis(900);
 
-/// Fails with the backoff of the consumer, and every second order with a delay of its own.
+/// Fails with the backoff of the consumer, and every second order with a separate delay.
 #[handler(consumer = "trying", backoff = Backoff::fixed(Duration::from_millis(600)), max_attempts = 3)]
 async fn try_again(order: OrderPlaced, tries: State<Tries>) -> Result<(), HandlerError> {
     tries
@@ -83,7 +83,7 @@ async fn try_again(order: OrderPlaced, tries: State<Tries>) -> Result<(), Handle
     Err(HandlerError::retry("not now"))
 }
 
-/// What a newer build of the consumer `shipping` handles as well.
+/// An event that only a newer build of the consumer `shipping` handles.
 #[handler(consumer = "shipping", backoff = Backoff::fixed(Duration::from_millis(50)))]
 async fn cancel(
     order: OrderCancelled,
@@ -100,7 +100,7 @@ async fn cancel(
 }
 
 on_every_database! {
-    /// R4: a handler that takes longer than the ack wait is not started a second time beside itself.
+    /// A handler that takes longer than the ack wait is not started a second time beside itself.
     async fn a_handler_slower_than_the_ack_wait_starts_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, _| Act::Take(Duration::from_millis(3500)));
@@ -121,7 +121,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R4 and R6: two consumers of one event succeed, fail, and are replayed apart from each other.
+    /// Two consumers of one event succeed, fail, and are replayed apart from each other.
     async fn consumers_of_one_event_are_apart(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let reject_once = || Script::new(|_, before| if before == 0 { Act::Reject } else { Act::Ship });
@@ -152,7 +152,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R6: a limit that is lowered holds for messages that have failed more often already.
+    /// A limit that is lowered holds for messages that have failed more often already.
     async fn a_lower_limit_strands_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, _| Act::Fail);
@@ -170,7 +170,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R6 and R8: bodies made to break a reader are given up at once, and stop nobody.
+    /// Bodies made to break a reader are given up at once, and stop nobody.
     async fn hostile_bodies_are_given_up_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::always_ship();
@@ -237,7 +237,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2 and R4: answers of the broker that are lost cost a second publish under the same id, and no
+    /// Answers of the broker that are lost cost a second publish under the same id, and no
     /// second effect.
     async fn lost_answers_of_the_broker_double_no_effect(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -285,7 +285,7 @@ on_every_database! {
         relaying.await.unwrap().unwrap();
     }
 
-    /// R5 and R8: handlers that want more connections than there are spend no attempts, and get on.
+    /// Handlers that want more connections than there are spend no attempts, and get on.
     async fn handlers_that_exhaust_their_pool_get_on(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let mut options = ConnectOptions::new(&shop.db.url);
@@ -311,7 +311,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R5: while builds with and without a handler share a durable, a message that only the newer one
+    /// While builds with and without a handler share a durable, a message that only the newer one
     /// takes waits for it, with no attempt spent. After a rollback it is acknowledged, and the next deploy gets it.
     async fn a_message_for_a_newer_build_waits_for_its_deploy(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -362,7 +362,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R6: whatever a message does, it ends in the dead letters with its reason and history, and the
+    /// Whatever a message does, it ends in the dead letters with its reason and history, and the
     /// others are handled.
     async fn a_message_that_cannot_be_handled_ends_in_the_dead_letters(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -414,7 +414,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R6: replay reaches the handler, at once and inside the duplicate window; repeating it is
+    /// Replay reaches the handler, at once and inside the duplicate window; repeating it is
     /// harmless.
     async fn a_dead_letter_is_replayed_to_its_consumer(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -443,7 +443,7 @@ on_every_database! {
         assert_eq!(script.starts(1), 5);
     }
 
-    /// R6: a replay may fail as often as the message could.
+    /// A replay may fail as often as the message could.
     async fn a_replay_has_all_its_attempts_again(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, _| Act::Fail);
@@ -470,7 +470,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R5: a failure that counts comes again after the backoff, or after as long as the handler says.
+    /// A failure that counts comes again after the backoff, or after as long as the handler says.
     async fn a_failure_waits_as_long_as_it_is_told(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let tries = Tries::default();
@@ -495,7 +495,7 @@ on_every_database! {
         }
     }
 
-    /// R4 and R6: a transaction that the handler has broken or ended is never acknowledged as done.
+    /// A transaction that the handler has broken or ended is never acknowledged as done.
     async fn work_that_was_not_committed_is_never_acknowledged(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let postgres = shop.db.kind == outbox_tests::Database::Postgres;
@@ -519,7 +519,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R5: a stop in the middle of a handler is no attempt, however often.
+    /// A stop in the middle of a handler is no attempt, however often.
     async fn a_deploy_spends_no_attempt(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, before| if before < 4 { Act::Hang } else { Act::Ship });
@@ -539,7 +539,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R5: the broker is killed while messages are handled.
+    /// The broker is killed while messages are handled.
     async fn a_broker_outage_spends_no_attempt(db: TestDatabase) {
         let shop = Shop::open(db).await;
         // Some take so long that they are delivered again before they are handled.
@@ -744,7 +744,7 @@ async fn a_retry_may_be_asked_for_after_the_longest_delay() {
 }
 
 /// The next message is on its way while the one before it is committed, and no further one; it begins after
-/// the commit. A stop meanwhile hands it back at once.
+/// the commit. A stop meanwhile returns it at once.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_message_comes_while_one_is_committed_and_begins_after() {
     let shop = Shop::open(Database::Postgres.fresh().await).await;

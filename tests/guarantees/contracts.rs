@@ -35,7 +35,7 @@ enum Payment {
     Card { last_digits: String },
 }
 
-/// What other services expect of the same event.
+/// The types of the same event in other services.
 mod expected {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! R4: copies of a message in unusual places, such as two of them in one batch.
+//! Copies of a message in unusual places, such as two of them in one batch.
 
 use std::{
     sync::{Arc, Mutex},
@@ -48,7 +48,7 @@ async fn ship_all(
     Ok(())
 }
 
-/// What was sent.
+/// The sent messages.
 #[derive(Clone, Default)]
 struct Sent(Arc<Mutex<Vec<i64>>>);
 

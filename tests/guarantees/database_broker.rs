@@ -24,7 +24,7 @@ async fn await_empty_queue(shop: &Shop) {
 }
 
 on_every_database! {
-    /// R9: a consumer with nothing to do stops at once.
+    /// A consumer with nothing to do stops at once.
     async fn an_idle_subscription_closes_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let spec = spec("shipping", &["shop.orders.placed"]);

@@ -1,4 +1,4 @@
-//! R5 and R8: the database goes away, freezes, or cuts connections; the relay's host freezes.
+//! The database goes away, freezes, or cuts connections; the relay's host freezes.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::shop::{Act, DEADLINE, Running, Script, Shop, numbers, relay, run_unti
 const NODE: &str = env!("CARGO_BIN_EXE_outbox-test-node");
 
 on_servers! {
-    /// R2: a row with a lower number that commits after a higher one was published is found.
+    /// A row with a lower number that commits after a higher one was published is found.
     async fn a_row_that_commits_late_is_found(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -34,7 +34,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R2 and R4: rows were published, and the database goes before they are deleted. A relay that lives on
+    /// Rows were published, and the database goes before they are deleted. A relay that lives on
     /// deletes them later. If it dies, the next one publishes them again, under their ids, and the inbox
     /// drops the copies although the stream has forgotten the ids.
     async fn what_was_published_and_not_deleted_goes_again_at_most_under_its_id(kind: Database) {
@@ -123,7 +123,7 @@ on_servers! {
         consumer.stop().await;
     }
 
-    /// R5: the database is killed in the middle of handling, with one attempt allowed.
+    /// The database is killed in the middle of handling, with one attempt allowed.
     async fn a_database_outage_spends_no_attempt(kind: Database) {
         let (server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -152,7 +152,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R5: the database is back before the handler that it interrupted ends.
+    /// The database is back before the handler that it interrupted ends.
     async fn a_restart_while_a_handler_runs_spends_no_attempt(kind: Database) {
         let (server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -170,7 +170,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R5: the network to the database is cut again and again. A write whose answer got lost is repeated, and
+    /// The network to the database is cut again and again. A write whose answer got lost is repeated, and
     /// counts once: only what failed twice is out of attempts.
     async fn a_network_that_flaps_spends_no_attempt(kind: Database) {
         const ORDERS: i64 = 200;
@@ -203,7 +203,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R5: the database freezes for a while and thaws.
+    /// The database freezes for a while and thaws.
     async fn a_frozen_database_spends_no_attempt(kind: Database) {
         let (server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -223,7 +223,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R8: a handler that kills its own connection fails alone and is counted.
+    /// A handler that kills its own connection fails alone and is counted.
     async fn a_handler_that_kills_its_connection_fails_alone(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -241,7 +241,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R2 and R7: the active relay's host freezes beyond its lease, another takes over, and the first
+    /// The active relay's host freezes beyond its lease, another takes over, and the first
     /// one thaws.
     async fn a_relay_that_froze_beyond_its_lease_harms_nothing(kind: Database) {
         let (_server, db) = Server::start(kind).await;

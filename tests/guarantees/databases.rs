@@ -1,4 +1,4 @@
-//! R1, R2, R4 and R5 whatever befalls the database.
+//! Outages and faults of the database.
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,7 +66,7 @@ async fn deliveries(shop: &Shop) -> u64 {
 }
 
 on_every_database! {
-    /// R1: the order's own commit fails, and nobody hears of it.
+    /// The order's own commit fails, and nobody hears of it.
     async fn an_order_whose_commit_fails_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -102,7 +102,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2 and R4: a restored backup hands numbers out again, and brings rows back that had been published.
+    /// A restored backup hands numbers out again, and brings rows back that had been published.
     async fn numbers_that_are_handed_out_twice_hide_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -214,7 +214,7 @@ async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
 test_on!(a_server_with_strict_settings_changes_nothing: postgres, mariadb, mysql);
 
 on_every_database! {
-    /// R5: a migration changes columns under a running relay and consumers, theirs and the framework's.
+    /// A migration changes columns under a running relay and consumers, theirs and the framework's.
     /// Statements that were prepared before are prepared again, with one attempt allowed.
     async fn a_changed_column_spends_no_attempt(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -272,7 +272,7 @@ on_every_database! {
 }
 
 on_servers! {
-    /// R5: the database only reads for a while, with one attempt allowed.
+    /// The database only reads for a while, with one attempt allowed.
     async fn a_database_that_only_reads_spends_no_attempt(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -327,7 +327,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R5: others use up the server's connections for a while, with one attempt allowed.
+    /// Others use up the server's connections for a while, with one attempt allowed.
     async fn a_server_without_free_connections_spends_no_attempt(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
@@ -358,7 +358,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R5: two handlers lock each other out; the database ends one, and it is tried again, uncounted.
+    /// Two handlers lock each other out; the database ends one, and it is tried again, uncounted.
     async fn a_deadlock_spends_no_attempt(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;

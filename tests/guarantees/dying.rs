@@ -1,4 +1,4 @@
-//! R2, R4 and R5 with processes that are killed at any moment.
+//! Processes that are killed at any moment.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -111,7 +111,7 @@ on_every_database! {
         }
     }
 
-    /// R6: with one crash allowed, those that died with it are not to blame.
+    /// With one crash allowed, those that died with it are not to blame.
     async fn neighbours_of_a_crash_are_not_to_blame(db: TestDatabase) {
         poison(db, 0, 1, 2..=4).await;
     }
@@ -141,7 +141,7 @@ async fn poison(db: TestDatabase, poison: i64, max_crashes: u32, expected: Range
         ];
         let node = Child::spawn(NODE, &["consumer"], &env);
         node.line_with("ready", LONG).await;
-        // The others have become suspects, which wait for each other and come back ever later. The process
+        // The others are isolated, and so wait for each other and come back ever later. The process
         // can die of an earlier start while the message is already dead-lettered.
         let done = eventually("the process dies, or all is done", LONG, async || {
             if node.has_exited() {
@@ -168,7 +168,7 @@ async fn poison(db: TestDatabase, poison: i64, max_crashes: u32, expected: Range
     assert_eq!(shop.effects().await, [1, 2, 3, 4, 5, 6]);
 }
 
-/// R4: a process freezes in the middle of a handler, beyond the ack wait, and its message is delivered
+/// A process freezes in the middle of a handler, beyond the ack wait, and its message is delivered
 /// to another. Whoever commits first, there is one effect, and nothing is settled that was not
 /// committed. Not on SQLite, where a frozen writer stops everybody.
 async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
@@ -224,7 +224,7 @@ async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
 
 test_on!(a_process_that_freezes_settles_nothing_of_others: postgres, mariadb, mysql);
 
-/// R4 and R8: a handler blocks its thread, so that its message is delivered elsewhere, where it waits
+/// A handler blocks its thread, so that its message is delivered elsewhere, where it waits
 /// for the first one's transaction. All others are handled meanwhile, and there is one effect, whether
 /// the thread goes on or its process is killed. Not on SQLite, where an open transaction stops everybody.
 async fn a_handler_that_blocks_its_thread_stops_nobody(kind: Database) {

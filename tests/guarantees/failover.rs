@@ -112,7 +112,7 @@ impl Writing {
     }
 }
 
-/// R1, R2 and R4: with synchronous replication, exactly the orders that the new primary has are published and
+/// With synchronous replication, exactly the orders that the new primary has are published and
 /// shipped, each once. None whose commit was confirmed is missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_to_a_synchronous_standby_loses_and_doubles_nothing() {
@@ -168,7 +168,7 @@ async fn a_failover_to_a_synchronous_standby_loses_and_doubles_nothing() {
     consumer.stop().await;
 }
 
-/// R2: with asynchronous replication, the last commits are lost. Later events are published although they get the
+/// With asynchronous replication, the last commits are lost. Later events are published although they get the
 /// numbers of lost ones. What handlers did at the end is lost as well, and comes back when the stream is read again.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_failover_that_lost_commits_the_stream_can_be_read_again() {
@@ -224,7 +224,7 @@ async fn after_a_failover_that_lost_commits_the_stream_can_be_read_again() {
     consumer.stop().await;
 }
 
-/// R2, R4 and R5: each server of a cluster is killed in turn, so the leaders of everything as well, while orders are
+/// Each server of a cluster is killed in turn, so the leaders of everything as well, while orders are
 /// placed and shipped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_nats_that_loses_each_server_in_turn_loses_and_doubles_nothing() {

@@ -1,4 +1,4 @@
-//! What is stored outlives the build that stored it. Here rows, messages, dead letters and replays are
+//! Stored data outlives the build that stored it. Here rows, messages, dead letters and replays are
 //! spelled out: each build has to read them, and to write the same.
 
 use std::{
@@ -46,7 +46,7 @@ const LETTER_SUBJECT: &str = "outbox.dlq.shop.letter.shipping.SHOP.41.1767323046
 const BODY_SUBJECT: &str = "outbox.dlq.shop.letter.shipping.SHOP.41.1767323046000001000.body";
 const REPLAY_SUBJECT: &str = "outbox.dlq.shop.replay.shipping.SHOP.41.1767323046000001000.3";
 
-/// What a dead letter and its replay have beside the headers of the message.
+/// The headers that a dead letter and its replay add to the message.
 const IDENTITY: [(&str, &str); 6] = [
     ("outbox-consumer", "shipping"),
     ("outbox-stream", "SHOP"),
@@ -56,7 +56,7 @@ const IDENTITY: [(&str, &str); 6] = [
     ("outbox-message-id", ID),
 ];
 
-/// What a dead letter has beside that.
+/// The further headers of a dead letter.
 const HISTORY: [(&str, &str); 8] = [
     ("outbox-reason", "out-of-attempts"),
     ("outbox-error", "the carrier is closed"),

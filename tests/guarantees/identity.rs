@@ -1,4 +1,4 @@
-//! R4: what is the same message, and what only looks like it.
+//! What is the same message, and what only looks like it.
 
 use async_nats::HeaderMap;
 use outbox::{Bus, PublishOptions};

@@ -23,7 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// One for each cause, and some for messages that became dead letters during the repair.
 const MAX_REPETITIONS: u32 = 10;
 
-/// What the runbook says about an incident: the commands with the comments between them, and the steps in the dashboard.
+/// The runbook's section on an incident: the commands with the comments between them, and the steps in the dashboard.
 fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
     let page = include_str!("../../docs/operating.md");
     let heading = format!("#### Incident {number}:");

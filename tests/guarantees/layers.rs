@@ -20,7 +20,7 @@ use tower::{
 
 use super::shop::{Act, DEADLINE, Script, Shop, shipping};
 
-/// Tries a delivery again at once, each time in a transaction of its own.
+/// Tries a delivery again at once, each time in a separate transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct Again(pub(crate) u32);
 
@@ -102,7 +102,7 @@ async fn time_out<T>(
 }
 
 on_every_database! {
-    /// R4: a retry layer outside the inbox: one effect, one inbox row, one follow-up.
+    /// A retry layer outside the inbox: one effect, one inbox row, one follow-up.
     async fn a_retry_layer_outside_the_inbox_gives_each_try_its_own_transaction(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, before| if before < 2 { Act::FailAfterTheEffect } else { Act::Ship });
@@ -118,7 +118,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R8: time-outs inside the transaction lose no slot of a concurrency limit.
+    /// Time-outs inside the transaction lose no slot of a concurrency limit.
     async fn time_outs_inside_the_transaction_lose_no_permit(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|number, before| if number <= 10 && before == 0 { Act::Hang } else { Act::Ship });
@@ -138,7 +138,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R5: being turned away by an overloaded layer is no attempt; a layer that is slow to start or
+    /// Being turned away by an overloaded layer is no attempt; a layer that is slow to start or
     /// fails before it takes a message loses none.
     async fn a_layer_that_is_not_ready_spends_no_attempt(db: TestDatabase) {
         let shop = Shop::open(db).await;

@@ -1,4 +1,4 @@
-//! R1 and R6: the database ends a transaction, and the program ignores the error.
+//! The database ends a transaction, and the program ignores the error.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn lose_the_transaction(
 }
 
 on_every_database! {
-    /// R6: a lost transaction does not take the attempts with it.
+    /// A lost transaction does not take the attempts with it.
     async fn a_handler_that_always_loses_its_transaction_ends_in_a_dead_letter(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::always_ship();
@@ -86,7 +86,7 @@ async fn lose(shop: &Shop, tx: &Transaction, how: Ignored) {
     other.rollback().await.unwrap();
 }
 
-/// R1: MySQL and MariaDB commit each statement that follows a deadlock.
+/// MySQL and MariaDB commit each statement that follows a deadlock.
 async fn nothing_is_published_after_a_deadlock_that_nobody_noticed(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
     for how in [
@@ -118,7 +118,7 @@ async fn nothing_is_published_after_a_deadlock_that_nobody_noticed(kind: Databas
 
 test_on!(nothing_is_published_after_a_deadlock_that_nobody_noticed: mariadb, mysql);
 
-/// R1: some errors end a transaction of SQLite.
+/// Some errors end a transaction of SQLite.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_published_after_sqlite_has_rolled_back() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;

@@ -1,4 +1,4 @@
-//! What operators see: health, backlog, metrics, and where a message comes from.
+//! Health, backlog, metrics, and the origin of a message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -215,7 +215,7 @@ on_every_database! {
         running.stop().await;
     }
 
-    /// What waits in the database then is handled all the same.
+    /// The messages that then wait in the database are still handled.
     async fn a_consumer_need_not_stay_ordered(db: TestDatabase) {
         let shop = open(db).await;
         for number in 1..=20 {

@@ -1,4 +1,4 @@
-//! R7.
+//! The relay publishes the events of a key in their order.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ async fn of(shop: &Shop, from: i64, to: i64) -> Vec<i64> {
 }
 
 on_every_database! {
-    /// R7, with relays that die on the way and outages.
+    /// Keys keep their order while relays die and servers fail.
     async fn events_of_one_key_are_published_in_the_order_of_their_rows(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 0..200 {
@@ -61,7 +61,7 @@ on_every_database! {
         }
     }
 
-    /// R7: the followers of a row that fails for a while wait for it, and leave with it; other keys go on.
+    /// The followers of a row that fails for a while wait for it, and leave with it; other keys go on.
     async fn followers_of_a_failing_row_wait_and_leave_with_it(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let js = shop.nats.nats().jetstream().await;
@@ -104,7 +104,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R7: `Continue`: the followers of a dead row go on without it.
+    /// `Continue`: the followers of a dead row go on without it.
     async fn followers_of_a_dead_row_go_on(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {
@@ -121,7 +121,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R7: `Park`: the followers of a dead row wait until it is replayed, with its old place.
+    /// `Park`: the followers of a dead row wait until it is replayed, with its old place.
     async fn followers_of_a_dead_row_wait_where_asked(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {
@@ -147,7 +147,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R7: a discarded head lets its followers go.
+    /// A discarded head lets its followers go.
     async fn a_discarded_head_lets_its_followers_go(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=3 {
@@ -163,7 +163,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2: the same without a runtime. The followers leave with the next batch.
+    /// The same without a runtime. The followers leave with the next batch.
     async fn a_single_batch_takes_the_followers_along(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=3 {

@@ -1,4 +1,4 @@
-//! What operators pause, and the audit log of what they do.
+//! Pauses, and the audit log.
 
 use outbox::admin::Action;
 use outbox::admin::Component;

@@ -1,4 +1,4 @@
-//! R4: what the broker has lost of a consumer's position, or still keeps of it, loses and doubles no effect.
+//! What the broker has lost of a consumer's position, or still keeps of it, loses and doubles no effect.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the overview finds, with each fault provoked.
+//! The problems of the overview, each with its fault provoked.
 
 use std::time::Duration;
 

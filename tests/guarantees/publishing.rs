@@ -1,4 +1,4 @@
-//! R1 and R2, the publisher's side.
+//! The publisher's side: only committed events are published.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ fn event(number: i64) -> OrderPlaced {
 }
 
 on_every_database! {
-    /// R1, in every way in which a transaction can end without a commit.
+    /// No event is published, however a transaction ends without a commit.
     async fn an_event_of_a_transaction_that_rolled_back_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -110,7 +110,7 @@ on_every_database! {
         assert_eq!(shop.published().await, [6]);
     }
 
-    /// R1 and R2: a raised limit holds on the whole way, dead letter and replay included.
+    /// A raised limit holds on the whole way, dead letter and replay included.
     async fn an_event_above_the_default_limit_goes_all_the_way_where_it_is_raised(db: TestDatabase) {
         const SIZE: usize = 5_000_000;
         let nats = NatsServer::start_with(NatsConfig::default().max_payload(8 * 1024 * 1024)).await;
@@ -144,7 +144,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R1, savepoints.
+    /// The event of a savepoint that rolled back is not published.
     async fn an_event_of_a_savepoint_that_rolled_back_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let db = &shop.db.connection;
@@ -188,7 +188,7 @@ on_every_database! {
         assert_eq!(shop.published().await, [1, 3, 5, 7]);
     }
 
-    /// R1, savepoints in handlers.
+    /// The same for savepoints in handlers.
     async fn an_event_of_a_handlers_savepoint_that_rolled_back_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -208,7 +208,7 @@ on_every_database! {
         assert_eq!(labels[0].payload, &br#"{"image":"label 1"}"#[..]);
     }
 
-    /// R1, again and again on few connections: one that is dropped comes back at once, rolled back.
+    /// Transactions are dropped again and again on few connections: one that is dropped comes back at once, rolled back.
     async fn dropped_transactions_give_their_connections_back(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let two = shop.db.connect(2).await;
@@ -242,7 +242,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2: one id twice is two rows, of which JetStream stores one; equal events without ids are two.
+    /// One id twice is two rows, of which JetStream stores one; equal events without ids are two.
     async fn an_id_that_is_used_twice_harms_no_transaction(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let db = &shop.db.connection;
@@ -273,7 +273,7 @@ on_every_database! {
         assert_eq!(shop.count("outbox_held").await, 0);
     }
 
-    /// R1: the commit of a transaction that the database has ended commits nothing and says so.
+    /// The commit of a transaction that the database has ended commits nothing and says so.
     async fn a_transaction_that_was_ended_commits_nothing_and_says_so(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let tx = shop.bus.begin().await.unwrap();
@@ -284,7 +284,7 @@ on_every_database! {
         assert_eq!(shop.count("outbox_event").await, 0);
     }
 
-    /// R1: SeaORM's own commit reports success and commits nothing while a nested transaction is alive.
+    /// SeaORM's own commit reports success and commits nothing while a nested transaction is alive.
     async fn a_transaction_with_a_live_nested_one_says_so(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let tx = shop.bus.begin().await.unwrap();
@@ -296,7 +296,7 @@ on_every_database! {
         assert_eq!(committed, i64::from(result.is_ok()), "what was said and what was done differ: {result:?}");
     }
 
-    /// R2: ids, headers and everything else arrive as they were published.
+    /// Ids, headers and everything else arrive as they were published.
     async fn what_was_published_arrives_unchanged(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -319,7 +319,7 @@ on_every_database! {
         assert_eq!(message.payload, serde_json::to_vec(&order).unwrap());
     }
 
-    /// R2: a delayed event goes out when it is due, not before.
+    /// A delayed event goes out when it is due, not before.
     async fn a_delayed_event_is_published_when_it_is_due(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
@@ -337,7 +337,7 @@ on_every_database! {
     }
 }
 
-/// R1: a deadlock ends the transaction of one of two. MySQL would commit what that one writes afterwards, statement by
+/// A deadlock ends the transaction of one of two. MySQL would commit what that one writes afterwards, statement by
 /// statement.
 async fn publishing_after_an_ignored_deadlock_is_refused(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;

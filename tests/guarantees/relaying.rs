@@ -1,4 +1,4 @@
-//! R2 and R8, the relay's side.
+//! The relay's side: each committed event is published, and a bad row stops no other.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ on_every_database! {
         }
     }
 
-    /// R2: the broker is away when the events are written, and comes back.
+    /// The broker is away when the events are written, and comes back.
     async fn events_wait_for_a_broker_that_is_away(db: TestDatabase) {
         let shop = Shop::open(db).await;
         // A failure that is counted makes its row dead at once.
@@ -67,7 +67,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2: the relay dies between any two steps, again and again.
+    /// The relay dies between any two steps, again and again.
     async fn a_relay_that_dies_loses_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=200 {
@@ -85,7 +85,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2: two relays stand side by side; one is active, the other takes over when it goes.
+    /// Two relays stand side by side; one is active, the other takes over when it goes.
     async fn one_relay_is_active_and_the_other_takes_over(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let first = shop.relay();
@@ -103,7 +103,7 @@ on_every_database! {
         assert_eq!(shop.stream().await.len(), 21, "no event was published twice");
     }
 
-    /// R2 and R8: a row that the broker refuses is held alone, ends dead with its reason, and goes out
+    /// A row that the broker refuses is held alone, ends dead with its reason, and goes out
     /// when it is replayed.
     async fn a_row_that_is_refused_is_held_and_stops_nobody(db: TestDatabase) {
         let nats = NatsServer::start_with(NatsConfig::default().max_payload(8 * 1024)).await;
@@ -131,7 +131,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R8: the oldest rows, more than a batch of them, can never go: the others go, each once.
+    /// The oldest rows, more than a batch of them, can never go: the others go, each once.
     async fn rows_that_always_fail_fill_no_batch(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let js = shop.nats.nats().jetstream().await;
@@ -163,7 +163,7 @@ on_every_database! {
         assert_eq!(shop.stream().await.len(), 20);
     }
 
-    /// R2: a second target has an outbox and a relay of its own, and its own held rows.
+    /// A second target has an outbox and a separate relay, and its own held rows.
     async fn a_second_target_is_relayed_by_itself(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let store = SeaOrm::builder(shop.db.connection.clone()).target("analytics").build().unwrap();
@@ -198,7 +198,7 @@ on_every_database! {
         assert_eq!(shop.stream().await.len(), 10);
     }
 
-    /// R2: the database's clock and that of the hosts differ by far: what counts is the time that passes.
+    /// The database's clock and that of the hosts differ by far: what counts is the time that passes.
     async fn a_clock_that_disagrees_with_the_hosts_harms_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let clock = ManualClock::new(ManualClock::default().now() - Duration::from_secs(600));
@@ -258,7 +258,7 @@ on_every_database! {
         assert_eq!(shop.stream().await.len(), 6);
     }
 
-    /// R5 and R8: the relay's connections are cut and its table is missing for a while; it goes on by
+    /// The relay's connections are cut and its table is missing for a while; it goes on by
     /// itself, and says what is wrong meanwhile.
     async fn a_relay_survives_what_befalls_its_database(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -323,7 +323,7 @@ on_every_database! {
         running.await.unwrap().unwrap();
     }
 
-    /// R8: rows that were edited by hand are held alone, without touching the connection.
+    /// Rows that were edited by hand are held alone, without touching the connection.
     async fn broken_rows_are_held_alone(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=20 {
@@ -350,7 +350,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R8: a subject that no stream carries waits, uncounted, and goes out when a stream carries it.
+    /// A subject that no stream carries waits, uncounted, and goes out when a stream carries it.
     async fn a_subject_without_a_stream_waits_and_stops_nobody(db: TestDatabase) {
         let shop = Shop::open(db).await;
         shop.order(1).await;
@@ -371,7 +371,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R8: a stream that is full holds its own events back, however many, and no others.
+    /// A stream that is full holds its own events back, however many, and no others.
     async fn a_full_stream_stops_no_other(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let js = shop.nats.nats().jetstream().await;
@@ -390,7 +390,7 @@ on_every_database! {
         for number in 101..=200 {
             shop.order(number).await;
         }
-        // Small hands: the rows of the full stream must make room.
+        // A small buffer: the rows of the full stream must make room.
         // And none of their waiting counts as a failure: the first would make a row dead.
         let relay = shop.relay_with(small_hands().max_attempts(1));
         shop.await_published(101..=200).await;
@@ -405,7 +405,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// R2: one batch without a runtime: all answers awaited and settled, counts returned; refused while
+    /// One batch without a runtime: all answers awaited and settled, counts returned; refused while
     /// another relay is active.
     async fn a_batch_is_dispatched_without_a_runtime(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -429,7 +429,7 @@ on_every_database! {
     }
 }
 
-/// R2 and R4: publisher, relay, consumer and an operator over one connection to SQLite, with failures.
+/// Publisher, relay, consumer and an operator over one connection to SQLite, with failures.
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_works_over_one_sqlite_connection() {
     let file = SqliteFile::new();
@@ -494,7 +494,7 @@ async fn everything_works_over_one_sqlite_connection() {
     }
 }
 
-/// R8: a backup or a forgotten session keeps dead row versions, and a relay with a backlog does not pass
+/// A backup or a forgotten session keeps dead row versions, and a relay with a backlog does not pass
 /// over all of them with each read. On PostgreSQL, which has a floor.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_behind_dead_rows_is_read_once() {
@@ -502,7 +502,7 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
     const BACKLOG: i64 = 3_000;
     // So many reads that the periodic reads of the whole table do not matter, however slow the machine is.
     const BATCH: i64 = 10;
-    // Of its own: whoever writes in another database of a server delays the proof of a floor.
+    // Of its own: whoever writes in another database of a server delays the proof of a low watermark.
     let (_server, db) = Server::start(Database::Postgres).await;
     let shop = Shop::open(db).await;
     let db = &shop.db.connection;
@@ -526,7 +526,7 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
 
     // A server's counts of a session are complete when it has ended.
     let store = SeaOrm::new(db.clone());
-    // One after the other, and only what is read next is in hand: reads are spread over the drain.
+    // One after the other, and only what is read next is in memory: reads are spread over the drain.
     let options = relay()
         .read_batch_size(BATCH as u32)
         .max_buffered_rows(2 * BATCH as usize)
@@ -563,7 +563,7 @@ struct Noted {
 }
 
 on_servers! {
-    /// R8: neither what the relay itself has deleted, while something keeps its remains: on PostgreSQL a
+    /// Neither what the relay itself has deleted, while something keeps its remains: on PostgreSQL a
     /// transaction that has written and stays open, beside which no floor can be proved; on MariaDB, which
     /// has no floor, an old snapshot.
     async fn a_drain_does_not_pass_over_its_own_dead_rows(kind: Database) {
@@ -612,7 +612,7 @@ on_servers! {
         old.rollback().await.unwrap();
     }
 
-    /// R2: a table that is emptied with its sequence hands out numbers again that are gone, while the relay's
+    /// A table that is emptied with its sequence hands out numbers again that are gone, while the relay's
     /// connections live on.
     async fn numbers_that_come_again_hide_nothing(kind: Database) {
         let (_server, db) = Server::start(kind).await;
@@ -635,7 +635,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// R7: a number of a transaction that is still open lies in the middle of many that are gone.
+    /// A number of a transaction that is still open lies in the middle of many that are gone.
     async fn an_open_number_among_deleted_ones_keeps_its_turn(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;

@@ -60,7 +60,7 @@ impl Replicated {
     }
 }
 
-/// R7: the events come in order, each once, and the relay hardly ever reads the table.
+/// The events come in order, each once, and the relay hardly ever reads the table.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_events_are_received() {
     let config =
@@ -98,7 +98,7 @@ async fn new_events_are_received() {
     assert_eq!(shop.stream().await.len(), 210, "each once");
 }
 
-/// R2 and R5: the stream ends again and again, and the events go out in order.
+/// The stream ends again and again, and the events go out in order.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_stream_the_relay_reads_the_table() {
     let replicated = Replicated::open(PostgresConfig::default()).await;
@@ -122,7 +122,7 @@ async fn without_the_stream_the_relay_reads_the_table() {
     assert_eq!(shop.published().await, (1..=300).collect::<Vec<_>>());
 }
 
-/// R1: a commit waits for its standby. Nobody sees its order, and the event is not published.
+/// A commit waits for its standby. Nobody sees its order, and the event is not published.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_waits_until_others_see_its_order() {
     let server = Postgres::start().await;

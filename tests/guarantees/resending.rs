@@ -1,4 +1,4 @@
-//! R2: with `keep_confirmed`, what JetStream confirmed and then lost is published again, and nothing else is.
+//! With `keep_confirmed`, what JetStream confirmed and then lost is published again, and nothing else is.
 
 use std::time::Duration;
 

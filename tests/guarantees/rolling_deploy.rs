@@ -18,7 +18,7 @@ fn start(shop: &Shop, release: &str, process: i64) -> Child {
 }
 
 on_every_database! {
-    /// R5: release 2 publishes a newer version of an event and a new event, while processes of release 1 still run. All
+    /// Release 2 publishes a newer version of an event and a new event, while processes of release 1 still run. All
     /// events are handled once, and none becomes a dead letter.
     async fn a_rolling_deploy_of_six_processes_loses_and_doubles_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;

@@ -85,7 +85,7 @@ pub(crate) async fn end_session(db: &DatabaseConnection, id: i64) {
     }
 }
 
-/// A test on a server of its own for each kind of database that has one.
+/// A test on a separate server for each kind of database that has one.
 macro_rules! on_servers {
     ($($(#[$doc:meta])* async fn $name:ident($kind:ident: Database) $body:block)*) => {$(
         $(#[$doc])*

@@ -1,4 +1,4 @@
-//! R2 with several brokers: each has its own outbox, relay and held events.
+//! Several brokers: each has its own outbox, relay and held events.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ async fn await_orders(
     .await
 }
 
-/// What no relay could ever publish is refused at once.
+/// An event that no relay could ever publish is refused at once.
 #[tokio::test]
 async fn a_route_that_leads_nowhere_is_refused() {
     let db = outbox_tests::Database::Sqlite.fresh().await;

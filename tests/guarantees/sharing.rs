@@ -1,4 +1,4 @@
-//! R4, R6 and R8 for single messages that share a transaction: what happens to one of them leaves the others alone.
+//! Single messages that share a transaction: what happens to one of them leaves the others alone.
 
 use outbox::handlers;
 use outbox_tests::{Database, TestDatabase, test_on};

@@ -41,7 +41,7 @@ pub(crate) struct OrderShipped {
     pub(crate) number: i64,
 }
 
-/// What the handler does with an order.
+/// The handler's action for an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Act {
     Ship,

@@ -1,4 +1,4 @@
-//! What is refused at the start, and what is waited for.
+//! Faults that refuse a start, and faults that delay it.
 
 use std::time::{Duration, Instant};
 
@@ -229,7 +229,7 @@ async fn a_stop_does_not_wait_for_a_locked_file() {
     assert!(matches!(error, RuntimeError::Broker(_)), "{error}");
 }
 
-/// What no wait would change is refused by its name: here an outbox that the store does not have.
+/// A permanent fault is refused by its name: here an outbox that the store does not have.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_the_store_does_not_know_is_refused() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
@@ -250,7 +250,7 @@ async fn a_target_that_the_store_does_not_know_is_refused() {
     );
 }
 
-/// R5: with statements in its binary log, MariaDB refuses what InnoDB writes in READ COMMITTED. That is said
+/// With statements in its binary log, MariaDB refuses what InnoDB writes in READ COMMITTED. That is said
 /// at the start; and by health, when the setting is changed under a running relay.
 async fn a_binary_log_of_statements_is_refused_by_its_name(kind: Database) {
     let config = MySqlConfig::default().setting("log-bin", "log");
@@ -324,7 +324,7 @@ async fn a_runtime_that_was_dropped_does_not_live() {
     eventually("it runs", DEADLINE, async || health.report().live).await;
     running.abort();
     assert!(running.await.expect_err("aborted").is_cancelled());
-    // The runtime is a task of its own, which ends soon after what held it.
+    // The runtime is a separate task, which ends soon after what held it.
     eventually("it does not live", DEADLINE, async || !health.report().live).await;
 }
 
@@ -369,7 +369,7 @@ on_every_database! {
         running.await.unwrap().unwrap();
     }
 
-    /// R5: a process that starts while its broker is away waits for it, and stops when it is asked to.
+    /// A process that starts while its broker is away waits for it, and stops when it is asked to.
     async fn a_start_without_a_broker_waits_for_it(db: TestDatabase) {
         let shop = Shop::open(db).await;
         shop.order(1).await;
@@ -386,7 +386,7 @@ on_every_database! {
     }
 }
 
-/// R9: a database that does not answer holds up the start, and not a stop during it.
+/// A database that does not answer holds up the start, and not a stop during it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_on_a_frozen_database_can_be_stopped() {
     let server = Postgres::start().await;
@@ -405,7 +405,7 @@ async fn a_start_on_a_frozen_database_can_be_stopped() {
     );
 }
 
-/// R2, R4 and R9: processes start and stop on a link that breaks all the time. Each stop ends in its
+/// Processes start and stop on a link that breaks all the time. Each stop ends in its
 /// time, and nothing is lost or done twice.
 #[tokio::test(flavor = "multi_thread")]
 async fn starts_and_stops_on_a_link_that_breaks_all_the_time_end() {

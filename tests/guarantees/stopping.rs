@@ -1,4 +1,4 @@
-//! R9.
+//! A graceful stop finishes or returns all work at once.
 
 use std::{
     sync::{Arc, Mutex},
@@ -13,7 +13,7 @@ use tracing_subscriber::filter::LevelFilter;
 use super::shop::{Act, DEADLINE, Script, Shop, relay, run_until, shipping};
 
 on_every_database! {
-    /// R9: a relay that stops gives its lease up, so that the next does not wait for it to run out.
+    /// A relay that stops gives its lease up, so that the next does not wait for it to run out.
     async fn a_relay_that_stops_hands_over_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let long = || relay().lease_duration(Duration::from_secs(600));
@@ -31,7 +31,7 @@ on_every_database! {
         assert_eq!(shop.stream().await.len(), 300, "what was in flight was settled");
     }
 
-    /// R9: messages that were pulled and not started go to the next process at once.
+    /// Messages that were pulled and not started go to the next process at once.
     async fn a_consumer_that_stops_hands_its_messages_back_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::new(|_, before| if before == 0 { Act::Hang } else { Act::Ship });
@@ -103,7 +103,7 @@ async fn a_dropped_runtime_says_so() {
     assert!(log.lines()[0].contains("`Running` was dropped"), "{log:?}");
 }
 
-/// R9: a stop ends in its time, whatever does not: handlers, the database, the broker.
+/// A stop ends in its time, whatever does not: handlers, the database, the broker.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_ends_in_its_time_whatever_hangs() {
     let server = Postgres::start().await;
@@ -135,7 +135,7 @@ async fn a_stop_ends_in_its_time_whatever_hangs() {
     assert!(took < Duration::from_millis(3700), "{took:?}");
 }
 
-/// R9: an idle consumer stops at once while its broker is away, also while it asks for its backlog.
+/// An idle consumer stops at once while its broker is away, also while it asks for its backlog.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_during_a_broker_outage_ends_at_once() {
     let shop = Shop::open(Database::Postgres.fresh().await).await;

@@ -25,7 +25,7 @@ impl Database {
         matches!(self, Self::MariaDb | Self::MySql)
     }
 
-    /// An empty database on the shared server, or in a file of its own.
+    /// An empty database on the shared server, or in a separate file.
     ///
     /// # Panics
     ///
@@ -82,7 +82,7 @@ pub struct TestDatabase {
     pub url: String,
     /// A pool of up to ten connections.
     pub connection: DatabaseConnection,
-    /// What it is.
+    /// Its kind.
     pub kind: Database,
     _file: Option<SqliteFile>,
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::tree::{freeze, kill_tree, pid, signal};
 use crate::{Recipe, WorkDir, eventually};
 
-/// What a child has printed.
+/// The output of a child.
 #[derive(Debug, Default)]
 struct Output {
     lines: Vec<String>,
@@ -160,7 +160,7 @@ impl Child {
         signal(pid(&self.process()), Signal::CONT);
     }
 
-    /// What it has printed, for the message of a failed test.
+    /// Its output, for the message of a failed test.
     #[must_use]
     pub fn printed(&self) -> String {
         let log = std::fs::read(self.recipe.log()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Where a database server listens, and how a test gets a database of its own there.
+//! Where a database server listens, and how a test gets a separate database there.
 
 use std::time::Duration;
 

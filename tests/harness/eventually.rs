@@ -10,12 +10,12 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE_AFTER_A_SLOW_LOOK: Duration = Duration::from_millis(500);
 
-/// What one look at the awaited condition found: `bool`, `Option<T>` or `Result<T, E>`.
+/// One result of the awaited condition: `bool`, `Option<T>` or `Result<T, E>`.
 ///
 /// A `Result` says why the condition does not hold yet, so prefer it where the state is worth
 /// reading in a failure.
 pub trait Probe {
-    /// What the condition yields once it holds.
+    /// The value of the condition once it holds.
     type Value;
 
     /// The value, or a description of the state that was seen instead.

@@ -1,4 +1,4 @@
-//! What is logged, for tests that read it.
+//! Captures the log, for tests that read it.
 
 use std::{
     io,

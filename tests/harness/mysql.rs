@@ -173,7 +173,7 @@ async fn answers(port: u16) -> Result<(), String> {
     server(port).answers().await
 }
 
-/// What both the server and the making of its data directory need.
+/// The arguments of both the server and the creation of its data directory.
 fn base_args(kind: Database, data: &Path) -> Vec<String> {
     let dir = data.parent().expect("a parent directory");
     let mut args = vec![

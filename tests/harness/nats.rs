@@ -57,7 +57,7 @@ impl Nats {
         &self.url
     }
 
-    /// A connection of its own.
+    /// A separate connection.
     ///
     /// # Panics
     ///
@@ -66,7 +66,7 @@ impl Nats {
         self.connect_with(ConnectOptions::new()).await
     }
 
-    /// A connection of its own with options, such as a user and password.
+    /// A separate connection with options, such as a user and password.
     ///
     /// # Panics
     ///
@@ -75,13 +75,13 @@ impl Nats {
         options.connect(&self.url).await.expect("connect to NATS")
     }
 
-    /// JetStream over a connection of its own.
+    /// JetStream over a separate connection.
     pub async fn jetstream(&self) -> Context {
         async_nats::jetstream::new(self.connect().await)
     }
 }
 
-/// A NATS server of its own for a test that breaks it; killed on drop.
+/// A separate NATS server for a test that breaks it; killed on drop.
 #[derive(Debug)]
 pub struct NatsServer {
     // Fields drop in order: the process ends before its directory goes.

@@ -72,7 +72,7 @@ impl PostgresConfig {
     }
 }
 
-/// A PostgreSQL server of its own for a test that breaks it; killed on drop.
+/// A separate PostgreSQL server for a test that breaks it; killed on drop.
 #[derive(Debug)]
 pub struct Postgres {
     // Fields drop in order: the process ends before what it used goes.

@@ -57,7 +57,7 @@ impl Recipe {
         self.dir.join("log.txt")
     }
 
-    /// The command, in a process group of its own so that Ctrl-C reaches only the tests.
+    /// The command, in a separate process group so that Ctrl-C reaches only the tests.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.args(&self.args).envs(self.envs.iter().cloned());
@@ -147,7 +147,7 @@ impl ServerProcess {
         self.child().try_wait().expect("wait for the process")
     }
 
-    /// What the process printed.
+    /// The output of the process.
     #[must_use]
     pub fn log(&self) -> String {
         let log = std::fs::read(self.recipe.log()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a JetStream stream holds.
+//! Reads the contents of a JetStream stream.
 
 use std::time::Duration;
 

@@ -81,7 +81,7 @@ fn parent() -> PathBuf {
     }
 }
 
-/// A directory of its own for one server or child, removed on drop.
+/// A separate directory for one server or child, removed on drop.
 #[derive(Debug)]
 pub struct WorkDir {
     path: PathBuf,

@@ -1,4 +1,4 @@
-//! What the documentation shows compiles without a warning under every lint that a crate may turn on.
+//! The code of the documentation compiles without a warning under every lint that a crate may turn on.
 //!
 //! Without a test harness, since the compiler does not ask for documentation in tests.
 #![deny(

@@ -1,4 +1,4 @@
-//! What the macros expand to, seen from a crate that uses them.
+//! The code that the macros generate, seen from a crate that uses them.
 
 #![allow(missing_docs, missing_debug_implementations)]
 #![allow(clippy::panic, clippy::unwrap_used, clippy::expect_used)]

@@ -1,4 +1,4 @@
-//! What the compiler says about mistakes: one error for each, at its place, that says what to write.
+//! The compiler's errors: one for each mistake, at its place, that says what to write.
 //!
 //! The files in `ui` do not compile. Beside each stands what the compiler prints. `OUTBOX_WRITE_ERRORS=1` writes it anew.
 

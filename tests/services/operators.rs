@@ -1,4 +1,4 @@
-//! What an operator does to one service leaves the other service unchanged.
+//! An operator's action on one service leaves the other service unchanged.
 
 use outbox::admin::Action;
 use outbox::{

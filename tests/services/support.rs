@@ -199,7 +199,7 @@ impl Service {
     }
 }
 
-/// What two services share.
+/// The servers that two services share.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Sharing {
     /// Each has its own database.

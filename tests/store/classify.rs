@@ -1,4 +1,4 @@
-//! What kind of error it is, by the database's codes.
+//! The kinds of errors, by the database's codes.
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 

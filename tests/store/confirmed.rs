@@ -53,7 +53,7 @@ on_every_database! {
         assert_eq!(count(&db).await, 0);
     }
 
-    /// What is not there under number and id is left alone, and repeating does nothing.
+    /// A row with another number or id is left alone, and repeating changes nothing.
     async fn only_what_is_there_is_kept_and_once(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &(0..700).map(|_| record(None)).collect::<Vec<_>>()).await;

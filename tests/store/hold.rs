@@ -86,7 +86,7 @@ on_every_database! {
         assert_eq!(after[0].row.seq, rows[0].seq, "later rows wait for it");
     }
 
-    /// R2: a table that was emptied with its sequence hands out numbers again. What comes back then takes none from a writer.
+    /// A table that was emptied with its sequence hands out numbers again. What comes back then takes none from a writer.
     async fn a_number_that_was_given_again_is_not_taken_from_a_writer(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &[record(None), record(None), record(None)]).await;

@@ -465,7 +465,7 @@ on_every_database! {
         for pruner in pruners {
             pruned += pruner.await.expect("a pruner");
         }
-        // On PostgreSQL a pruner that finds all old rows in others' hands ends early.
+        // On PostgreSQL a pruner that finds all old rows locked by others ends early.
         while let count @ 1.. = store.prune_some(MINUTE, 100).await.expect("prune") {
             pruned += count;
         }

@@ -76,7 +76,7 @@ on_every_database! {
         assert_eq!(error.kind(), StoreErrorKind::Configuration);
     }
 
-    /// Whoever lost the lease changes nothing.
+    /// A relay that has lost the lease changes nothing.
     async fn fenced_calls_change_nothing(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
         let mut scheduled = record(None);

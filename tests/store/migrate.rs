@@ -1,4 +1,4 @@
-//! The tables: made once, by whoever comes first, under any name.
+//! The tables: made once, by the first process, under any name.
 
 use std::time::Duration;
 

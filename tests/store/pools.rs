@@ -38,7 +38,7 @@ on_every_database! {
         store.renew(&lease).await.expect("renew");
     }
 
-    /// What a hook of the user's pool sets holds for the store's own connections too.
+    /// The settings of a hook of the user's pool also apply to the store's connections.
     async fn hooks_are_kept(db: TestDatabase) {
         if db.kind != Database::Postgres {
             return;

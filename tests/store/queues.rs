@@ -31,7 +31,7 @@ fn spec(name: String) -> ConsumerSpec {
     }
 }
 
-/// R2: the relay deletes an event from the outbox after this confirmation, even if the server crashes in between.
+/// The relay deletes an event from the outbox after this confirmation, even if the server crashes in between.
 #[tokio::test]
 async fn a_confirmed_message_survives_a_crash_of_postgres() {
     // Without it, the server writes commits to the disk within 200 ms that did not wait for it.
@@ -144,7 +144,7 @@ on_every_database! {
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_claim").await, 0);
     }
 
-    /// R8: a process fetches ahead, and then its handler takes long. Others get what it does not need.
+    /// A process fetches ahead, and then its handler takes long. Others get what it does not need.
     async fn what_a_busy_process_has_fetched_ahead_goes_to_others(db: TestDatabase) {
         const MESSAGES: usize = 200;
         let broker = store(&db).await.broker();

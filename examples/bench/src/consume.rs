@@ -384,7 +384,7 @@ pub(crate) async fn queued(world: &World, plan: &Plan, report: &mut Report) -> O
     Ok(())
 }
 
-/// What others leave in the tables must not slow a consumer down.
+/// The rows of other consumers must not slow a consumer down.
 async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     let run = async || in_database(world, handlers![insert].concurrency(16), plan.rows).await;
     let message = |consumer, rows| {

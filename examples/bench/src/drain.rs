@@ -50,7 +50,7 @@ pub(crate) async fn relay_of<B: Broker>(
     Ok(rate)
 }
 
-/// What the two halves of the work allow that are done one after the other.
+/// The speed of publishing and deleting, if one follows the other.
 pub(crate) fn serial(publish: &[f64], database: &[f64]) -> Vec<f64> {
     let both = publish.iter().zip(database);
     both.map(|(publish, database)| 1.0 / (1.0 / publish + 1.0 / database))

@@ -99,7 +99,7 @@ async fn add_with_gaps(world: &World, rows: usize) -> Outcome {
     Ok(())
 }
 
-/// What a drain of so many rows took.
+/// The cost of one drain.
 #[derive(Debug, Default)]
 struct Drained {
     rate: f64,

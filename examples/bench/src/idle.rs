@@ -1,4 +1,4 @@
-//! What a process uses that has nothing to do.
+//! The resources that an idle process uses.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
     Ok(())
 }
 
-/// What a second relay asks the database for while another one is active.
+/// The statements of a standby relay.
 async fn standby(world: &World, report: &mut Report) -> Outcome {
     let mut transactions = Vec::new();
     let mut running = Vec::new();

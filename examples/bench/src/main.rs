@@ -1,4 +1,4 @@
-//! Measures the workspace on servers of its own, in one run, several rounds of each thing interleaved.
+//! Measures the workspace on separate servers, in one run, several rounds of each thing interleaved.
 //!
 //! `cargo run --release -p outbox-bench -- --help` says how. Ratios are what counts: database, broker
 //! and framework share one machine, and what a figure is compared with was measured in the same round.
@@ -33,7 +33,7 @@ use outbox_tests::{DATA_DIR, Database};
 
 use crate::{report::Report, world::World};
 
-/// What any step may end with.
+/// The result of any step.
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
@@ -53,7 +53,7 @@ Scenarios, all by default: publish drain growth consume queue ordered latency pr
 --json      writes every value of every round
 --plot      draws the ratios";
 
-/// What to measure.
+/// The scenarios and their sizes.
 #[derive(Debug)]
 pub(crate) struct Plan {
     scenarios: Vec<String>,

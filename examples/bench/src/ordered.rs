@@ -1,4 +1,4 @@
-//! What the order of keys costs a consumer.
+//! The cost of `.ordered()`.
 
 use outbox::{Consumer, handlers};
 

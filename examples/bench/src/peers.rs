@@ -1,4 +1,4 @@
-//! What the framework is compared with.
+//! Hand-written relays and other libraries, for comparison.
 
 use std::{collections::VecDeque, future::IntoFuture, sync::Arc, time::Instant};
 

@@ -1,4 +1,4 @@
-//! What publishing adds to an order's transaction.
+//! The cost of `publish` in an order's transaction.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 const ORDER: &str = "INSERT INTO orders (note) VALUES ('a customer''s order')";
-/// What a row has besides its payload, roughly.
+/// The approximate bytes of a row besides its payload.
 const HEADERS: usize = 100;
 /// Transactions of one measurement.
 const TRANSACTIONS: usize = 400;
@@ -78,7 +78,7 @@ pub(crate) async fn time(world: &World, writers: usize, how: How) -> Outcome<f64
     let began = Instant::now();
     let writing = (0..writers).map(|_| {
         let (bus, db) = (world.bus.clone(), world.db.clone());
-        // Each in a task of its own, as requests are.
+        // Each in a separate task, as requests are.
         tokio::spawn(async move {
             for _ in 0..each {
                 transaction(&bus, &db, how).await?;

@@ -1,4 +1,4 @@
-//! What does not change while much passes through: memory. And how soon a process under load stops.
+//! The memory of a process under steady load. And how soon a process under load stops.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What traces cost: the same work with spans for OpenTelemetry and without.
+//! The cost of traces: the same work with and without spans for OpenTelemetry.
 
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_sdk::{testing::trace::NoopSpanExporter, trace::SdkTracerProvider};

@@ -1,4 +1,4 @@
-//! What processes use, as the kernel counts it.
+//! The resources that processes use, as the kernel counts them.
 
 use std::time::Duration;
 
@@ -99,7 +99,7 @@ fn of(process: &std::path::Path) -> Option<(String, Duration)> {
         .iter()
         .filter_map(|field| field.parse::<u64>().ok())
         .sum();
-    // The kernel's unit for user space, whatever it ticks with itself: proc(5).
+    // The kernel's unit for user space, independent of its tick rate: proc(5).
     const TICKS_A_SECOND: f64 = 100.0;
     Some((name, Duration::from_secs_f64(ticks as f64 / TICKS_A_SECOND)))
 }
@@ -119,7 +119,7 @@ pub(crate) fn memory() -> (f64, f64) {
     (mib("VmRSS:"), mib("VmHWM:"))
 }
 
-/// What a database has done so far, as it counts itself.
+/// The database's own counters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Work {
     pub(crate) statements: f64,

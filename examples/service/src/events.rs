@@ -1,4 +1,4 @@
-//! What the service tells other services.
+//! The events of the service.
 
 use outbox::IntegrationEvent;
 use serde::{Deserialize, Serialize};

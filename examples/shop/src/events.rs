@@ -1,4 +1,4 @@
-//! What the services tell each other, in the order in which it happens.
+//! The events of the services, in the order in which they happen.
 
 use outbox::IntegrationEvent;
 use sea_orm::entity::prelude::*;

@@ -1,4 +1,4 @@
-//! What all services have: a database, NATS, probes, the dashboard and a graceful stop.
+//! The parts that all services have: a database, NATS, probes, the dashboard and a graceful stop.
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -108,7 +108,7 @@ impl Action {
         }
     }
 
-    /// What its messages are called. `None` if it does not change messages.
+    /// The noun for its messages. `None` if it does not change messages.
     pub(super) const fn noun(&self) -> Option<&'static str> {
         match self {
             Self::Replay(_)

@@ -1,4 +1,4 @@
-//! What an operator does first about each problem.
+//! An operator's first step for each problem.
 
 use serde::Serialize;
 
@@ -8,7 +8,7 @@ use crate::{
     store::Component,
 };
 
-/// What to do first about a [`Problem`].
+/// The first step for a [`Problem`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Advice {
@@ -49,7 +49,7 @@ pub enum View {
 }
 
 impl Problem {
-    /// What to do first.
+    /// The first step.
     #[must_use]
     pub fn advice(&self) -> Advice {
         let (text, step) = self.remedy();

@@ -119,7 +119,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         Ok(self.store().held(&filter).await?)
     }
 
-    /// The held rows with this id, whatever their reason is.
+    /// The held rows with this id, with any reason.
     pub(super) async fn find_held(&self, id: &MessageRef) -> Result<Vec<HeldRow>, AdminError> {
         Ok(match id {
             MessageRef::Stored(DeadLetterId::Outbox(id)) => {

@@ -21,7 +21,7 @@ use crate::{
     text::{counted, rough},
 };
 
-/// What is known of a message.
+/// The history of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct MessageHistory {
@@ -31,7 +31,7 @@ pub struct MessageHistory {
     pub event_type: Option<String>,
     /// The ordering key, if it is known.
     pub key: Option<String>,
-    /// What has happened and what the message waits for, in the order of time. Empty if nothing is known of it.
+    /// Past events and the message's current wait, in the order of time. Empty if nothing is known of it.
     pub entries: Vec<HistoryEntry>,
     /// Where it is retrying, running, blocked or scheduled.
     pub pending: Vec<PendingMessage>,
@@ -50,7 +50,7 @@ pub struct HistoryEntry {
     /// When.
     #[serde(with = "serde_time")]
     pub at: SystemTime,
-    /// What kind of entry it is.
+    /// The kind of the entry.
     pub kind: EntryKind,
     /// The consumer that it concerns. `None` for the outbox, the stream and operators.
     pub consumer: Option<String>,

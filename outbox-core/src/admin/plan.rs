@@ -1,4 +1,4 @@
-//! What an action will change.
+//! The plan of an action: the changes that it will make.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! What consumers and operators ask of a broker: to keep messages that cannot be handled, and to replay them.
+//! Dead letters: a broker keeps the messages that cannot be handled, and replays them.
 
 use std::{fmt, future::Future, time::SystemTime};
 
@@ -33,7 +33,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn dead_letters(
         &self,
         consumer: Option<&str>,
@@ -45,7 +45,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn dead_letter_by_number(
         &self,
         number: u64,
@@ -55,7 +55,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn dead_letters_with(
         &self,
         wanted: &MessageQuery,
@@ -82,14 +82,14 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn dead_letter_count(&self) -> impl Future<Output = Result<u64, BrokerError>> + Send;
 
     /// Some of the latest dead letters, at most `limit`.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn latest_dead_letters(
         &self,
         limit: usize,
@@ -99,7 +99,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn blocks_its_key(
         &self,
         number: u64,
@@ -112,7 +112,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn release_key(&self, number: u64) -> impl Future<Output = Result<bool, BrokerError>> + Send {
         let _ = number;
         async { Ok(false) }
@@ -130,7 +130,7 @@ pub trait DeadLetterBroker: SubscribingBroker {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn discard(&self, number: u64) -> impl Future<Output = Result<bool, BrokerError>> + Send;
 
     /// Opens the consumer's private stream of replayed dead letters.

@@ -14,7 +14,7 @@ pub struct BrokerError {
     source: Option<BoxError>,
 }
 
-/// What kind of broker error it is.
+/// The kind of a broker error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BrokerErrorKind {
@@ -58,7 +58,7 @@ impl BrokerError {
         self
     }
 
-    /// What kind of error it is.
+    /// The kind of the error.
     #[must_use]
     pub const fn kind(&self) -> BrokerErrorKind {
         self.kind

@@ -1,4 +1,4 @@
-//! What operators ask of a broker: its server, and messages that it stores.
+//! Queries of operators: the broker's server, and its stored messages.
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -12,7 +12,7 @@ use crate::wire::encode;
 pub struct ServerInfo {
     /// Its product and version, such as `PostgreSQL 17.2`.
     pub version: String,
-    /// What to correct, a sentence for each: a wrong clock, or a setting with which the server can lose data.
+    /// One sentence per warning: a wrong clock, or a setting with which the server can lose data.
     pub warnings: Vec<String>,
 }
 

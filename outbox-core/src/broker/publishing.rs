@@ -1,4 +1,4 @@
-//! What a relay asks of a broker: to store messages and to confirm them.
+//! Publishing: a broker stores messages and confirms them.
 
 use std::{fmt, future::Future, sync::Arc};
 
@@ -11,7 +11,7 @@ pub trait PublishingBroker: Clone + Send + Sync + 'static {
     /// A connection that publishes.
     type Publisher: Publisher;
 
-    /// A publisher with a connection of its own. Dropping it closes that connection, so that
+    /// A publisher with a separate connection. Dropping it closes that connection, so that
     /// nothing that it still had queued is sent later.
     ///
     /// # Errors

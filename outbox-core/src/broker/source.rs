@@ -150,7 +150,7 @@ pub struct SourceSpec {
     pub idle_for: Option<Duration>,
 }
 
-/// What a [`SourceBroker`] has for one consumer.
+/// The messages and readers of one consumer in a [`SourceBroker`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct SourceBacklog {

@@ -1,4 +1,4 @@
-//! What consumers ask of a broker: to deliver messages, and to deliver them again until they are settled.
+//! Subscribing: a broker delivers messages, and redelivers them until they are settled.
 
 use std::{
     future::Future,
@@ -117,7 +117,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn redelivery_horizon(
         &self,
         spec: &ConsumerSpec,
@@ -142,7 +142,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn consumers(&self) -> impl Future<Output = Result<Vec<ConsumerProgress>, BrokerError>> + Send {
         async { Ok(Vec::new()) }
     }
@@ -212,7 +212,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn find(
         &self,
         wanted: &MessageQuery,
@@ -225,7 +225,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn server(&self) -> impl Future<Output = Result<ServerInfo, BrokerError>> + Send {
         async { Ok(ServerInfo::default()) }
     }
@@ -235,7 +235,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn check_permissions(
         &self,
         publishes: &[String],
@@ -246,7 +246,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     }
 }
 
-/// What a consumer needs from the broker.
+/// The settings of a consumer in the broker.
 #[derive(Debug, Clone)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct ConsumerSpec {
@@ -262,7 +262,7 @@ pub struct ConsumerSpec {
     /// says whether later messages of the key wait for a terminated one. Only a broker that
     /// [keeps the order of keys](SubscribingBroker::keeps_order) gets such a consumer.
     pub order: Option<DeadKeyPolicy>,
-    /// What the inbox remembers of the consumer: [`Unknown`](History::Unknown) until the broker has returned
+    /// The consumer's history in the inbox: [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`].
     pub history: History,
     /// The ordering keys of messages that are not CloudEvents. The store applies them when it moves messages into a queue.
@@ -281,7 +281,7 @@ pub struct Instance {
     pub is_late: bool,
 }
 
-/// What the inbox remembers of a consumer.
+/// The history of a consumer in the inbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "broker adapters match it")]
 pub enum History {
@@ -316,7 +316,7 @@ pub trait Subscription: Send + 'static {
     type Handle: DeliveryHandle;
 
     /// Waits for messages: at least one, at most `demand`, counting those asked for earlier and not
-    /// yet returned. It recovers from outages by itself and logs them.
+    /// yet returned. It recovers from outages, and logs them.
     ///
     /// # Cancel safety
     ///
@@ -324,7 +324,7 @@ pub trait Subscription: Send + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if something is wrong that waiting does not mend by itself, for example a
+    /// [`BrokerError`] if something is wrong that waiting does not correct, for example a
     /// deleted durable; the caller opens the subscription again.
     fn pull(
         &mut self,
@@ -400,7 +400,7 @@ pub trait Subscription: Send + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`].
+    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
     fn pending(
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static;
@@ -427,7 +427,7 @@ pub trait Subscription: Send + 'static {
     }
 }
 
-/// What lies between a stream and its consumer.
+/// The messages of a stream that its consumer has not settled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct ConsumerBacklog {

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) const MAX_KEY: usize = 255;
 /// The longest event type in bytes.
 const MAX_TYPE: usize = 255;
-/// What the `ce-` headers and `Nats-Msg-Id` that the relay adds take beside the values, at most.
+/// The most bytes of the `ce-` headers and `Nats-Msg-Id` that the relay adds, without their values.
 const ADDED_HEADERS: usize = 320;
 
 /// The largest message by default, in bytes: NATS' default `max_payload` of 1 MiB for headers and payload, less 16 KiB
@@ -30,7 +30,7 @@ pub(super) const DEFAULT_MAX_MESSAGE_BYTES: usize = 1024 * 1024 - 16 * 1024;
 
 pub(super) type TraceSource = Arc<dyn Fn() -> TraceContext + Send + Sync>;
 
-/// What every event of a bus has in common.
+/// The values that all events of a bus share.
 pub(crate) struct Prepare {
     source_line: String,
     source: String,

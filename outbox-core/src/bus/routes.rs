@@ -22,7 +22,7 @@ type Part<'a> = (&'a Outlet, Cow<'a, [OutboxRecord]>);
 #[derive(Default)]
 pub(super) struct Routes {
     routes: Vec<Route>,
-    /// What is wrong with them.
+    /// The reason why the routes are invalid.
     problem: Option<String>,
 }
 

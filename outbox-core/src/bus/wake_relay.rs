@@ -20,7 +20,7 @@ pub(crate) struct Signal {
     active: AtomicBool,
 }
 
-/// What has been signalled so far; compared with what was seen last.
+/// The signals so far. The relay compares them with those that it has seen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) wakes: u64,

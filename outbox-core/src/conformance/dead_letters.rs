@@ -1,4 +1,4 @@
-//! What operators rely on.
+//! The rules for dead letters.
 
 use std::time::{Duration, SystemTime};
 

@@ -40,7 +40,7 @@ const MOMENT: Duration = Duration::from_millis(400);
 pub struct Setup<B> {
     /// The broker, without dead letters.
     pub broker: B,
-    /// What subjects begin with that the broker carries, without a dot at its end.
+    /// The prefix of the subjects that the broker carries, without a dot at its end.
     pub prefix: String,
 }
 

@@ -1,4 +1,4 @@
-//! What a relay relies on.
+//! The rules for a publisher.
 
 use super::Setup;
 use crate::broker::{FailureKind, Publisher, PublishingBroker};

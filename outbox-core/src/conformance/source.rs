@@ -1,4 +1,4 @@
-//! What the store relies on in a [`SourceBroker`].
+//! The rules for a [`SourceBroker`].
 
 use std::{
     ops::Range,

@@ -1,4 +1,4 @@
-//! What a consumer relies on.
+//! The rules for a subscription.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,7 @@ use crate::broker::{
     Subscription,
 };
 
-/// What was published arrives unchanged and in order, counted as its first delivery.
+/// Published messages arrive unchanged and in order, as their first delivery.
 pub async fn messages_arrive_unchanged_and_in_order<B: PublishingBroker + SubscribingBroker>(
     setup: Setup<B>,
 ) {
@@ -155,7 +155,7 @@ pub async fn demand_is_never_exceeded<B: PublishingBroker + SubscribingBroker>(s
     assert_eq!(seen, texts);
 }
 
-/// What one process has not asked for stays free for another.
+/// Messages that one process has not asked for stay free for another.
 pub async fn nothing_is_fetched_ahead<B: PublishingBroker + SubscribingBroker>(setup: Setup<B>) {
     let name = unique("c");
     let (mut first, mut second) = (setup.subscribe(&name).await, setup.subscribe(&name).await);
@@ -277,7 +277,7 @@ pub async fn pending_counts_waiting_and_unsettled<B: PublishingBroker + Subscrib
     assert_eq!((pending.pending, pending.ack_pending), (2, 1));
 }
 
-/// Closing hands back what has arrived and not been returned, so that others get it at once.
+/// Closing releases the messages that have arrived and were not returned, so that others get it at once.
 pub async fn closing_hands_back<B: PublishingBroker + SubscribingBroker>(setup: Setup<B>) {
     let name = unique("c");
     let mut first = setup.subscribe_without_expiry(&name).await;

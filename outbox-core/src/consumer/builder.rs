@@ -248,7 +248,7 @@ impl Consumer {
         self
     }
 
-    /// What happens to later events of an ordering key after one of its events became a dead letter. Default: they are
+    /// The policy for later events of an ordering key, after one of its events became a dead letter. Default: they are
     /// handled. Only for an [`ordered`](Self::ordered) consumer.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = Some(policy);
@@ -271,7 +271,7 @@ impl Consumer {
     ///
     /// - A runtime gets the events that reach the broker while it runs. After an outage, it continues where it was.
     /// - There is no inbox, so an event can come twice.
-    /// - A failed event is retried up to the handler's `max_attempts`, whatever the error. Then this runtime skips the event,
+    /// - A failed event is retried up to the handler's `max_attempts`, for any error. Then this runtime skips the event,
     ///   and health reports that. There is no dead letter.
     ///
     /// The default [`concurrency`](Self::concurrency) is 1, so the events of a stream come in order, except for retries. The

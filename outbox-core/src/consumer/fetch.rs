@@ -33,7 +33,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Replayed dead letters that are handled at once, beside the consumer's own messages.
 const REPLAY_CONCURRENCY: usize = 2;
 
-/// What kind of messages a fetcher takes.
+/// The kind of messages that a fetcher takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Messages,
@@ -290,7 +290,7 @@ impl BacklogReport {
     }
 }
 
-/// What the inbox remembers of a consumer whose position the broker does not know.
+/// The history in the inbox of a consumer whose position the broker does not know.
 async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, BrokerError> {
     match store.handled(consumer).await {
         Ok(Some((oldest, latest))) => Ok(History::Handled { oldest, latest }),

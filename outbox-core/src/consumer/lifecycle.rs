@@ -132,8 +132,8 @@ impl Group {
         Ok(group)
     }
 
-    /// Stops pulling, hands back what was not started, and waits for running handlers until
-    /// `deadline`; then abandons them, which rolls back and hands their messages back. That leaves
+    /// Stops pulling, returns the messages that have not started, and waits for running handlers until
+    /// `deadline`; then abandons them, which rolls back and returns their messages. That leaves
     /// some time until `end` to others. Returns how many had to be abandoned.
     pub(crate) async fn stop(mut self, deadline: impl Future<Output = ()>, end: Instant) -> usize {
         self.stop.cancel();

@@ -23,7 +23,7 @@ pub struct ConsumerStatus {
     pub concurrency: usize,
     /// Whether it runs [on every instance](crate::Consumer::on_every_instance).
     pub every_instance: bool,
-    /// What it is doing.
+    /// The current state.
     pub state: ConsumerState,
     /// Whether the consumer has stopped reading messages, because its database cannot be reached or an operator has paused it.
     pub paused: bool,
@@ -48,7 +48,7 @@ pub struct ConsumerStatus {
     pub backlog: Option<ConsumerBacklog>,
 }
 
-/// What a consumer is doing.
+/// The state of a consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerState {

@@ -1,4 +1,4 @@
-//! What the arguments of a handler are taken from.
+//! The source of a handler's arguments.
 
 use std::{any::Any, fmt};
 

@@ -37,7 +37,7 @@ pub struct HandlerError {
     source: BoxError,
 }
 
-/// What happens to a message after its handler failed.
+/// The consequence of a handler's error for its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HandlerErrorKind {
@@ -117,7 +117,7 @@ impl HandlerError {
         ))
     }
 
-    /// What happens to the message.
+    /// The consequence for the message.
     #[must_use]
     pub const fn kind(&self) -> HandlerErrorKind {
         self.kind
@@ -234,7 +234,7 @@ impl Error for Marker {
     }
 }
 
-/// What a handler may return: `Result<(), E>` where `E` converts into [`HandlerError`].
+/// The return type of a handler: `Result<(), E>` where `E` converts into [`HandlerError`].
 #[diagnostic::on_unimplemented(
     message = "a handler cannot return `{Self}`",
     label = "expected `Result<(), HandlerError>`",

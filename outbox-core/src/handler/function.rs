@@ -66,7 +66,7 @@ pub trait Handler: Default + Send + Sync + 'static {
     fn handle<'a>(&'a self, call: HandlerCall<'a>) -> HandlerFuture<'a>;
 }
 
-/// What is known of a handler without calling it. See the constants of [`Handler`].
+/// The description of a handler. See the constants of [`Handler`].
 #[derive(Debug, Clone, Copy)]
 pub struct HandlerInfo {
     pub(crate) name: &'static str,

@@ -1,4 +1,4 @@
-//! What users write: handlers, with their arguments, options and errors.
+//! Handlers, with their arguments, options and errors.
 
 mod call;
 mod context;

@@ -59,14 +59,14 @@ impl fmt::Debug for StateMap {
     }
 }
 
-/// What the arguments of a handler need. The runtime checks this when it starts.
+/// The state that the arguments of a handler need. The runtime checks this when it starts.
 #[derive(Debug, Default)]
 pub struct Requirements {
     state: Vec<(TypeId, &'static str)>,
     transaction: Vec<(TypeId, &'static str)>,
 }
 
-/// What a handler needs and the runtime does not have.
+/// A requirement of a handler that the runtime does not meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Missing {
     State(&'static str),
@@ -84,7 +84,7 @@ impl Requirements {
         self.transaction.push((TypeId::of::<T>(), type_name::<T>()));
     }
 
-    /// What is missing if the state and a transaction of type `Tx` are there.
+    /// The requirement that the state and a transaction of type `Tx` do not meet.
     pub(crate) fn missing<Tx: 'static>(&self, state: &StateMap) -> Option<Missing> {
         let has = |id: &TypeId| state.0.iter().any(|value| value.id == *id);
         let no_state = self.state.iter().find(|(id, _)| !has(id));

@@ -1,4 +1,4 @@
-/// What happens to later events of an ordering key after one of its events became a dead letter.
+/// The policy for later events of an ordering key, after one of its events became a dead letter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DeadKeyPolicy {

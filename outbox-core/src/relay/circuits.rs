@@ -98,7 +98,7 @@ impl Circuits {
         circuits.filter(|circuit| circuit.filter == filter).count()
     }
 
-    /// What operators see: one entry per filter, with a reason. It names the subject if only one is unavailable.
+    /// One entry per filter for operators, with a reason. It names the subject if only one is unavailable.
     pub(super) fn unavailable(&self) -> impl Iterator<Item = (String, String)> {
         let mut by_filter = BTreeMap::new();
         for (subject, circuit) in &self.open {

@@ -111,7 +111,7 @@ impl RelayOptions {
         self
     }
 
-    /// What happens to later events of an ordering key after one of its events became a dead letter. Default: they are
+    /// The policy for later events of an ordering key, after one of its events became a dead letter. Default: they are
     /// published.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = policy;

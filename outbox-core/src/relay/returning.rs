@@ -27,7 +27,7 @@ const WALK_EVERY_IF_EMPTY: Duration = Duration::from_secs(60);
 /// Rows of one key that come back together.
 const OF_ONE_KEY: usize = 64;
 
-/// What to look for.
+/// A search in the held table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Search {
     Due,
@@ -35,7 +35,7 @@ pub(super) enum Search {
     Walk(HeldFrom),
 }
 
-/// What is held.
+/// The kind of rows in the held table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Held {
     Nothing,
@@ -59,9 +59,9 @@ pub(super) struct Returning {
     walk_at: Option<Instant>,
     /// The rows that came back are not sent yet. More of them would only be held again, and never be tried.
     pub(super) walk_paused: bool,
-    /// What the walk has seen.
+    /// The kind of rows that the walk has seen.
     seen: Held,
-    /// What is held at most. Rows that were published with a delay do not count.
+    /// The highest kind of rows that may be held. Rows that were published with a delay do not count.
     held: Held,
 }
 
@@ -120,7 +120,7 @@ impl Returning {
         walk_at.map_or(self.due_at, |at| at.min(self.due_at))
     }
 
-    /// What to look for now.
+    /// The next search, if one is due.
     pub(super) fn search(&mut self, now: Instant) -> Option<Search> {
         if !self.may_search() {
             return None;
@@ -255,7 +255,7 @@ impl Returning {
         std::mem::take(&mut self.chosen)
     }
 
-    /// What was taken has come back.
+    /// The chosen rows are back in the outbox.
     pub(super) const fn arrived(&mut self) {
         self.under_way = false;
     }

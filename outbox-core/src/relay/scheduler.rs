@@ -80,7 +80,7 @@ pub(super) struct Move {
     waits_for: Option<(String, String)>,
 }
 
-/// What became of the rows so far.
+/// The counts of published, failed and dead rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) published: u64,

@@ -14,7 +14,7 @@ const SUBJECTS: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RelayStatus {
-    /// What it is doing.
+    /// The current state.
     pub state: RelayState,
     /// Whether the relay is connected to its broker. `false` while it is not active.
     pub broker_connected: bool,
@@ -53,7 +53,7 @@ impl RelayStatus {
     }
 }
 
-/// What a relay is doing.
+/// The state of a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RelayState {

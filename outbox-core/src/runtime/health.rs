@@ -44,7 +44,7 @@ struct State {
     /// The backlogs of the store's other targets.
     others: BTreeMap<String, Measured>,
     dead_letters: Option<u64>,
-    /// What the runtime has found about its settings.
+    /// The problems that the runtime has found in its settings.
     settings: Vec<Problem>,
     database_setting: Option<String>,
     /// Problems of the whole service, which the database and the broker show.

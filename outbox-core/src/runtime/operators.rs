@@ -1,4 +1,4 @@
-//! What operators ask of all processes: pauses, and replays of many dead letters.
+//! Requests of operators to all processes: pauses, and replays of many dead letters.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ const PRUNE_EVERY: Duration = Duration::from_hours(1);
 const AUDIT_RETENTION: Duration = Duration::from_secs(366 * 86_400);
 const PRUNE_ROWS: u32 = 1000;
 
-/// What operators have requested, as this process knows it.
+/// The requests of operators, as this process knows them.
 #[derive(Clone, Default)]
 pub(super) struct Requests {
     pub(super) pauses: Pauses,

@@ -1,4 +1,4 @@
-//! What a started runtime does, from its checks to its stop.
+//! Runs a started runtime, from its checks to its stop.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -46,7 +46,7 @@ pub struct ShutdownReport {
     pub relay_released: bool,
 }
 
-/// What a runtime is told from outside.
+/// The signals that a runtime gets from outside.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Signals {
     /// Stop gracefully.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long a start waits for a database and a broker. They are waited for in the background afterwards.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The relay and the consumers, running in the background.
 ///
@@ -89,7 +89,7 @@ impl Running {
             signals,
             task: AbortOnDropHandle::new(tokio::spawn(running)),
         };
-        match timeout(PATIENCE, has_started).await {
+        match timeout(TIMEOUT, has_started).await {
             Ok(Ok(())) | Err(_) => Ok(running),
             // It ended before: with the reason why it could not start.
             Ok(Err(_)) => match running.ended().await {

@@ -1,4 +1,4 @@
-//! What a runtime does beside its work: observing and pruning.
+//! The maintenance of a runtime: observing and pruning.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What to do next for a schedule, without I/O.
+//! Decides the next step of a schedule, without I/O.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! What operators ask of a store: how much waits, and what is held.
+//! The store's queries for operators: the backlog, and held events.
 
 use std::{
     future::Future,
@@ -95,7 +95,7 @@ pub struct RetryingMessage {
     pub due_in: Option<Duration>,
 }
 
-/// What keeps a database that answers from doing the service's work.
+/// Obstacles to the service's work in a database that responds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct DatabaseObstacles {
@@ -121,7 +121,7 @@ pub struct LockWait {
     pub waited: Duration,
 }
 
-/// What a store knows of a message.
+/// The rows of a message in a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct MessageTrace {
@@ -131,13 +131,13 @@ pub struct MessageTrace {
     pub held: Vec<HeldRow>,
     /// The consumers for which it waits in this database, and since when.
     pub queued: Vec<(String, SystemTime)>,
-    /// What each consumer did with it.
+    /// The result of each consumer.
     pub consumers: Vec<ConsumerTrace>,
     /// The actions of operators that have changed or read it.
     pub changes: Vec<AuditEntry>,
 }
 
-/// What a consumer did with a message.
+/// The result of one consumer for a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct ConsumerTrace {
@@ -283,7 +283,7 @@ pub trait AdminStore: ReplayStore + ProcessStore + ExpiryStore + ScheduleStore {
         request: OperatorRequest,
     ) -> impl Future<Output = Result<Option<Option<String>>, StoreError>> + Send;
 
-    /// What is known of a message. Of a very large outbox, only a part is searched.
+    /// Finds the rows of a message. Of a very large outbox, only a part is searched.
     fn trace(&self, id: Uuid) -> impl Future<Output = Result<MessageTrace, StoreError>> + Send;
 
     /// How long ago a consumer has handled its last message. `None` if none of the latest 100,000 messages in the inbox is

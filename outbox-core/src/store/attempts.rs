@@ -1,4 +1,4 @@
-//! What a store remembers of failed and unfinished attempts at a message.
+//! The attempt log: the failed and unfinished attempts at a message.
 
 use std::{
     future::Future,
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::Store;
 use crate::error::StoreError;
 
-/// What is known of earlier attempts at a message.
+/// The earlier attempts at a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct AttemptLog {
@@ -38,11 +38,11 @@ pub struct AttemptLog {
     pub first_failed_at: Option<SystemTime>,
     /// When the latest failure was recorded.
     pub last_failed_at: Option<SystemTime>,
-    /// What an operator wants for the next delivery.
+    /// An operator's request for the next delivery.
     pub request: Option<OperatorRequest>,
 }
 
-/// What an operator wants for the next delivery of a message.
+/// An operator's request for the next delivery of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperatorRequest {
     /// Run the handler without further delay. The next start ends this request.
@@ -117,11 +117,11 @@ pub enum Charge {
 /// `id` is [`MessageKey::id_in_source`](super::MessageKey::id_in_source). Methods without a transaction run on
 /// connections outside the handlers' pool, so that hung handlers cannot starve them.
 pub trait AttemptStore: Store {
-    /// What is known of earlier attempts; all zero if nothing.
+    /// Reads the earlier attempts. All counts are zero if there are none.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn attempt_log(
         &self,
         consumer: &str,
@@ -145,7 +145,7 @@ pub trait AttemptStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn renew_attempt(
         &self,
         consumer: &str,
@@ -182,7 +182,7 @@ pub trait AttemptStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn clear(
         &self,
         consumer: &str,

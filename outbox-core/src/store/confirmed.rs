@@ -38,7 +38,7 @@ pub trait ConfirmedStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn prune_kept(
         &self,
         target: &str,
@@ -54,7 +54,7 @@ pub trait ConfirmedStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn kept_streams(
         &self,
         target: &str,
@@ -67,7 +67,7 @@ pub trait ConfirmedStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn last_kept(
         &self,
         target: &str,

@@ -1,4 +1,4 @@
-//! What a store remembers of handled messages.
+//! The inbox: a store's record of handled messages.
 
 use std::{
     future::Future,
@@ -143,11 +143,11 @@ pub trait InboxStore:
     /// The database is unavailable or refuses the statement.
     fn check_settings(&self) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
 
-    /// What the inbox knows of each of `messages`, read outside the handler's transaction. Changes nothing.
+    /// Looks each of `messages` up in the inbox, outside the handler's transaction. Changes nothing.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn look_up(
         &self,
         consumer: &str,
@@ -160,7 +160,7 @@ pub trait InboxStore:
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn prune(
         &self,
         consumers: &[String],
@@ -174,7 +174,7 @@ pub trait InboxStore:
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn handled(
         &self,
         consumer: &str,

@@ -1,4 +1,4 @@
-//! What a store remembers during one inbox transaction.
+//! The state of a store during one inbox transaction.
 
 use std::sync::Arc;
 

@@ -30,7 +30,7 @@ pub trait LeaseStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn acquire(
         &self,
         target: &str,
@@ -49,6 +49,6 @@ pub trait LeaseStore: Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn release(&self, lease: &Lease) -> impl Future<Output = Result<(), StoreError>> + Send;
 }

@@ -99,7 +99,7 @@ pub enum Identity {
     OtherContent,
 }
 
-/// What the inbox knows of a message.
+/// The state of a message in the inbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "store adapters build it")]
 pub enum Recorded {

@@ -1,4 +1,4 @@
-//! What core asks of a database: traits that a store adapter implements, each for one job.
+//! The traits that a store adapter implements, each for one job.
 //!
 //! These traits have one implementation, in `outbox-seaorm`. They are outside semantic versioning: any release can change them.
 //!

@@ -1,4 +1,4 @@
-//! What publishing asks of a store: transactions, and events in them.
+//! The store's part of publishing: transactions, and events in them.
 
 use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
@@ -23,7 +23,7 @@ pub const DEFAULT_TARGET: &str = "default";
 pub trait Store: Clone + Send + Sync + 'static {
     /// An open transaction.
     type Tx: Send + Sync + 'static;
-    /// What [`Bus::begin`](crate::Bus::begin) returns: a [`UnitOfWork`], or a type around it that the store's users
+    /// The result of [`Bus::begin`](crate::Bus::begin): a [`UnitOfWork`], or a type around it that the store's users
     /// can run their statements on.
     type Transaction: From<UnitOfWork<Self>> + Into<UnitOfWork<Self>> + OpenTx<Self> + Send + Sync;
 
@@ -113,7 +113,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The connection broke; the database rolls back by itself then.
+    /// The connection broke; the database then rolls back.
     fn rollback(&self, tx: Self::Tx) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Checks that the database responds, over a connection outside the handlers' pool. Returns
@@ -140,7 +140,7 @@ pub trait Store: Clone + Send + Sync + 'static {
         std::future::pending()
     }
 
-    /// What kind of database error `error` (or one of its sources) is; `None` if it is none of
+    /// The kind of the database error in `error` or in one of its sources. `None` if it is none of
     /// this store's. Called after each failed attempt, so that the store can also notice that it has to replace
     /// connections.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind>;
@@ -267,7 +267,7 @@ impl<S: Store> fmt::Debug for UnitOfWork<S> {
     }
 }
 
-/// Owns an open transaction and rolls it back in a task of its own when dropped, since a rollback
+/// Owns an open transaction and rolls it back in a separate task when dropped, since a rollback
 /// has to be awaited and a drop cannot.
 pub(crate) struct TxGuard<S: Store> {
     store: S,

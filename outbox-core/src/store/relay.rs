@@ -1,4 +1,4 @@
-//! What a relay asks of a store: rows that leave the outbox, and rows that are held.
+//! The store's part of the relay: rows that leave the outbox, and rows that are held.
 
 use std::{future::Future, time::Duration};
 
@@ -48,7 +48,7 @@ impl SeqRuns {
     }
 }
 
-/// What the relay wants to read: the lowest rows above the low watermark that it does not leave out.
+/// A read of the relay: the lowest rows above the low watermark that are not excluded.
 #[derive(Debug, Clone)]
 #[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct ReadQuery {
@@ -88,7 +88,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn read(
         &self,
         target: &str,
@@ -103,7 +103,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn received(
         &self,
         target: &str,
@@ -119,7 +119,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn settle(
         &self,
         target: &str,
@@ -158,7 +158,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn held_due(
         &self,
         target: &str,
@@ -171,7 +171,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn held_from(
         &self,
         target: &str,
@@ -183,7 +183,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn lowest_held(
         &self,
         target: &str,
@@ -194,7 +194,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn next_due(
         &self,
         target: &str,
@@ -205,7 +205,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     fn probe_watermark(
         &self,
         target: &str,

@@ -118,7 +118,7 @@ impl OutboxRow {
         headers::find_line(&self.headers, SUBJECT_FILTER).unwrap_or(&self.subject)
     }
 
-    /// What the row takes in memory, in bytes, roughly.
+    /// The approximate size of the row in memory, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.payload.len() + self.headers.len() + self.subject.len() + self.event_type.len() + 200

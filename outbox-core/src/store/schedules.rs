@@ -1,4 +1,4 @@
-//! What the processes of a service remember of its schedules.
+//! The state of a service's schedules, which its processes share.
 
 use std::{
     future::Future,
@@ -20,11 +20,11 @@ pub struct StoredSchedule {
     pub definition: Uuid,
     /// The time of the period.
     pub period: SystemTime,
-    /// What became of the period's timer.
+    /// The state of the period's timer.
     pub state: PeriodState,
 }
 
-/// What became of the timer of a period.
+/// The state of the timer of a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
 pub enum PeriodState {

@@ -41,7 +41,7 @@ pub(crate) fn relay_leader(target: &str, active: bool) {
     });
 }
 
-/// What waits.
+/// Records the backlog.
 pub(crate) fn backlog(target: &str, backlog: &crate::store::Backlog) {
     #[cfg(feature = "metrics")]
     {
@@ -95,7 +95,7 @@ pub(crate) fn dead_lettered(consumer: &str, reason: &'static str) {
     metrics::counter!("outbox_dead_lettered_total", "consumer" => consumer.to_owned(), "reason" => reason).increment(1);
 }
 
-/// What lies between the stream and its consumer.
+/// Records the backlog of a consumer.
 pub(crate) fn consumer_pending(consumer: &str, pending: crate::broker::ConsumerBacklog) {
     #[cfg(feature = "metrics")]
     {

@@ -1,4 +1,4 @@
-//! What operators see: log lines, and metrics through the `metrics` facade.
+//! Log lines, and metrics through the `metrics` facade.
 
 mod metrics;
 mod outage_log;

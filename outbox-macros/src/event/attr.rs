@@ -1,4 +1,4 @@
-//! What `#[event(..)]` says.
+//! Parses `#[event(..)]`.
 
 use syn::{
     Attribute, Data, DeriveInput, LitStr, Meta, Type,

@@ -179,7 +179,7 @@ impl Field {
 
 /// The words of errors about a missing field.
 pub(crate) struct Purpose {
-    /// What the value is.
+    /// The kind of the value.
     pub(crate) what: &'static str,
     /// How a method is named instead.
     pub(crate) method: &'static str,

@@ -6,7 +6,7 @@ use syn::{DeriveInput, Type, spanned::Spanned};
 
 use super::attr::EventAttr;
 
-/// What stands beside the impl: a trait that ties the event to its older version, so that
+/// The items beside the impl: a trait that ties the event to its older version, so that
 /// everything that can be wrong with that version is reported once, where it is named.
 pub(crate) fn items(
     older: &Type,

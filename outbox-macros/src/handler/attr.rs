@@ -1,4 +1,4 @@
-//! What `#[handler(..)]` says.
+//! Parses `#[handler(..)]`.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};

@@ -90,7 +90,7 @@ pub(crate) fn handle(
     }
 }
 
-/// A method `handle` for a function with a wrong signature, so that `handlers!` reports no errors of its own.
+/// A method `handle` for a function with a wrong signature, so that `handlers!` reports no further errors.
 pub(crate) fn stub(attr: &HandlerAttr) -> TokenStream {
     let private = attr.root.private();
     quote! {

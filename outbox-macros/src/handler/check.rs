@@ -1,4 +1,4 @@
-//! What a handler's signature may look like.
+//! Checks the signature of a handler.
 
 use syn::{FnArg, PatType, ReturnType, Signature, Type, TypeReference};
 

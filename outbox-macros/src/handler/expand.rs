@@ -11,7 +11,7 @@ use super::{
     shape::{Argument, Event, Shape},
 };
 
-/// What is added to the function. Unless `is_clean`, the impl does not call the function.
+/// The items that are added to the function. Unless `is_clean`, the impl does not call the function.
 pub(crate) fn expand(
     function: &Function,
     attr: &HandlerAttr,
@@ -95,7 +95,7 @@ fn service(function: &Function, attr: &HandlerAttr) -> TokenStream {
     }
 }
 
-/// What does not depend on a delivery.
+/// The items that do not depend on a delivery.
 fn constants(
     function: &Function,
     attr: &HandlerAttr,

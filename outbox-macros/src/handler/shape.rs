@@ -1,4 +1,4 @@
-//! What is known of a handler's arguments.
+//! The kinds of a handler's arguments.
 
 use syn::Type;
 

@@ -1,4 +1,4 @@
-//! What the JetStream API answers when it does not do what it was asked.
+//! Errors of the JetStream API.
 
 use std::fmt;
 

@@ -27,7 +27,7 @@ pub(crate) type Settings = Map<String, Value>;
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     pub(crate) client: Client,
-    /// What its subjects begin with: `$JS.API`, or `$JS.<domain>.API`.
+    /// The prefix of its subjects: `$JS.API`, or `$JS.<domain>.API`.
     prefix: String,
     pub(crate) timeout: Duration,
 }
@@ -39,7 +39,7 @@ struct Answer<T> {
     body: Option<T>,
 }
 
-/// What is known of a stream.
+/// The settings and the state of a stream.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct StreamInfo {
     pub(crate) config: Settings,
@@ -62,7 +62,7 @@ pub(crate) struct StreamState {
     pub(crate) last_seq: u64,
 }
 
-/// What is known of a consumer.
+/// The settings and the state of a consumer.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ConsumerInfo {
     pub(crate) config: Settings,

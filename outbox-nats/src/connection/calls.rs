@@ -116,7 +116,7 @@ impl Calls {
         Ok((request, token(index, round)))
     }
 
-    /// Hands a reply to whoever waits for it.
+    /// Passes a reply to the caller that waits for it.
     pub(crate) fn resolve(&self, token: &str, result: Result<Reply, CallError>) {
         let Some((index, round)) = parse(token) else {
             return;

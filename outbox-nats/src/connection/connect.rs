@@ -107,7 +107,7 @@ impl Dialer {
 
     /// Makes a connection that lives once.
     ///
-    /// async-nats would reconnect by itself, keep what was queued and send it later, and go on
+    /// async-nats would reconnect automatically, keep what was queued and send it later, and go on
     /// trying for ever after all its handles are gone. So once connected, its list of servers is
     /// replaced by a place where nothing listens: when the connection breaks, it ends together
     /// with its queue, and we make the next one.

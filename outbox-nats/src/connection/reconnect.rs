@@ -64,7 +64,7 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
             }
             Err(error) => {
                 log(&error, &mut logged);
-                // A refusal does not pass by itself: ask slowly.
+                // A refusal lasts until an operator acts, so ask slowly.
                 let refused = error.kind == BrokerErrorKind::Configuration;
                 pause = if refused {
                     pause.max(Duration::from_secs(1))
@@ -129,7 +129,7 @@ async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
         }
     };
     connection.calls.close(&CallError::Disconnected);
-    // Whoever still holds the client: its connection ends now, since it knows no other server.
+    // The connection also ends for other holders of the client, since it knows no other server.
     let _ = connection.nats.force_reconnect().now_or_never();
     over
 }

@@ -27,7 +27,7 @@ pub(crate) struct Connection {
     pub(crate) number: u64,
     pub(crate) nats: async_nats::Client,
     pub(super) calls: Arc<Calls>,
-    /// What reply subjects begin with, dot included.
+    /// The prefix of reply subjects, with its dot.
     pub(super) inbox: String,
     refused: Mutex<HashMap<String, Refused>>,
 }
@@ -184,7 +184,7 @@ impl Future for Sending<'_> {
     }
 }
 
-/// What a message is to a test that kills the process after it: the API's function, the kind of
+/// The name of a message for a test that kills the process after it: the API's function, the kind of
 /// acknowledgement, or where it goes.
 fn step(subject: &str, payload: &[u8]) -> String {
     if let Some(function) = subject.strip_prefix("$JS.API.") {

@@ -48,7 +48,7 @@ pub(super) fn originals(headers: &Headers) -> Headers {
         .collect()
 }
 
-/// What identifies the original, for a letter and for its replay.
+/// The headers that identify the original, for a letter and for its replay.
 pub(super) fn identity(place: &Place, message: &WireMessage) -> Headers {
     let mut headers = Headers::new();
     headers.append(CONSUMER, place.consumer.clone());
@@ -66,7 +66,7 @@ pub(super) fn identity(place: &Place, message: &WireMessage) -> Headers {
     headers
 }
 
-/// What happened to it.
+/// The history of its failure.
 pub(super) fn history(letter: &DeadLetter) -> Headers {
     let mut headers = Headers::new();
     headers.append(REASON, letter.reason.as_str());

@@ -6,7 +6,7 @@
 //! | the same with `.body` after it | headers and body of a letter that is too large for one message |
 //! | `<prefix>.replay.<consumer>.<stream>.<sequence>.<stored at>.<number>` | the copy of letter `<number>` that goes to its consumer again |
 //!
-//! The stream keeps one message a subject and refuses a second, so whatever is repeated after a
+//! The stream keeps one message a subject and refuses a second, so a step that is repeated after a
 //! crash or a lost answer is recognised.
 
 mod letter;

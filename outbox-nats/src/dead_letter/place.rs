@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 
 use crate::api::origin;
 
-/// What identifies a dead letter: who gave up which stored message. The time is part of it because
+/// The identity of a dead letter: the consumer, and the stored message. The time is part of it because
 /// sequences are used again after a server lost the end of a stream, or a stream was made anew.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {

@@ -17,7 +17,7 @@ use crate::{
 /// Acknowledgements are not answered. A refusal comes at once.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is sent to a subject to find out whether the server accepts it. Nothing that is sent has an effect.
+/// The message that finds out whether the server accepts a subject. Nothing that is sent has an effect.
 #[derive(Debug, Clone, Copy)]
 enum Question {
     /// The message expects a stream that does not exist, so no stream stores it.

@@ -25,7 +25,7 @@ pub(super) struct HeaderCache(Mutex<VecDeque<Template>>);
 struct Template {
     fields: Vec<Field>,
     with_id: bool,
-    /// What does not vary; what does is empty.
+    /// The constant part. Variable values are empty.
     map: HeaderMap,
 }
 

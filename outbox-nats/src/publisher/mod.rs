@@ -34,7 +34,7 @@ use crate::{
     provision::Provision,
 };
 
-/// Publishes over a connection of its own, which closes when the publisher is dropped.
+/// Publishes over a separate connection, which closes when the publisher is dropped.
 ///
 /// A message is handed over at the first poll of its future, in the order of those polls. Nothing
 /// is kept for later: what had not reached the socket when a connection broke, or when the
@@ -207,7 +207,7 @@ impl Names {
             return known.clone();
         }
         let new: Arc<str> = Arc::from(name);
-        // There are few streams; whoever answers with ever new names shall not fill the memory.
+        // There are few streams. Answers with ever new names must not fill the memory.
         if names.len() >= 64 {
             names.clear();
         }

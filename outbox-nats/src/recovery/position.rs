@@ -99,7 +99,7 @@ pub(crate) async fn oldest_unsettled(
     Ok(oldest)
 }
 
-/// What this process knows of one durable's position.
+/// The position of one durable, as this process knows it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Position(Arc<Mutex<Option<Known>>>);
 
@@ -206,7 +206,7 @@ impl Position {
         }
     }
 
-    /// What is known of this durable; nothing if it has been made again by others.
+    /// The known position of this durable. It is empty if others have created the durable again.
     pub(super) fn of(&self, info: &ConsumerInfo) -> Option<Known> {
         self.lock().clone().filter(|known| known.is_of(info))
     }

@@ -21,7 +21,7 @@ const SHORT_MARGIN: Duration = Duration::from_secs(60);
 const LOOKS: u32 = 10;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(300);
 
-/// What the end of a stream shows.
+/// The state of a stream's last message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Tail {
     Complete,

@@ -20,7 +20,7 @@ const MAX_REASON: usize = 256;
 pub struct JetStreamDelivery {
     api: Api,
     reply: Subject,
-    /// What is to be tidied up once a replayed dead letter is settled.
+    /// The cleanup after a replayed dead letter is settled.
     copy: Option<ReplayCopy>,
 }
 
@@ -73,7 +73,7 @@ impl DeliveryHandle for JetStreamDelivery {
             let nanos = i64::try_from(delay.as_nanos()).unwrap_or(i64::MAX);
             Bytes::from(format!("-NAK {{\"delay\":{nanos}}}"))
         };
-        self.settle("hand back", payload).await
+        self.settle("redeliver", payload).await
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {

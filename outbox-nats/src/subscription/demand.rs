@@ -69,7 +69,7 @@ impl Demand {
         self.outstanding
     }
 
-    /// The most messages that may be under way: those asked for, and of each request a sign of life
+    /// The most messages that may be under way: those asked for, and of each request a heartbeat
     /// and its end.
     pub(super) fn most_under_way(&self) -> u64 {
         let most = self.outstanding + 2 * self.requests.len() + 1;

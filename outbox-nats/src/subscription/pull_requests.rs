@@ -47,7 +47,7 @@ impl Timing {
     }
 }
 
-/// What arrived.
+/// A message or a status from the server.
 #[derive(Debug)]
 pub(super) enum Arrival {
     Message(Box<Message>),
@@ -60,7 +60,7 @@ pub(super) enum Arrival {
 pub(super) struct Inbox {
     pub(super) connection: Arc<Connection>,
     subscriber: Subscriber,
-    /// What the reply subjects of requests begin with, dot included.
+    /// The prefix of the reply subjects of requests, with its dot.
     prefix: String,
     pub(super) demand: Demand,
     heard: Instant,
@@ -123,7 +123,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// What has arrived and not been looked at.
+    /// The arrivals that are not read yet.
     pub(super) fn ready(&mut self) -> Option<Arrival> {
         self.subscriber
             .next()

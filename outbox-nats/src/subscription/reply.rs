@@ -1,4 +1,4 @@
-//! What the reply subject of a delivered message tells about it.
+//! Parses the reply subject of a delivered message.
 
 use time::OffsetDateTime;
 

@@ -1,4 +1,4 @@
-//! What the server says about a pull request besides answering it.
+//! The status messages of a pull request.
 
 use async_nats::{HeaderMap, Message};
 
@@ -24,7 +24,7 @@ pub(super) enum Status {
 impl Status {
     pub(super) fn of(message: &Message) -> Option<Self> {
         let code = message.status?.as_u16();
-        // Whoever knows the inbox may write it.
+        // Any client that knows the inbox can write it.
         let why = one_line(message.description.as_deref().unwrap_or_default(), 200);
         let left = message.headers.as_ref().and_then(pending);
         let lower = why.to_ascii_lowercase();

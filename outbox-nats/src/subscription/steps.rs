@@ -172,7 +172,7 @@ impl StreamSubscription {
             return Ok(());
         }
         let timing = self.timing.until(self.expire);
-        // If it is not sent, the connection is over, which shows by itself.
+        // If it is not sent, the connection has ended, and the next call reports that.
         if let Some(batch) = inbox.demand.shortfall(demand)
             && inbox.ask(&self.pull_subject, batch, &timing).await.is_err()
         {

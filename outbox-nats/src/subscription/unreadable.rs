@@ -43,10 +43,10 @@ pub(super) struct Losses {
     denied: bool,
 }
 
-/// What is to be searched.
+/// The range to search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reach {
-    /// What was delivered last.
+    /// The last delivery.
     Recent,
     /// All that is delivered and not settled.
     All,

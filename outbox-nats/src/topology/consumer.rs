@@ -475,7 +475,7 @@ impl Durable {
         union(ours.iter().chain(theirs).map(String::as_str))
     }
 
-    /// What cannot be changed.
+    /// A setting that cannot be changed.
     fn check_kind(&self, theirs: &Settings) -> Result<(), BrokerError> {
         let Self { stream, name, .. } = self;
         let text = |field| {

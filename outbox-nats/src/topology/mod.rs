@@ -14,7 +14,7 @@ pub(crate) mod stream;
 
 pub use self::stream::StreamSpec;
 
-/// What happens if streams or consumers on the server are missing or have other settings than in the code.
+/// The policy for streams or consumers on the server that are missing, or have other settings than in the code.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Topology {

@@ -1,4 +1,4 @@
-//! What operators should know of the database server: its version, and what to correct.
+//! The version of the database server, and warnings about its settings.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,5 +1,5 @@
 //! The databases' error codes. Never their messages, which come in the server's language; SQLite's alone
-//! come in one language, and it has no code of its own for a missing table.
+//! come in one language, and it has no separate code for a missing table.
 
 use outbox_core::error::StoreErrorKind;
 use sqlx::error::DatabaseError;

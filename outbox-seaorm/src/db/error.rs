@@ -1,4 +1,4 @@
-//! What the database said, without what it said about data; and what kind of error it is.
+//! Database errors without the data that they quote, and their kinds.
 
 use std::{error::Error, fmt};
 
@@ -14,7 +14,7 @@ use crate::db::text::clip;
 const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
     at its connection limit (`max_connections`, `CONNECTION LIMIT`)";
 
-/// What the database or its driver reported, as the source of a
+/// An error of the database or its driver, as the source of a
 /// [`StoreError`](outbox_core::error::StoreError).
 ///
 /// Databases quote values in their messages. So messages about data are replaced, and the details and the statement are
@@ -148,7 +148,7 @@ pub(crate) fn refused(
     StoreError::new(kind, operation, cause)
 }
 
-/// What the database reported behind `error`.
+/// The database's error behind `error`.
 pub(crate) fn cause(error: &StoreError) -> Option<&DatabaseError> {
     error.source().and_then(|cause| cause.downcast_ref())
 }
@@ -208,7 +208,7 @@ fn known(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
     answer(error).map(|error| Code::of(error).kind())
 }
 
-/// What the database answered, if `error` itself holds that.
+/// The database's answer, if `error` itself has it.
 fn answer<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e dyn sqlx::error::DatabaseError> {
     if let Some(error) = error.downcast_ref::<DbErr>() {
         return database_error(error);

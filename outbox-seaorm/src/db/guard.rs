@@ -12,7 +12,7 @@
 //! | the handler committed, rolled back, or ran DDL on MySQL | RELEASE |
 //! | a nested transaction is still alive | RELEASE takes its savepoint along, so SeaORM's `commit()`, which would release that one, fails |
 //!
-//! Begin and commit run to their end whatever becomes of their caller: a cancelled BEGIN leaves a
+//! Begin and commit run to their end even if their caller is cancelled: a cancelled BEGIN leaves a
 //! pooled connection inside a transaction (sqlx 0.9.0), and a time-out must not cut a COMMIT.
 
 use outbox_core::{

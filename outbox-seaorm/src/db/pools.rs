@@ -33,7 +33,7 @@ const SQLITE_BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const HANDLERS: &str = "handlers";
 
-/// How many connections of its own a store may open, and how long it waits.
+/// How many separate connections a store may open, and how long it waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) consumers: u32,
@@ -484,7 +484,7 @@ const fn is_sqlite(user: &DatabaseConnection) -> bool {
     }
 }
 
-/// Whether each connection would have an empty database of its own.
+/// Whether each connection would have a separate empty database.
 fn is_private_memory(user: &DatabaseConnection) -> bool {
     match &user.inner {
         #[cfg(feature = "sqlite")]
@@ -496,7 +496,7 @@ fn is_private_memory(user: &DatabaseConnection) -> bool {
     }
 }
 
-/// Whether each connection of the pool has an empty database of its own.
+/// Whether each connection of the pool has a separate empty database.
 pub(crate) fn is_scattered(user: &DatabaseConnection) -> bool {
     match &user.inner {
         #[cfg(feature = "sqlite")]

@@ -11,8 +11,8 @@ use std::{
 use futures_util::{FutureExt, future::CatchUnwind};
 use tokio::runtime::Handle;
 
-/// Runs `work` in the caller's task, which is quicker than one of its own; if the caller is dropped
-/// meanwhile, it goes on in a task of its own.
+/// Runs `work` in the caller's task, which is quicker than a separate task; if the caller is dropped
+/// meanwhile, it goes on in a separate task.
 ///
 /// It ends with its runtime.
 pub(crate) fn persistent<F>(work: F) -> Persistent<F>

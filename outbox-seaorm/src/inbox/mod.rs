@@ -1,4 +1,4 @@
-//! What is known of the messages of each consumer: the inbox, the attempt log, tombstones and entity versions.
+//! The records of each consumer: the inbox, the attempt log, tombstones and entity versions.
 
 mod attempt_log;
 mod coalesce;

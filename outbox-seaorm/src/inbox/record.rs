@@ -226,7 +226,7 @@ struct Existing {
 }
 
 impl Existing {
-    /// What the row says about a message with its id. `None` if the row is of another source.
+    /// Compares the row with a message that has its id. `None` if the row is of another source.
     fn compare(self, message: &MessageKey) -> Option<Recorded> {
         match message.compare(self.fingerprint) {
             Identity::Same if self.unfinished => Some(Recorded::Unfinished),

@@ -21,7 +21,7 @@ pub(super) struct Merged<S: Subscription> {
 
 struct Stream<S: Subscription> {
     source: InOrder<S>,
-    /// What is left of the source's last result.
+    /// The rest of the source's last result.
     page: VecDeque<(WireMessage, StreamPosition)>,
 }
 

@@ -137,7 +137,7 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
     ]
 }
 
-/// What a row of the held table has besides the message.
+/// The columns of a held row besides the message.
 fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7] {
     let now = store.now();
     let delay = |row: &&OutboxRecord| duration_micros(row.delay.unwrap_or_default());
@@ -254,7 +254,7 @@ const fn size(row: &OutboxRecord) -> usize {
     row.payload.len() + row.headers.len() + row.subject.len() + row.event_type.len() + key + 200
 }
 
-/// What some database would cut or refuse in a way that tells nothing.
+/// Finds values that some database would cut, or refuse without a clear error.
 pub(super) fn check(record: &OutboxRecord) -> Result<(), StoreError> {
     let refuse = |message: &str| Err(refused(StoreErrorKind::Other, INSERT, message));
     let key = record.key.as_deref().unwrap_or_default();

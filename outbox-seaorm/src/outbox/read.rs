@@ -11,7 +11,7 @@ use crate::{SeaOrm, db::rows::Row};
 const READ: &str = "read the outbox";
 const SETTLE: &str = "delete published rows";
 
-/// A statement by itself has one snapshot, whatever isolation level the session has.
+/// A single statement has one snapshot, with any isolation level.
 pub(crate) async fn select(
     store: &SeaOrm,
     target: &str,

@@ -299,7 +299,7 @@ struct Copy<'a> {
 }
 
 impl Copy<'_> {
-    /// What a subscription would read.
+    /// The message as a subscription would read it.
     fn taken(&self, store: &SeaOrm) -> Taken {
         let stored = Stored {
             message: self.message.clone(),

@@ -27,7 +27,7 @@ const PART: i64 = 16;
 /// Larger messages are not fetched ahead.
 const SMALL: usize = 64 << 10;
 
-/// What was in a queue.
+/// The result of a fetch.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) messages: Vec<Taken>,

@@ -1,4 +1,4 @@
-//! The broker in the database: each consumer has a queue of its own.
+//! The broker in the database: each consumer has a separate queue.
 //!
 //! | table | a row is |
 //! |---|---|

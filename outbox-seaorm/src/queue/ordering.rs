@@ -42,7 +42,7 @@ pub(super) struct Advance {
     pub(super) free: Vec<i64>,
     /// The last one that was looked at.
     pub(super) last: i64,
-    /// What records all this.
+    /// The statements that record the claims.
     pub(super) claims: Vec<Statement>,
 }
 

@@ -17,7 +17,7 @@ use crate::SeaOrm;
 
 const COUNT: &str = "count the messages of a queue";
 
-/// What a queue has. Claims are counted up to [`Backlog::COUNT_LIMIT`].
+/// The counts of a queue. Claims are counted up to [`Backlog::COUNT_LIMIT`].
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) pending: ConsumerBacklog,

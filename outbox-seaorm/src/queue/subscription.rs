@@ -67,7 +67,7 @@ pub(super) struct QueueSubscription {
     next_look: Instant,
 }
 
-/// What a look into the queue has shown.
+/// The result of a look into the queue.
 #[derive(Debug)]
 struct Looked {
     more: bool,
@@ -243,7 +243,7 @@ impl QueueSubscription {
     }
 }
 
-/// What a running fetch has found. Never returns if none runs; `None` if the driver panicked, or the runtime ends.
+/// The result of a running fetch. Never returns if none runs; `None` if the driver panicked, or the runtime ends.
 async fn finished(
     fetching: &mut Option<JoinHandle<Result<Looked, StoreError>>>,
 ) -> Option<Result<Looked, StoreError>> {

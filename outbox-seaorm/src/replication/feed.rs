@@ -1,4 +1,4 @@
-//! What a relay takes from the stream, and what it has read from the table already.
+//! The rows that a relay takes from the stream, without those that it has read from the table.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -8,7 +8,7 @@ use std::{
 use outbox_core::store::OutboxRow;
 use tokio::time::Instant;
 
-/// What was received for each target, while a stream is open.
+/// The received rows of each target, while a stream is open.
 #[derive(Debug, Default)]
 pub(super) struct Feeds(Mutex<Open>);
 

@@ -199,7 +199,7 @@ impl SeaOrm {
     }
 }
 
-/// What PostgreSQL sends, and the text that says where it is.
+/// The bytes that PostgreSQL sends, and the text of their position.
 #[cfg(fuzzing)]
 pub fn parse(messages: &[Vec<u8>], text: &str) {
     let mut columns = Vec::new();

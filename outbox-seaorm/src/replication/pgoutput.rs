@@ -9,7 +9,7 @@ use crate::db::clock::moment;
 /// PostgreSQL counts microseconds from the year 2000 on.
 const YEAR_2000: i64 = 946_684_800_000_000;
 
-/// What a message says.
+/// The content of a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
     /// The names of a table's columns. It comes before the first row.

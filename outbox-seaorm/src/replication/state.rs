@@ -1,4 +1,4 @@
-//! What a store knows of its replication.
+//! The state of a store's replication.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},

@@ -141,7 +141,7 @@ impl SeaOrmBuilder {
     /// use outbox_seaorm::SeaOrm;
     /// use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
     ///
-    /// /// What `MigrationTrait::up` calls with `manager.get_connection()`.
+    /// /// `MigrationTrait::up` calls this with `manager.get_connection()`.
     /// async fn up(connection: &impl ConnectionTrait) -> Result<(), DbErr> {
     ///     SeaOrm::builder(DatabaseConnection::default()).prefix("shop_").migrate_with(connection).await
     /// }

@@ -66,7 +66,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// What the tables are to be called.
+/// The names of the tables.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Names {
     pub(crate) schema: Option<String>,

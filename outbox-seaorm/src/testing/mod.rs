@@ -1,4 +1,4 @@
-//! What a test sees of a store, and the faults that it can cause. No part of the public interface: the module `testing` of the
+//! A test's view of a store, and the faults that it can cause. No part of the public interface: the module `testing` of the
 //! crate `outbox` is.
 
 pub(crate) mod faults;
@@ -18,7 +18,7 @@ use crate::{
 
 const LOOK: &str = "look for unfinished work";
 
-/// What is not done yet.
+/// The work that is not done yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "it is read by one crate")]
 pub struct Unfinished {
@@ -49,7 +49,7 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
         let idle = self.inner.in_flight.idle();
         // Before the statement, which then sees what their handlers have published.
@@ -140,7 +140,7 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn last_failure(&self) -> Result<Option<String>, StoreError> {
         let sql = format!(
             "SELECT last_error FROM {} WHERE last_error IS NOT NULL ORDER BY last_failed_at DESC LIMIT 1",
@@ -154,7 +154,7 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn published(&self) -> Result<Vec<WireMessage>, StoreError> {
         queue::all(self).await
     }

@@ -64,7 +64,7 @@ async fn from_the_engine(jars: &str, db: &TestDatabase, bus: &Bus) -> Vec<Record
     records
 }
 
-/// What the handlers of a new service get, by id. `topic` is the topic of all subjects.
+/// The messages that the handlers of a new service get, by id. `topic` is the topic of all subjects.
 async fn handled(cluster: &KafkaCluster, topic: Option<&str>) -> Vec<Envelope<String>> {
     let db = Database::Sqlite.fresh().await;
     let bus = Bus::new(unique("audit"), db.connection.clone());

@@ -1,4 +1,4 @@
-//! What a source delivers, and which offsets it commits.
+//! The records that a source delivers, and the offsets that it commits.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! What is refused at the start, and that no secret is shown.
+//! Settings that are refused at the start, and secrets.
 
 use outbox::{Kafka, StartAt, error::BrokerErrorKind, kafka::KafkaBuilder};
 use outbox_core::broker::{PublishingBroker, SourceBroker, SourceSpec};

@@ -1,4 +1,4 @@
-//! What a database sends, and the text that says where it is.
+//! The bytes that a database sends, and the text of their position.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

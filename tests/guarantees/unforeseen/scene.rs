@@ -19,7 +19,7 @@ use super::super::{
     shop::{DEADLINE, OrderPlaced, Running, connect_to, numbers},
 };
 
-const PATIENCE: Duration = Duration::from_secs(75);
+const TIMEOUT: Duration = Duration::from_secs(75);
 pub(super) const PACE: Duration = Duration::from_secs(2);
 pub(super) const POOL_SIZE: u32 = 3;
 pub(super) const CONSUMER: &[&str] = &["shipping"];
@@ -33,7 +33,7 @@ pub(super) enum Broker {
     Database,
 }
 
-/// What happens to the messages during an incident.
+/// The state of the messages during an incident.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Course {
     Stops,
@@ -43,7 +43,7 @@ pub(super) enum Course {
     MayHeal,
 }
 
-/// What is wrong with the handler.
+/// The fault of the handler.
 pub(super) enum Fault {
     Hangs,
     IsSlow,
@@ -291,7 +291,7 @@ impl Scene {
         while looks_since_named <= 3 {
             let began = start.elapsed();
             assert!(
-                looks_since_named > 0 || began < PATIENCE,
+                looks_since_named > 0 || began < TIMEOUT,
                 "not named: {cause:?}\n{last}"
             );
             let printed = self.cli.run("check").await;

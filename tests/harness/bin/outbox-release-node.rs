@@ -22,7 +22,7 @@ struct StockMovedV1 {
     number: i64,
 }
 
-/// What release 2 publishes instead.
+/// The event that release 2 publishes instead.
 #[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.stock.moved", version = 2, upcast_from = StockMovedV1)]
 struct StockMoved {

@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
-/// What the process may take, in bytes.
+/// The memory limit of the process, in bytes.
 const MEMORY: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]

@@ -1,4 +1,4 @@
-//! What must be true of a history when all is quiet.
+//! The invariants of a finished history.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -22,7 +22,7 @@ use crate::{Nats, StoredMessage, TestDatabase, eventually, read_stream};
 /// How many violations are printed.
 const SHOWN: usize = 40;
 
-/// What a history was.
+/// The summary of a history.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
     /// Orders that exist, each with one effect per service.
@@ -33,7 +33,7 @@ pub struct Findings {
     pub repeated: usize,
     /// Messages that an operator has discarded before they had an effect.
     pub discarded: usize,
-    /// What is wrong; nothing, if every promise was kept.
+    /// The broken promises.
     pub violations: Vec<String>,
 }
 
@@ -163,7 +163,7 @@ async fn check_effects(world: &World, plan: Plan, findings: &mut Findings) {
     }
 }
 
-/// What was published, in its order: the messages of the stream, or of the broker in the database.
+/// The published messages in their order: those of the stream, or of the broker in the database.
 async fn messages(db: &TestDatabase, nats: Option<&Nats>, stream: &str) -> Vec<StoredMessage> {
     if let Some(nats) = nats {
         return read_stream(&nats.jetstream().await, stream).await;

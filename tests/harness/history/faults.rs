@@ -23,7 +23,7 @@ use super::{
 use crate::{Child, Direction, NatsServer, Proxy, TestDatabase, eventually};
 
 /// How long a node may take to start or stop, and an operator's action to succeed.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Something that breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +139,7 @@ pub struct Storm<'a> {
     world: &'a World,
     random: fastrand::Rng,
     nodes: Vec<Node>,
-    /// What is paused, and when it is resumed.
+    /// The paused parts, and when they are resumed.
     paused: Vec<(Service, Component, Instant)>,
     /// When the random faults end.
     calm: Instant,
@@ -187,7 +187,7 @@ impl<'a> Storm<'a> {
                 .extend(slots.map(|slot| Node::start(world, slot, extras)));
         }
         for node in &storm.nodes {
-            node.process.line_with("ready", PATIENCE).await;
+            node.process.line_with("ready", TIMEOUT).await;
         }
         storm
     }
@@ -312,7 +312,7 @@ impl<'a> Storm<'a> {
     async fn replace(&mut self, index: usize, extras: bool) {
         let node = &mut self.nodes[index];
         node.process.terminate();
-        node.process.exit(PATIENCE).await;
+        node.process.exit(TIMEOUT).await;
         *node = Node::start(self.world, node.slot, extras);
     }
 
@@ -341,7 +341,7 @@ impl<'a> Storm<'a> {
                 )
                 .await
         };
-        eventually("the pause", PATIENCE, pause).await;
+        eventually("the pause", TIMEOUT, pause).await;
         // Processes notice a pause within five seconds.
         let time = Duration::from_secs(self.random.u64(4..15));
         self.paused.push((service, part, Instant::now() + time));
@@ -358,7 +358,7 @@ impl<'a> Storm<'a> {
                     .run(outbox::admin::Action::Resume(part.clone()), "storm", "done")
                     .await
             };
-            eventually("the end of the pause", PATIENCE, resume).await;
+            eventually("the end of the pause", TIMEOUT, resume).await;
         }
     }
 
@@ -464,7 +464,7 @@ impl<'a> Storm<'a> {
             self.nodes[index].process.write_line("no more orders");
         }
         for node in &self.nodes {
-            node.process.line_with(PLACED, PATIENCE).await;
+            node.process.line_with(PLACED, TIMEOUT).await;
         }
         let nodes = self.nodes.iter();
         let nodes: Vec<_> = nodes.map(|node| (node.service(), &node.process)).collect();
@@ -478,7 +478,7 @@ impl<'a> Storm<'a> {
             node.process.terminate();
         }
         for node in &self.nodes {
-            node.process.exit(PATIENCE).await;
+            node.process.exit(TIMEOUT).await;
         }
         (findings, self.faults)
     }
@@ -492,7 +492,7 @@ fn now() -> time::Time {
 /// An operator tries again while a server comes back.
 async fn operate(world: &World, service: Service, action: Action) -> BTreeSet<Rejected> {
     let act = async || world.operate(service, action).await;
-    eventually(&format!("{action:?} in {service}"), PATIENCE, act).await
+    eventually(&format!("{action:?} in {service}"), TIMEOUT, act).await
 }
 
 async fn hold_snapshot(db: &TestDatabase, moment: Duration) {

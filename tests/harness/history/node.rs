@@ -52,12 +52,12 @@ pub(super) const DEFAULTS: &str = "HISTORY_DEFAULTS";
 /// The start of a line with the problems of the node's health. Nothing follows if it has none.
 pub(super) const HEALTH: &str = "health:";
 
-/// What a node prints when all its orders are placed. No name of a place, or of a subject, contains it.
+/// The line that a node prints when all its orders are placed. No name of a place, or of a subject, contains it.
 pub const PLACED: &str = "all orders are placed";
 
 /// Reports to write, which their stream does not take at first.
 const REPORTS: i64 = 3;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`.
 /// With `extras`, two consumers have a second handler. The slot says to which service the node belongs.
@@ -105,7 +105,7 @@ async fn connected<T, E>(connect: impl AsyncFn() -> Result<T, E>) -> Result<T, E
     let began = Instant::now();
     loop {
         match connect().await {
-            Err(_) if began.elapsed() < 3 * PATIENCE => sleep(Duration::from_millis(200)).await,
+            Err(_) if began.elapsed() < 3 * TIMEOUT => sleep(Duration::from_millis(200)).await,
             result => return result,
         }
     }
@@ -341,7 +341,7 @@ async fn until_done<T>(
 ) -> Option<T> {
     while !stop.is_cancelled() {
         // Neither a broken connection nor a busy database may hold the shop for ever.
-        if let Ok(Some(done)) = tokio::time::timeout(PATIENCE, work()).await {
+        if let Ok(Some(done)) = tokio::time::timeout(TIMEOUT, work()).await {
             return Some(done);
         }
         tokio::select! {

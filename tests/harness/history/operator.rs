@@ -1,4 +1,4 @@
-//! What an operator does with the dead letters of one service.
+//! An operator who replays and discards the dead letters of one service.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::{
     shop::{has, insert_for, numbers, rejected_order, violation},
 };
 
-/// What an operator does after it has listed the dead letters.
+/// The operator's step after listing the dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     List,

@@ -1,4 +1,4 @@
-//! What a seed says about each order.
+//! Derives the plan of each order from a seed.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ pub enum Publishing {
     Dropped,
 }
 
-/// What the handler of an order does.
+/// The behaviour of an order's handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Handling {
     /// Ships it.
@@ -58,7 +58,7 @@ pub struct Planned {
     pub customer: Option<String>,
     /// How it is placed.
     pub publishing: Publishing,
-    /// What its handler does.
+    /// The behaviour of its handler.
     pub handling: Handling,
 }
 
@@ -73,7 +73,7 @@ impl Planned {
     }
 }
 
-/// What a seed says.
+/// The plan of one seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     seed: u64,
@@ -86,7 +86,7 @@ impl Plan {
         Self { seed }
     }
 
-    /// What it says about an order.
+    /// The plan of an order.
     #[must_use]
     pub fn of(&self, number: i64) -> Planned {
         let mixed = self.seed ^ number.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15);

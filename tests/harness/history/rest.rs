@@ -110,7 +110,7 @@ impl World {
         Ok(found.first().copied().unwrap_or_default())
     }
 
-    /// What each service has left to do. Places are read in the order in which an order passes them, so that none is missed.
+    /// The unfinished work of each service. Places are read in the order in which an order passes them, so that none is missed.
     async fn work(&self) -> Result<BTreeMap<Service, Work>, BoxError> {
         let services = self.services();
         let mut work: BTreeMap<_, _> = services

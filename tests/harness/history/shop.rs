@@ -137,7 +137,7 @@ pub(super) async fn follow(order: OrderPlaced, cx: Context) -> Result<(), Handle
     Ok(())
 }
 
-/// What a handler does before its effect.
+/// The step of a handler before its effect.
 async fn misbehave(
     order: &OrderPlaced,
     tx: &DatabaseTransaction,

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{Child, Database, NatsServer, PgBouncer, Postgres, Proxy, TestDatabase};
 
-/// What is fixed for one history.
+/// The settings of one history.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The program of a node.
@@ -35,10 +35,10 @@ pub struct Settings {
     pub three_services: bool,
 }
 
-/// A shop on servers of its own.
+/// A shop on separate servers.
 #[derive(Debug)]
 pub struct World {
-    /// What is fixed.
+    /// The settings.
     pub settings: Settings,
     /// The database.
     pub db: TestDatabase,

@@ -22,7 +22,7 @@ pub enum Direction {
     Downstream,
 }
 
-/// What is broken at present.
+/// The current faults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Faults {
     /// Connections that were accepted before the last reset end.
@@ -35,7 +35,7 @@ struct Faults {
     other: Option<SocketAddr>,
 }
 
-/// What the proxy is doing at present.
+/// The current state of the proxy.
 #[derive(Clone, Copy, Debug, Default)]
 struct Status {
     listening: bool,
@@ -118,7 +118,7 @@ impl Proxy {
 
     /// Accepts and keeps connections but forwards nothing, as a network that lost its route.
     ///
-    /// What is sent meanwhile arrives after [`restore`](Self::restore).
+    /// Data that is sent meanwhile arrives after [`restore`](Self::restore).
     pub fn pause(&self) {
         self.faults.send_modify(|faults| faults.paused = true);
     }

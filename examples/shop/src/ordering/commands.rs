@@ -1,4 +1,4 @@
-//! What a customer can do. The grace period is a delayed event with a name.
+//! The commands of a customer. The grace period is a delayed event with a name.
 
 use std::{num::NonZeroU16, time::Duration};
 

@@ -59,7 +59,7 @@ pub(super) struct Found {
     pub(super) next_due: Option<Duration>,
 }
 
-/// What an engine leaves: confirmed rows that are not deleted yet.
+/// The confirmed rows that an ended engine has not deleted yet.
 pub(in crate::relay) struct Undeleted<S: RelayStore> {
     pub(super) store: S,
     pub(super) target: String,
@@ -69,7 +69,7 @@ pub(in crate::relay) struct Undeleted<S: RelayStore> {
 }
 
 impl<S: RelayStore> Undeleted<S> {
-    /// Deletes them, whatever ended the engine: it saves duplicates and is never wrong.
+    /// Deletes them after any end of the engine: it saves duplicates and is never wrong.
     pub(in crate::relay) async fn delete(mut self) {
         while let Some(done) = self.tasks.join_next().await {
             if let Ok(Done::Deleted(rows, Err(_))) = done {

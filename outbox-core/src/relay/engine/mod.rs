@@ -71,7 +71,7 @@ pub(super) enum End {
     EventsLost,
 }
 
-/// What an engine works with.
+/// The dependencies of an engine.
 pub(super) struct Parts<S, P> {
     pub(super) store: S,
     pub(super) publisher: Arc<P>,
@@ -278,7 +278,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
     }
 
-    /// What became of the rows.
+    /// The counts of published, failed and dead rows.
     pub(super) const fn tally(&self) -> Tally {
         self.scheduler.tally
     }

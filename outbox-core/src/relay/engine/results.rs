@@ -1,4 +1,4 @@
-//! What follows from the results of statements.
+//! Applies the results of statements.
 
 use std::time::Duration;
 

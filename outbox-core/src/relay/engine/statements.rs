@@ -1,4 +1,4 @@
-//! The statements of a relay. Each runs in a task of its own.
+//! The statements of a relay. Each runs in a separate task.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -163,7 +163,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         });
     }
 
-    /// What is found while memory is full or the broker away would be found again and again.
+    /// Rows that are found while memory is full or the broker is unavailable would be found again and again.
     pub(super) fn searches_now(&self) -> bool {
         !self.busy.search
             && self.has_room()

@@ -1,4 +1,4 @@
-//! What reads may pass over because it is done. Only for speed: what is left of deleted rows under an old
+//! The numbers that reads may skip, because their rows are deleted. Only for speed: what is left of deleted rows under an old
 //! snapshot makes a read that looks at all of it slow.
 
 mod deleted;
@@ -43,7 +43,7 @@ pub(super) struct Past {
     last_read: i64,
 }
 
-/// What a read looks at.
+/// The extent of a read.
 #[derive(Debug)]
 pub(super) struct Look {
     pub(super) low_watermark: i64,
@@ -72,7 +72,7 @@ pub(super) struct Began {
 }
 
 impl Past {
-    /// What a read that begins now looks at, with these rows in memory.
+    /// The extent of a read that begins now, with these rows in memory.
     pub(super) fn look(&self, in_memory: SeqRuns, now: Instant) -> Look {
         let is_due = |at: Option<Instant>| at.is_none_or(|at| at <= now);
         let extent = match (is_due(self.check_at), is_due(self.full_read_at)) {
@@ -230,7 +230,7 @@ mod tests {
         })
     }
 
-    /// What a read now would look at.
+    /// The extent of a read that begins now.
     fn looks(past: &Past, now: Instant) -> (i64, Vec<(i64, i64)>) {
         let look = past.look(SeqRuns::of([7_000]), now);
         (look.low_watermark, look.exclude.as_slice().to_vec())

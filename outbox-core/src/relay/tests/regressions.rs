@@ -887,7 +887,7 @@ async fn slowest(store: &Fake, publisher: Pub, seconds: i64) -> Duration {
     written.iter().map(waited).max().unwrap()
 }
 
-/// R8: a key has more rows than fit into memory. Its stream is unavailable, or works.
+/// A key has more rows than fit into memory. Its stream is unavailable, or works.
 #[tokio::test(start_paused = true)]
 async fn a_key_that_fills_memory_stops_no_other() {
     for subject in ["full", "good"] {
@@ -904,7 +904,7 @@ async fn a_key_that_fills_memory_stops_no_other() {
     }
 }
 
-/// R8: a stream is back, and its rows return from the held table.
+/// A stream is back, and its rows return from the held table.
 #[tokio::test(start_paused = true)]
 async fn rows_that_come_back_leave_room_for_new_ones() {
     let store = Fake::default();
@@ -942,7 +942,7 @@ async fn beside_good_ones(events: i64, ids: u128) -> Fake {
     store
 }
 
-/// R6 and R8: some events of a subject are never answered. The others go on, and those end as dead letters.
+/// Some events of a subject are never answered. The others go on, and those end as dead letters.
 #[tokio::test(start_paused = true)]
 async fn events_that_are_never_answered_do_not_stop_their_subject() {
     let store = beside_good_ones(20, SILENT).await;
@@ -955,7 +955,7 @@ async fn events_that_are_never_answered_do_not_stop_their_subject() {
     );
 }
 
-/// R8: a stream that is full has a subject for each event, and more of them than fit into memory. Or its events are large.
+/// A stream that is full has a subject for each event, and more of them than fit into memory. Or its events are large.
 #[tokio::test(start_paused = true)]
 async fn a_full_stream_with_many_subjects_stops_no_other() {
     for (events, size) in [(6_000, 10), (40, 1 << 20)] {
@@ -984,7 +984,7 @@ fn of_tenant(seq: i64, tenant: &str, ids: u128) -> OutboxRow {
     }
 }
 
-/// R8: the stream of thousands of tenants never answers. Only the first time-out delays other events.
+/// The stream of thousands of tenants never answers. Only the first time-out delays other events.
 #[tokio::test(start_paused = true)]
 async fn a_silent_stream_with_many_subjects_stops_no_other() {
     const TENANTS: i64 = 5_000;
@@ -1020,7 +1020,7 @@ async fn a_silent_stream_with_many_subjects_stops_no_other() {
     assert_eq!(behind.map(is_confirmed), [true; 2]);
 }
 
-/// R5 and R12: more tenants fail than a filter has circuits. Their events are tried again after a pause that has a limit.
+/// More tenants fail than a filter has circuits. Their events are tried again after a pause that has a limit.
 #[tokio::test(start_paused = true)]
 async fn events_without_a_circuit_are_tried_again_after_a_pause() {
     // A slow broker makes the walk over the held rows slow.
@@ -1047,7 +1047,7 @@ async fn events_without_a_circuit_are_tried_again_after_a_pause() {
     }
 }
 
-/// R5: a backlog of large events fills the memory. A stream that takes events again does not wait for its end.
+/// A backlog of large events fills the memory. A stream that takes events again does not wait for its end.
 #[tokio::test(start_paused = true)]
 async fn a_backlog_of_large_events_keeps_no_stream_shut() {
     let store = Fake::default();
@@ -1081,7 +1081,7 @@ async fn a_backlog_of_large_events_keeps_no_stream_shut() {
     assert!(!store.0.outbox.lock().unwrap().is_empty());
 }
 
-/// R8: the connection ends each time that one of two events is sent. The others go on.
+/// The connection ends each time that one of two events is sent. The others go on.
 #[tokio::test(start_paused = true)]
 async fn events_that_end_the_connection_stop_no_other() {
     let store = beside_good_ones(2, FATAL).await;
@@ -1095,7 +1095,7 @@ async fn events_that_end_the_connection_stop_no_other() {
     assert_eq!(held.len() + outbox.range(..=2).count(), 2);
 }
 
-/// R2: the relay may have lost rows that the store had received, by its start or an error. It reads all of the table again.
+/// The relay may have lost rows that the store had received, by its start or an error. It reads all of the table again.
 #[tokio::test(start_paused = true)]
 async fn the_relay_reads_again_what_it_may_lack() {
     let store = Fake::default();
@@ -1120,7 +1120,7 @@ async fn the_relay_reads_again_what_it_may_lack() {
     }
 }
 
-/// R8: there is a new connection, and some streams do not answer. The others do not wait for them.
+/// There is a new connection, and some streams do not answer. The others do not wait for them.
 #[tokio::test(start_paused = true)]
 async fn silent_streams_stop_no_other_after_a_reconnect() {
     let store = Fake::default();
@@ -1143,7 +1143,7 @@ async fn silent_streams_stop_no_other_after_a_reconnect() {
     reset.await.unwrap();
 }
 
-/// R5: large rows that waited for their stream come back as fast as others.
+/// Large rows that waited for their stream come back as fast as others.
 #[tokio::test(start_paused = true)]
 async fn large_rows_come_back_without_a_pause() {
     let store = Fake::default();
@@ -1168,7 +1168,7 @@ async fn large_rows_come_back_without_a_pause() {
     assert_eq!(store.0.held.lock().unwrap().len(), 0);
 }
 
-/// R5: the followers of an event that was refused for a while come back without a walk over all others that are held.
+/// The followers of an event that was refused for a while come back without a walk over all others that are held.
 #[tokio::test(start_paused = true)]
 async fn followers_come_back_without_a_walk() {
     let store = Fake::default();

@@ -40,7 +40,7 @@ struct Held {
     due: Instant,
 }
 
-/// What is in the database.
+/// The model of the database.
 #[derive(Default)]
 struct Tables {
     next: i64,
@@ -320,7 +320,7 @@ impl World {
         self.relay.scheduler.failed(seq, &failure, self.now);
     }
 
-    /// What the engine does before it waits.
+    /// The steps of the engine before it waits.
     fn begin(&mut self) {
         let (relay, now) = (&mut self.relay, self.now);
         if relay.scheduler.take_may_return() {

@@ -55,12 +55,12 @@ pub(crate) trait Dialect: Sync {
         "octet_length(payload)"
     }
 
-    /// What follows the columns of a SELECT that has a condition and no table.
+    /// The clause after the columns of a SELECT that has a condition and no table.
     fn no_table(&self) -> &'static str {
         ""
     }
 
-    /// What locks the rows of a query, on databases that have such locks.
+    /// The clause that locks the rows of a query, on databases that have such locks.
     fn for_update(&self) -> &'static str {
         " FOR UPDATE"
     }
@@ -100,7 +100,7 @@ pub(crate) trait Dialect: Sync {
         number.to_owned()
     }
 
-    /// What an INSERT says that gives the numbers itself.
+    /// The clause of an INSERT that gives the numbers itself.
     fn with_number(&self) -> &'static str {
         ""
     }
@@ -109,7 +109,7 @@ pub(crate) trait Dialect: Sync {
     /// rows, since drivers keep a prepared statement for each text.
     fn rows(&self, columns: &[Items]) -> (String, Vec<Value>);
 
-    /// What follows a table that is to be read by a range of its primary key.
+    /// The hint after a table that is read by a range of its primary key.
     fn by_primary_key(&self) -> &'static str {
         ""
     }
@@ -156,7 +156,7 @@ pub(crate) trait Dialect: Sync {
 
     // ===== The schema =====
 
-    /// What has to be done once before, outside a transaction.
+    /// The preparation that runs once, outside a transaction.
     fn prepare(&self) -> Option<&'static str> {
         None
     }
@@ -195,13 +195,13 @@ pub(crate) trait Dialect: Sync {
 
     // ===== Transactions =====
 
-    /// What guards a transaction, right after it began.
+    /// The statement that guards a transaction, right after its beginning.
     fn guard(&self, own: bool) -> &'static str {
         let _ = own;
         "SAVEPOINT outbox_guard"
     }
 
-    /// What a transaction of the framework sets right after it began. The server ends it if its client sends nothing for
+    /// The settings of one of outbox's transactions, right after its beginning. The server ends it if its client sends nothing for
     /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
     fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
 

@@ -21,7 +21,7 @@ pub(crate) struct Types {
     pub(crate) key: &'static str,
     pub(crate) headers: &'static str,
     pub(crate) payload: &'static str,
-    /// What follows the columns of a table.
+    /// The options after the columns of a table.
     pub(crate) table: &'static str,
     /// The same for a table whose primary key has several columns.
     pub(crate) keyed_table: &'static str,

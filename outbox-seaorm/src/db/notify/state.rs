@@ -1,4 +1,4 @@
-//! What a process knows of its notifications to others, and theirs.
+//! The state of the notifications that a process sends and receives.
 
 use std::sync::{
     Arc, Mutex, Weak,
@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-/// What others are told of.
+/// The topic of a notification.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Notification {
     /// Events in an outbox.

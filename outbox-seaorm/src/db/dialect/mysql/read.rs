@@ -6,7 +6,7 @@ use sea_orm::{Statement, Value};
 use super::super::{interface::MESSAGE, parameters::gaps, statement::mysql as statement};
 use crate::schema::tables::Table;
 
-/// What is not excluded are the gaps between the runs, and all that comes after the last one. The
+/// The read covers the gaps between the runs, and all numbers after the last one. The
 /// gaps come as one JSON parameter and are looked up one by one: a condition for each run would cost
 /// the square of their number (MariaDB 10.11: 1.6 s for 2,000 runs, 50 ms this way).
 ///

@@ -1,4 +1,4 @@
-//! What a MySQL or MariaDB server has, and what it needs.
+//! The settings of a MySQL or MariaDB server, and those that outbox needs.
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr};
 

@@ -55,7 +55,7 @@ pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> State
     statement(sql, values)
 }
 
-/// What lies above the low watermark and beside long runs of excluded numbers: exclusive bounds.
+/// The ranges above the low watermark and beside long runs of excluded numbers, with exclusive bounds.
 fn spans(query: &ReadQuery) -> (Vec<i64>, Vec<i64>) {
     let mut low = query.low_watermark;
     let (mut lows, mut highs) = (Vec::new(), Vec::new());

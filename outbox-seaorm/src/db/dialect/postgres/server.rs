@@ -1,4 +1,4 @@
-//! What a PostgreSQL server has, and what it needs.
+//! The settings of a PostgreSQL server, and those that outbox needs.
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 

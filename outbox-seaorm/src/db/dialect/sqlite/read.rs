@@ -6,7 +6,7 @@ use sea_orm::Statement;
 use super::super::{interface::MESSAGE, parameters::gaps, statement::sqlite as statement};
 use crate::schema::tables::Table;
 
-/// What is not excluded are the gaps between the runs, and all that comes after the last one. The
+/// The read covers the gaps between the runs, and all numbers after the last one. The
 /// gaps come as one JSON parameter and are looked up one by one, so their number has no limit.
 /// The running sum goes over numbers and sizes only; a size is in a row's head.
 pub(super) fn read(table: &Table, query: &ReadQuery) -> Statement {
