@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use outbox_core::broker::BrokerError;
+use parking_lot::Mutex;
 
 use crate::{
     api::{Api, Settings},
@@ -109,7 +110,7 @@ impl Provision {
                 );
             }
         };
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         let news = warned.insert(stream.to_owned());
         drop(warned);
         warn_of_losses(stream, &settings, news)?;

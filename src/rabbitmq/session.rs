@@ -92,7 +92,7 @@ impl RabbitMqSession {
                 () = poll_fn(|cx| confirms.poll(cx)) => {}
                 Some(event) = self.events.next() => match event {
                     Event::Error(error) => return Err(error),
-                    Event::ConnectionBlocked(reason) => self.alarm = Some(reason.to_string()),
+                    Event::ConnectionBlocked(reason) => self.alarm = Some(reason),
                     Event::ConnectionUnblocked => self.alarm = None,
                     _ => {}
                 },

@@ -6,13 +6,14 @@ use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     process::{self, Command, Stdio},
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::OnceLock,
     thread,
     time::{Duration, Instant, SystemTime},
 };
 
 use futures_util::FutureExt;
 use outbox_core::failpoint;
+use parking_lot::Mutex;
 use sea_orm::{Database, DatabaseConnection};
 
 use super::Test;
@@ -115,7 +116,7 @@ pub async fn crash_everywhere(scenario: &impl Scenario) -> Result<usize, CrashEr
     // The harness names the thread of a test after it.
     let name = thread::current().name().unwrap_or_default().to_owned();
     let call = {
-        let mut calls = CALLS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = CALLS.lock();
         let call = calls.entry(name.clone()).or_default();
         *call += 1;
         *call
@@ -291,11 +292,7 @@ async fn run(
         checked(scenario, &db).await?;
         return Ok(db.close().await?);
     }
-    let places = PASSED
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .places
-        .join("\n");
+    let places = PASSED.lock().places.join("\n");
     Ok(fs::write(list(file), places)?)
 }
 
@@ -331,7 +328,7 @@ fn passed(step: &str) {
     if step.ends_with(": SELECT") || step.ends_with(": PRAGMA") {
         return;
     }
-    let mut passed = PASSED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut passed = PASSED.lock();
     let count = passed.counts.entry(step.to_owned()).or_default();
     *count += 1;
     let place = match *count {

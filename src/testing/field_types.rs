@@ -22,14 +22,14 @@ pub(super) fn describe<E: IntegrationEvent>(example: &Value) -> FieldTypes {
         decoded.map(drop).map_err(|error| error.to_string())
     };
     let mut types = FieldTypes::new();
-    visit(example, String::new(), &decode, &mut types);
+    visit(example, "", &decode, &mut types);
     types
 }
 
 type Decode<'a> = &'a dyn Fn(&Value) -> Result<(), String>;
 
-fn visit(example: &Value, pointer: String, decode: Decode<'_>, types: &mut FieldTypes) {
-    let Some(value) = example.pointer(&pointer) else {
+fn visit(example: &Value, pointer: &str, decode: Decode<'_>, types: &mut FieldTypes) {
+    let Some(value) = example.pointer(pointer) else {
         return;
     };
     let decode_with = |pointer: &str, probe: Value| {
@@ -40,7 +40,7 @@ fn visit(example: &Value, pointer: String, decode: Decode<'_>, types: &mut Field
             .for_each(|value| *value = probe.clone());
         decode(&changed)
     };
-    let is_accepted = |(_, probe): &(String, Value)| decode_with(&pointer, probe.clone()).is_ok();
+    let is_accepted = |(_, probe): &(String, Value)| decode_with(pointer, probe.clone()).is_ok();
     let accepted = probes(value).into_iter().filter(is_accepted);
     let mut accepted: Vec<_> = accepted.map(|(name, _)| name).collect();
     let children: Vec<_> = match value {
@@ -62,14 +62,14 @@ fn visit(example: &Value, pointer: String, decode: Decode<'_>, types: &mut Field
     {
         accepted.push("absent".to_owned());
     }
-    let expected = decode_with(&pointer, json!("?")).err();
+    let expected = decode_with(pointer, json!("?")).err();
     let expected = expected.as_deref().map_or("any text", without_names);
     types.insert(
-        pointer.clone(),
+        pointer.to_owned(),
         format!("{expected}; accepts [{}]", accepted.join(", ")),
     );
     for child in children {
-        visit(example, format!("{pointer}/{child}"), decode, types);
+        visit(example, &format!("{pointer}/{child}"), decode, types);
     }
 }
 

@@ -22,13 +22,15 @@ pub(super) struct Event<T> {
     pub(super) field: T,
 }
 
+type Golden = Box<dyn Fn(&str, u64)>;
+
 /// An event with a field of one type.
 pub(super) struct Type {
     pub(super) name: &'static str,
     pub(super) publisher: Value,
     pub(super) consumer: Value,
     /// Calls `golden_as` with a name, and with the value of a seed.
-    pub(super) golden: Box<dyn Fn(&str, u64)>,
+    pub(super) golden: Golden,
     payloads: Vec<String>,
     decodes: fn(&str) -> bool,
 }
@@ -75,8 +77,8 @@ serde_types! {
     struct Counted { x: i32, #[serde(default)] label: u8 }
     struct Extensible { x: i32, #[serde(flatten)] more: BTreeMap<String, String> }
     struct Seconds { secs: u64, nanos: u32 }
-    struct Tree { value: u8, children: Vec<Tree> }
-    struct WideTree { value: u16, children: Vec<WideTree> }
+    struct Tree { value: u8, children: Vec<Self> }
+    struct WideTree { value: u16, children: Vec<Self> }
     enum Two { A, B }
     enum Three { A, B, C }
     enum External { A, B(u8) }

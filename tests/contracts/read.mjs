@@ -1,4 +1,4 @@
-// Reads a contract with AsyncAPI's own parser, and prints what it has found. `tests/release` runs this.
+// Reads a contract with AsyncAPI's own parser, and prints what it has found. `.ci/release` runs this.
 import { readFileSync } from "node:fs";
 import { Parser } from "@asyncapi/parser";
 

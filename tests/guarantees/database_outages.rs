@@ -25,7 +25,7 @@ on_servers! {
         }
         shop.await_published(2..=20).await;
         shop.await_empty("outbox_event").await;
-        // Long enough for a floor to be proved, if one could be.
+        // Long enough for a low watermark to be proved, if one could be.
         tokio::time::sleep(Duration::from_secs(2)).await;
         shop.order(21).await;
         shop.await_published(2..=21).await;

@@ -495,7 +495,7 @@ async fn everything_works_over_one_sqlite_connection() {
 }
 
 /// A backup or a forgotten session keeps dead row versions, and a relay with a backlog does not pass
-/// over all of them with each read. On PostgreSQL, which has a floor.
+/// over all of them with each read. On PostgreSQL, which has a low watermark.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_behind_dead_rows_is_read_once() {
     const DEAD: i64 = 20_000;
@@ -564,8 +564,8 @@ struct Noted {
 
 on_servers! {
     /// Neither what the relay itself has deleted, while something keeps its remains: on PostgreSQL a
-    /// transaction that has written and stays open, beside which no floor can be proved; on MariaDB, which
-    /// has no floor, an old snapshot.
+    /// transaction that has written and stays open, beside which no low watermark can be proved; on MariaDB, which
+    /// has no low watermark, an old snapshot.
     async fn a_drain_does_not_pass_over_its_own_dead_rows(kind: Database) {
         const ROWS: i64 = 12_000;
         const BATCH: i64 = 20;

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::support::*;
 
 on_every_database! {
-    async fn exclusions_and_floor_are_obeyed(db: TestDatabase) {
+    async fn exclusions_and_low_watermark_are_obeyed(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &(0..20).map(|_| record(None)).collect::<Vec<_>>()).await;
         let seqs: Vec<i64> = rows.iter().map(|row| row.seq).collect();
@@ -216,7 +216,7 @@ on_every_database! {
     }
 
     /// A low watermark is proved only once every transaction that may hold a lower number has ended.
-    async fn a_floor_waits_for_open_transactions(db: TestDatabase) {
+    async fn a_low_watermark_waits_for_open_transactions(db: TestDatabase) {
         let store = store(&db).await;
         if db.kind != Database::Postgres {
             assert_eq!(store.probe_watermark(TARGET, None).await.expect("probe"), None);
@@ -240,7 +240,7 @@ on_every_database! {
     }
 
     /// An old snapshot keeps dead rows, over which reads get slow, but it does not hold a low watermark back.
-    async fn a_floor_does_not_wait_for_readers(db: TestDatabase) {
+    async fn a_low_watermark_does_not_wait_for_readers(db: TestDatabase) {
         if db.kind != Database::Postgres {
             return;
         }
@@ -257,7 +257,7 @@ on_every_database! {
     }
 
     /// Between taking its number and writing its row a transaction must be visible to the proof.
-    async fn a_floor_waits_for_a_writer_that_has_only_a_number(db: TestDatabase) {
+    async fn a_low_watermark_waits_for_a_writer_that_has_only_a_number(db: TestDatabase) {
         if db.kind != Database::Postgres {
             return;
         }

@@ -98,13 +98,17 @@ pub(crate) async fn read_all<T>(
     convert: impl Fn(&OutboxRow) -> Outcome<T>,
 ) -> Outcome<Vec<T>> {
     let mut messages = Vec::new();
-    let mut floor = 0;
+    let mut low_watermark = 0;
     loop {
-        let rows = world.bus.store().read("default", &query(floor)).await?;
+        let rows = world
+            .bus
+            .store()
+            .read("default", &query(low_watermark))
+            .await?;
         let Some(last) = rows.last() else {
             return Ok(messages);
         };
-        floor = last.seq;
+        low_watermark = last.seq;
         for row in &rows {
             messages.push(convert(row)?);
         }
@@ -127,9 +131,9 @@ pub(crate) async fn publish(world: &World) -> Outcome<f64> {
     .await?
 }
 
-fn query(floor: i64) -> ReadQuery {
+fn query(low_watermark: i64) -> ReadQuery {
     ReadQuery {
-        low_watermark: floor,
+        low_watermark,
         exclude: SeqRuns::default(),
         limit: BATCH,
         max_bytes: MAX_BYTES,

@@ -3,11 +3,12 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// One target's signal.
@@ -16,7 +17,7 @@ pub(crate) struct Signal {
     notify: Notify,
     wakes: AtomicU64,
     touches: AtomicU64,
-    /// Whether the relay of this process is the active one.
+    /// Whether the relay of this process is the leader.
     active: AtomicBool,
 }
 
@@ -36,7 +37,7 @@ impl Signal {
         !self.active.load(Ordering::Relaxed)
     }
 
-    /// The relay of this process is the active one until the result is dropped.
+    /// The relay of this process is the leader until the result is dropped.
     pub(crate) fn active(self: &Arc<Self>) -> impl Drop + Send + use<> {
         struct Active(Arc<Signal>);
         impl Drop for Active {
@@ -86,7 +87,7 @@ pub(crate) struct Signals(Mutex<HashMap<Arc<str>, Arc<Signal>>>);
 
 impl Signals {
     pub(super) fn outlet(&self, target: Arc<str>) -> Outlet {
-        let mut signals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut signals = self.0.lock();
         let signal = Arc::clone(signals.entry(Arc::clone(&target)).or_default());
         Outlet { target, signal }
     }

@@ -87,7 +87,7 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`VersionError`].
+    /// [`VersionError`] if the name of the entity is empty or too long, or if the database returns an error.
     pub fn is_newer<'a, S: VersionStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,

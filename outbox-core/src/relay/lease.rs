@@ -409,7 +409,7 @@ async fn active<S: RelayStore, B: PublishingBroker>(
     Next::Standby
 }
 
-/// Says that this relay is not the active one any more, before another one can be.
+/// Says that this relay is not the leader any more, before another one can be.
 fn step_down<S: RelayStore, B: PublishingBroker>(
     relay: &Relay<S, B>,
     lease: &Lease,

@@ -1,6 +1,6 @@
 //! The relay: publishes the events of committed transactions.
 //!
-//! One relay per outbox is active, because it holds a lease in the database. The others are standbys. The parts:
+//! One relay per outbox is the leader, because it holds a lease in the database. The others are standbys. The parts:
 //!
 //! * `lease`: taking, keeping and giving up the lease around an engine;
 //! * `engine`: the task that overlaps reading, publishing and settling;

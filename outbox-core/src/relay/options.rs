@@ -50,7 +50,7 @@ impl Default for RelayOptions {
 }
 
 impl RelayOptions {
-    /// How long the other relays wait after the active one has crashed, before one of them takes over. Default 10 s,
+    /// How long the other relays wait after the leader has crashed, before one of them takes over. Default 10 s,
     /// from 1 s to a day.
     pub fn lease_duration(mut self, lease: Duration) -> Self {
         self.lease = lease.clamp(Duration::from_secs(1), Duration::from_hours(24));

@@ -1,9 +1,11 @@
 //! The status of a relay.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Instant, SystemTime},
 };
+
+use parking_lot::Mutex;
 
 use crate::store::SubjectTraffic;
 
@@ -59,7 +61,7 @@ impl RelayStatus {
 pub enum RelayState {
     /// Not started, or stopped.
     Stopped,
-    /// Another relay is active, or this one cannot reach its database or broker.
+    /// Another relay is the leader, or this one cannot reach its database or broker.
     Standby,
     /// Holds the lease and publishes.
     Leader,
@@ -88,13 +90,10 @@ impl Default for SharedStatus {
 
 impl SharedStatus {
     pub(crate) fn get(&self) -> RelayStatus {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut RelayStatus)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.lock());
     }
 }

@@ -2,9 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
+
+use parking_lot::Mutex;
 
 use super::samples::Samples;
 use crate::{
@@ -197,7 +199,7 @@ impl Health {
         StoppedWhenDropped(self)
     }
 
-    /// Whether this runtime's relay is the active one.
+    /// Whether this runtime's relay is the leader.
     pub(super) fn relays(&self) -> bool {
         let state = self.lock();
         let relay = state.relay.as_ref().map(SharedStatus::get);
@@ -246,8 +248,8 @@ impl Health {
         self.lock().settings.push(Problem::Settings { error });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.0.state.lock()
     }
 }
 

@@ -227,7 +227,7 @@ impl<S: Store, B> Runtime<S, B> {
 
     /// Turns all relays off. Another process must then run a relay for this outbox.
     ///
-    /// Several processes can run a relay for the same outbox. One is active, the others are standbys.
+    /// Several processes can run a relay for the same outbox. One is the leader, the others are standbys.
     pub fn without_relay(mut self) -> Self {
         self.relay = None;
         self

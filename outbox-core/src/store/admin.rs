@@ -36,7 +36,7 @@ pub struct Backlog {
     /// The number of held events per reason, each counted up to the same limit.
     #[serde(serialize_with = "as_map")]
     pub held: Vec<(HeldReason, u64)>,
-    /// The relay that is active for the outbox, in any process.
+    /// The leader of the outbox, in any process.
     pub relay: Option<Leader>,
 }
 

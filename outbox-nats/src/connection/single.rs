@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
@@ -12,6 +12,7 @@ use async_nats::{HeaderMap, PublishError, PublishErrorKind, Subject};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use outbox_core::failpoint::Failpoint;
+use parking_lot::Mutex;
 use tokio::task::{Unconstrained, unconstrained};
 
 use super::calls::{CallError, Calls, PendingRequest, Reply};
@@ -129,7 +130,7 @@ impl Connection {
 
     /// Why the server refused a subject on this connection, if it did lately.
     pub(crate) fn refused(&self, subject: &str) -> Option<Arc<str>> {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.lock();
         let refused = refused.get(subject).filter(|refused| refused.holds())?;
         Some(refused.text.clone())
     }
@@ -142,7 +143,7 @@ impl Connection {
         } else {
             self.calls.deny(subject, text);
         }
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         let news = !refused.get(subject).is_some_and(Refused::holds);
         if news && refused.len() >= MAX_REFUSED {
             refused.clear();

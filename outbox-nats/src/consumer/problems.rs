@@ -1,9 +1,8 @@
 //! Why some streams of a consumer cannot be read.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
 
 /// The topic of a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +18,7 @@ pub(super) struct Problems(Arc<Mutex<BTreeMap<About, String>>>);
 impl Problems {
     /// Sets or ends a problem. A new one is logged.
     pub(super) fn set(&self, consumer: &str, about: About, error: Option<String>) {
-        let mut problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut problems = self.0.lock();
         let Some(error) = error else {
             problems.remove(&about);
             return;
@@ -30,7 +29,7 @@ impl Problems {
     }
 
     pub(super) fn text(&self) -> Option<String> {
-        let problems = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let problems = self.0.lock();
         let all: Vec<_> = problems.values().map(String::as_str).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }

@@ -3,13 +3,11 @@
 //! Most messages have the same header names, and many the same values. async-nats hashes every name of
 //! every message; a clone of a map hashes none, so only what differs from message to message is put in.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::VecDeque;
 
 use async_nats::{HeaderMap, HeaderName, HeaderValue, header::NATS_MESSAGE_ID};
 use outbox_core::Headers;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::wire;
@@ -56,7 +54,7 @@ impl HeaderCache {
     }
 
     fn headers(&self, headers: Headers, with_id: bool) -> Result<HeaderMap, String> {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if let Some(template) = cache
             .iter_mut()
             .find(|template| template.fits(&headers, with_id))

@@ -4,13 +4,7 @@ mod failure;
 mod header_cache;
 mod lost;
 
-use std::{
-    borrow::Cow,
-    fmt,
-    future::Future,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{borrow::Cow, fmt, future::Future, sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, Subject};
 use bytes::Bytes;
@@ -21,6 +15,7 @@ use outbox_core::{
     failpoint::Failpoint,
     subject,
 };
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use self::{
@@ -202,7 +197,7 @@ struct Names(Mutex<Vec<Arc<str>>>);
 
 impl Names {
     fn intern(&self, name: &str) -> Arc<str> {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.0.lock();
         if let Some(known) = names.iter().find(|known| ***known == *name) {
             return known.clone();
         }

@@ -8,13 +8,14 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use outbox_core::broker::BrokerError;
+use parking_lot::{Mutex, MutexGuard};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
@@ -33,20 +34,20 @@ pub(crate) struct Positions {
 
 impl Positions {
     pub(crate) fn of(&self, stream: &str, name: &str) -> Position {
-        let mut positions = self.durables.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut positions = self.durables.lock();
         let key = (stream.to_owned(), name.to_owned());
         positions.entry(key).or_default().clone()
     }
 
     /// Forgets a durable that is not needed any more.
     pub(crate) fn forget(&self, stream: &str, name: &str) {
-        let mut positions = self.durables.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut positions = self.durables.lock();
         positions.remove(&(stream.to_owned(), name.to_owned()));
     }
 
     /// The streams from which a durable of this name is read.
     pub(crate) fn streams_of(&self, name: &str) -> Vec<String> {
-        let positions = self.durables.lock().unwrap_or_else(PoisonError::into_inner);
+        let positions = self.durables.lock();
         positions
             .iter()
             .filter(|((_, other), position)| other == name && position.lock().is_some())
@@ -125,7 +126,7 @@ pub(super) struct Known {
 
 impl Position {
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A subscription has made the durable.

@@ -2,10 +2,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -53,7 +54,7 @@ struct State {
 
 impl Subscriptions {
     fn ready(&self) -> MutexGuard<'_, Vec<Weak<Ready>>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ready.lock()
     }
 
     /// Tells all subscriptions to look into their queues.
@@ -67,14 +68,14 @@ impl Subscriptions {
     }
 
     pub(super) fn add_tail(&self, tail: &Arc<Tail>) {
-        let mut tails = self.tails.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tails = self.tails.lock();
         tails.retain(|tail| tail.strong_count() > 0);
         tails.push(Arc::downgrade(tail));
     }
 
     /// The subscriptions of consumers that run on every instance.
     pub(crate) fn tails(&self) -> Vec<Arc<Tail>> {
-        let tails = self.tails.lock().unwrap_or_else(PoisonError::into_inner);
+        let tails = self.tails.lock();
         tails.iter().filter_map(Weak::upgrade).collect()
     }
 
@@ -112,7 +113,7 @@ impl Subscriptions {
 
 impl Ready {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Accepts messages until some are taken.

@@ -1,11 +1,9 @@
 //! The rows that a relay takes from the stream, without those that it has read from the table.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{HashMap, VecDeque};
 
 use outbox_core::store::OutboxRow;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The received rows of each target, while a stream is open.
@@ -34,7 +32,7 @@ impl Open {
 
 impl Feeds {
     pub(super) fn lock(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

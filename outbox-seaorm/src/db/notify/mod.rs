@@ -10,11 +10,7 @@ mod postgres;
 mod sqlite;
 mod state;
 
-use std::{
-    convert::Infallible,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use sea_orm::DbBackend;
 use tokio::{runtime::Handle, time::sleep};
@@ -80,7 +76,7 @@ impl SeaOrm {
             }
         };
         let slot = &self.inner.notifier.listener;
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.lock();
         let listener = slot
             .upgrade()
             .unwrap_or_else(|| Arc::new(AbortOnDropHandle::new(tokio::spawn(listening))));
