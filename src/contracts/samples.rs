@@ -12,8 +12,11 @@ use crate::{IntegrationEvent, codec::Codec};
 pub(super) const REFUSED: &str = "x-refused-samples";
 
 /// The most samples of one schema, and their deepest nesting.
-const MOST: usize = 64;
+const MOST: usize = 1024;
 const DEPTH: usize = 8;
+
+/// A word of serde's error for an untagged enum. That error does not say which value was refused.
+const UNTAGGED: &str = "untagged enum";
 
 /// Valid texts of the formats and the patterns that schemars writes.
 const TEXTS: [(&str, &[&str]); 11] = [
@@ -30,18 +33,55 @@ const TEXTS: [(&str, &[&str]); 11] = [
     (r"^-?\d+$", &["0", "-129", "-32769", "-2147483649"]),
 ];
 
-/// A part of the schema without a known valid value has no samples.
-pub(super) fn refused<E: IntegrationEvent>(schema: &Value) -> Vec<Value> {
-    let is_refused = |sample: &Value| E::Codec::decode(sample.to_string().as_bytes()).is_err();
-    samples(schema, schema, 0)
-        .into_iter()
-        .filter(is_refused)
-        .collect()
+/// Whether a sample has all fields of an object, or one field and the tags.
+///
+/// serde stops at the first value that it refuses, and reports a missing field last. So single fields do not hide each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fields {
+    All,
+    Single,
 }
 
-fn samples(schema: &Value, root: &Value, depth: usize) -> Vec<Value> {
+/// The refused samples, each with serde's error. A field without a known valid value is left out.
+pub(super) fn refused<E: IntegrationEvent>(schema: &Value) -> Vec<Value> {
+    let mut refused: Vec<Value> = Vec::new();
+    for fields in [Fields::Single, Fields::All] {
+        for sample in samples(schema, schema, fields, 0) {
+            let Err(error) = E::Codec::decode(sample.to_string().as_bytes()) else {
+                continue;
+            };
+            let error = error.to_string();
+            let error = error.split(" at line ").next().unwrap_or_default();
+            let is_expected = match fields {
+                Fields::Single => error.contains(UNTAGGED),
+                Fields::All => refused.iter().any(|it| it["error"] == error),
+            };
+            if !is_expected && !error.starts_with("missing field") {
+                refused.push(json!({ "sample": sample, "error": error }));
+            }
+        }
+    }
+    refused
+}
+
+/// Whether an entry of [`refused`] is about one value. If the publisher has the same entry, both have the same type there.
+pub(super) fn is_about_one_value(entry: &Value) -> bool {
+    fn has_tuple(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.len() > 1 || items.iter().any(has_tuple),
+            Value::Object(fields) => fields.values().any(has_tuple),
+            _ => false,
+        }
+    }
+    entry["error"]
+        .as_str()
+        .is_some_and(|it| !it.contains(UNTAGGED))
+        && !has_tuple(&entry["sample"])
+}
+
+fn samples(schema: &Value, root: &Value, fields: Fields, depth: usize) -> Vec<Value> {
     let alternatives = alternatives::of(schema, root).filter(|_| depth < DEPTH);
-    let of_one = |it: Alternative| of_alternative(&it, root, depth + 1).unwrap_or_default();
+    let of_one = |it: Alternative| of_alternative(&it, root, fields, depth + 1).unwrap_or_default();
     alternatives
         .into_iter()
         .flatten()
@@ -50,13 +90,18 @@ fn samples(schema: &Value, root: &Value, depth: usize) -> Vec<Value> {
         .collect()
 }
 
-fn of_alternative(schema: &Alternative, root: &Value, depth: usize) -> Option<Vec<Value>> {
+fn of_alternative(
+    schema: &Alternative,
+    root: &Value,
+    fields: Fields,
+    depth: usize,
+) -> Option<Vec<Value>> {
     if let Some(value) = schema.get("const") {
         return Some(vec![value.clone()]);
     }
     let text = |name: &str| schema.get(name).and_then(Value::as_str);
     let length = |name: &str| usize::try_from(schema.get(name)?.as_u64()?.min(256)).ok();
-    let samples = |schema: &Value| samples(schema, root, depth);
+    let samples = |schema: &Value| samples(schema, root, fields, depth);
     Some(match text("type") {
         None | Some("null") => vec![Value::Null],
         Some("boolean") => vec![json!(true)],
@@ -91,11 +136,15 @@ fn of_alternative(schema: &Alternative, root: &Value, depth: usize) -> Option<Ve
             let empty = (length("minItems").unwrap_or(0) == 0).then(|| json!([]));
             rows(&items).map(Value::from).chain(empty).collect()
         }
-        _ => of_object(schema, &samples),
+        _ => of_object(schema, fields, &samples),
     })
 }
 
-fn of_object(schema: &Alternative, samples: &dyn Fn(&Value) -> Vec<Value>) -> Vec<Value> {
+fn of_object(
+    schema: &Alternative,
+    fields: Fields,
+    samples: &dyn Fn(&Value) -> Vec<Value>,
+) -> Vec<Value> {
     let entries = |name: &str| {
         schema
             .get(name)
@@ -127,9 +176,19 @@ fn of_object(schema: &Alternative, samples: &dyn Fn(&Value) -> Vec<Value>) -> Ve
     {
         add(&["??"], field);
     }
-    rows(&columns)
-        .map(|row| Map::from_iter(row).into())
-        .collect()
+    columns.retain(|column| !column.is_empty());
+    if fields == Fields::All || columns.is_empty() {
+        return rows(&columns)
+            .map(|row| Map::from_iter(row).into())
+            .collect();
+    }
+    let is_tag = |field: &Value| field.get("const").is_some();
+    let tags = entries("properties").filter(|(_, field)| is_tag(field));
+    let tags: Map<_, _> = tags
+        .map(|(name, field)| (name.clone(), field["const"].clone()))
+        .collect();
+    let with_tags = |field| Map::from_iter(tags.clone().into_iter().chain([field])).into();
+    columns.into_iter().flatten().map(with_tags).collect()
 }
 
 fn texts(name: &str) -> Option<&'static [&'static str]> {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     alternatives::{self, Alternative},
-    samples::REFUSED,
+    samples::{self, REFUSED},
 };
 
 /// The deepest nesting, and the most pairs of schemas, that are compared.
@@ -49,19 +49,15 @@ pub(super) fn compare(event: &str, sent: &Value, wanted: &Value) -> Vec<String> 
         steps: 0,
     };
     let mut found = comparison.schemas(&format!("`{event}`"), sent, wanted);
-    let is_shared = |sample: &&Value| {
-        sent[REFUSED]
-            .as_array()
-            .is_some_and(|it| it.contains(sample))
+    let is_shared = |entry: &Value| {
+        let of_publisher = sent[REFUSED].as_array();
+        samples::is_about_one_value(entry) && of_publisher.is_some_and(|it| it.contains(entry))
     };
-    if let Some(sample) = wanted[REFUSED]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .find(|it| !is_shared(it))
-    {
+    let mut refused = wanted[REFUSED].as_array().into_iter().flatten();
+    if let Some(entry) = refused.find(|it| !is_shared(it)) {
         found.push(cannot_tell(format!(
-            "the consumer's type of `{event}` accepts less than its schema says. For example, it refuses {sample}"
+            "the consumer's type of `{event}` accepts less than its schema says. For example, it refuses {}: {}",
+            entry["sample"], entry["error"]
         )));
     }
     found

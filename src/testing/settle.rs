@@ -13,6 +13,8 @@ const POLL: Duration = Duration::from_millis(3);
 const WAKE_EVERY: Duration = Duration::from_millis(50);
 /// A test fails if it makes no progress for this time.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The limit for the work between two jumps of the clock. It ends a test whose events multiply.
+const LONGEST: Duration = Duration::from_mins(5);
 
 impl Test {
     /// Waits until no event and no message is left to process, including events that handlers publish. Some messages can have become
@@ -41,11 +43,14 @@ impl Test {
         let store = self.bus.store();
         let end = self.clock.now().checked_add(time);
         let (mut progress_at, mut woken_at) = (Instant::now(), Instant::now());
-        let mut fewest = i64::MAX;
+        // Progress is a new lowest count after the highest one. An endless chain of events makes none.
+        let (mut most, mut fewest, mut jumped_at) = (0, i64::MAX, Instant::now());
         loop {
             let left = store.unfinished().await?;
             let count = left.events + left.held + left.messages;
-            if count < fewest {
+            if count > most {
+                (most, fewest) = (count, count);
+            } else if count < fewest {
                 (fewest, progress_at) = (count, Instant::now());
             }
             if !left.has_work {
@@ -63,15 +68,16 @@ impl Test {
                     // The clock counts whole microseconds.
                     self.clock.advance(jump.max(Duration::from_micros(1)));
                     store.look();
-                    if Some(jump) == period {
-                        progress_at = Instant::now();
+                    jumped_at = Instant::now();
+                    if end.is_some() {
+                        progress_at = jumped_at;
                     }
                 }
             } else if !left.running && woken_at.elapsed() > WAKE_EVERY {
                 store.look();
                 woken_at = Instant::now();
             }
-            if progress_at.elapsed() > TIMEOUT {
+            if progress_at.elapsed() > TIMEOUT || jumped_at.elapsed() > LONGEST {
                 return Err(self.describe(&left).await?);
             }
             sleep(POLL).await;
@@ -80,7 +86,7 @@ impl Test {
 
     async fn describe(&self, left: &Unfinished) -> Result<TestError, StoreError> {
         let mut text = format!(
-            "after {} s, {} events wait in the outbox, {} are held, and {} messages wait for their consumers",
+            "after at least {} s, {} events wait in the outbox, {} are held, and {} messages wait for their consumers",
             TIMEOUT.as_secs(),
             left.events,
             left.held,

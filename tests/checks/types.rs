@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
     num::{NonZeroI32, NonZeroU8},
     time::Duration,
 };
@@ -77,6 +77,12 @@ serde_types! {
     struct Counted { x: i32, #[serde(default)] label: u8 }
     struct Extensible { x: i32, #[serde(flatten)] more: BTreeMap<String, String> }
     struct Seconds { secs: u64, nanos: u32 }
+    struct Peer { a: SocketAddr, b: String }
+    struct Link { a: SocketAddr, b: SocketAddr }
+    struct Named { #[schemars(email)] a: String, b: String }
+    struct Located { #[schemars(email)] a: String, b: SocketAddr }
+    #[serde(untagged)]
+    enum Shape { Line { x: i32, y: i32 }, Dot { z: u8 } }
     struct Tree { value: u8, children: Vec<Self> }
     struct WideTree { value: u16, children: Vec<Self> }
     enum Two { A, B }
@@ -107,6 +113,14 @@ fn text(rng: &mut Rng) -> String {
 
 fn list<T, C: FromIterator<T>>(rng: &mut Rng, item: fn(&mut Rng) -> T) -> C {
     (0..rng.usize(..4)).map(|_| item(rng)).collect()
+}
+
+fn address(rng: &mut Rng) -> SocketAddr {
+    if rng.bool() {
+        ([rng.u8(..); 4], 80).into()
+    } else {
+        ([rng.u8(..); 16], 80).into()
+    }
 }
 
 fn internal(rng: &mut Rng) -> Internal {
@@ -143,7 +157,13 @@ pub(super) fn all() -> Vec<Type> {
         String = text(rng),
         Ipv4Addr = int!(rng, u32).into(),
         IpAddr = if rng.bool() { [rng.u8(..); 4].into() } else { [rng.u8(..); 16].into() },
-        SocketAddr = ([rng.u8(..); 4], rng.u16(..)).into(),
+        SocketAddr = address(rng),
+        SocketAddrV4 = SocketAddrV4::new(int!(rng, u32).into(), 80),
+        Peer = Peer { a: address(rng), b: text(rng) },
+        Link = Link { a: address(rng), b: address(rng) },
+        Named = Named { a: "a@example.com".to_owned(), b: text(rng) },
+        Located = Located { a: "a@example.com".to_owned(), b: address(rng) },
+        Shape = if rng.bool() { Shape::Line { x: 1, y: int!(rng, i32) } } else { Shape::Dot { z: 1 } },
         Duration = Duration::new(int!(rng, u64), rng.u32(..1_000_000_000)),
         Option<u8> = rng.bool().then(|| int!(rng, u8)),
         Option<u64> = rng.bool().then(|| int!(rng, u64)),

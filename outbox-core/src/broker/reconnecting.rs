@@ -141,6 +141,8 @@ impl Publisher for ReconnectingPublisher {
     }
 
     fn connection(&self) -> Option<u64> {
+        // The task ends only if a session has panicked. The relay then starts another publisher.
+        self.state.has_changed().ok()?;
         self.state.borrow().as_ref().ok().copied()
     }
 }

@@ -144,7 +144,7 @@ pub struct SourceSpec {
     /// deletion in between is reported.
     pub exists: bool,
     /// How long ago the consumer last handled a message. Only the first `declare` of a subscription gets it, and only if the consumer has
-    /// read from this broker before.
+    /// read one of the subjects from this broker before.
     ///
     /// The inbox forgets old messages. So a broker that has forgotten the consumer meanwhile must not deliver them again.
     pub idle_for: Option<Duration>,

@@ -81,7 +81,10 @@ impl SeaOrm {
                WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
              (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread, \
              (SELECT COUNT(*) FROM {queue} WHERE state <> 'live' OR delivered_seq < last_seq) + \
-             (SELECT COUNT(*) FROM {claim} WHERE state = 'active' AND due_at <= {now}) AS ready",
+             (SELECT COUNT(*) FROM {claim} WHERE state = 'active' AND due_at <= {now}) + \
+             (SELECT COUNT(*) FROM {held} AS h WHERE reason = 'blocked' AND NOT EXISTS (\
+               SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
+               AND (d.reason = 'retrying' OR d.reason = 'dead' AND d.blocks_key = 1))) AS ready",
             outboxes.join(" + "),
             tables.queue,
             tables.queue_message,

@@ -108,6 +108,28 @@ async fn an_unroutable_event_is_held_with_its_reason_until_a_queue_is_bound() {
     consumer.stop().await.unwrap();
 }
 
+/// The first held order waits behind an event that stays unroutable. It must not use up the tries of its subject.
+#[tokio::test]
+async fn a_subject_that_stays_unroutable_stops_only_its_keys() {
+    #[derive(serde::Serialize, serde::Deserialize, outbox::IntegrationEvent)]
+    #[event(subject = "shop.nowhere", key = customer)]
+    struct Unwanted {
+        customer: i64,
+    }
+    let (broker, _) = exchange().await;
+    let shop = Service::new("shop", &broker).await;
+    shop.publish(&[Unwanted { customer: 0 }]).await;
+    shop.place(0..2).await;
+    let relay = Box::pin(shop.runtime().start()).await.unwrap();
+    let are_held = async || shop.column::<i64>("SELECT COUNT(*) FROM outbox_held").await == [3];
+    eventually("all are held", SOON, are_held).await;
+    let depot = Service::new("depot", &broker).await;
+    let consumer = depot.start(mails()).await;
+    depot.await_mails([1]).await;
+    relay.stop().await.unwrap();
+    consumer.stop().await.unwrap();
+}
+
 #[tokio::test]
 async fn dropping_closes_each_connection() {
     let url = shared_rabbitmq().await.url();

@@ -130,7 +130,16 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
             source.start = spec.start;
         } else if self.has_read(&source.name).await? {
             let handled = self.store.handled(&spec.name).await.map_err(broker_error)?;
-            source.idle_for = handled.map(|(_, latest)| latest);
+            let level = queue::level(&self.store, &source.name)
+                .await
+                .map_err(broker_error)?;
+            // No message of a new subject was handled.
+            let is_known = level.is_some_and(|it| {
+                it.subjects
+                    .iter()
+                    .any(|known| source.subjects.contains(known))
+            });
+            source.idle_for = handled.map(|(_, latest)| latest).filter(|_| is_known);
             let backlog = answer(&self.broker, self.broker.backlog(&source)).await?;
             source.exists = !backlog.is_missing;
             if backlog.is_missing {

@@ -24,7 +24,7 @@ impl Problems {
     pub(super) fn report_loss(&self, broker: &str, consumer: &str) {
         let text = format!(
             "the queue of `{consumer}` was deleted in {broker}, and is declared again. The consumer has lost the messages that were in \
-             it, and those that only other queues took meanwhile: publish them again"
+             it, and the events that were published while it was missing: publish them again"
         );
         tracing::error!(consumer, "{text}");
         self.0.lock().loss = Some((Instant::now(), text));
