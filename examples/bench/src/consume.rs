@@ -1,7 +1,6 @@
 //! How fast messages are handled.
 
 use std::{
-    path::Path,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -31,7 +30,7 @@ use crate::{
     world::{STREAM, World},
 };
 
-const INSERT: &str = "INSERT INTO effects (number) VALUES (1)";
+pub(crate) const INSERT: &str = "INSERT INTO effects (number) VALUES (1)";
 const LOOK: Duration = Duration::from_millis(5);
 /// Messages of a measurement, a message at a time and many at a time.
 const FEW: usize = 2_000;
@@ -41,7 +40,7 @@ const FEW: usize = 2_000;
 pub(crate) struct Handled(Arc<AtomicUsize>);
 
 impl Handled {
-    fn add(&self, messages: usize) {
+    pub(crate) fn add(&self, messages: usize) {
         self.0.fetch_add(messages, Ordering::Relaxed);
     }
 }
@@ -136,6 +135,20 @@ pub(crate) async fn handle<B: Broker>(
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
+    let rate = rate(runtime, consumer, messages).await?;
+    let recorded = world.count("outbox_inbox").await?;
+    if usize::try_from(recorded)? < messages {
+        return Err(format!("{messages} messages were handled, and {recorded} recorded").into());
+    }
+    Ok(rate)
+}
+
+/// The same, without a look into the inbox.
+pub(crate) async fn rate<B: Broker>(
+    runtime: Runtime<B>,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
     let handled = Handled::default();
     let runtime = runtime.without_relay().state(handled.clone());
     let began = Instant::now();
@@ -145,10 +158,6 @@ pub(crate) async fn handle<B: Broker>(
     }
     let rate = messages as f64 / began.elapsed().as_secs_f64();
     running.stop().await?;
-    let recorded = world.count("outbox_inbox").await?;
-    if usize::try_from(recorded)? < messages {
-        return Err(format!("{messages} messages were handled, and {recorded} recorded").into());
-    }
     Ok(rate)
 }
 
@@ -260,27 +269,6 @@ async fn bare(world: &World, concurrency: usize, messages: usize, recorded: bool
     .await
 }
 
-/// Inserts a second if 32 share a transaction, each behind its own savepoint. No handler can be faster.
-async fn bare_sharing(world: &World, concurrency: usize, messages: usize) -> Outcome<f64> {
-    by_workers(concurrency, messages, |messages| {
-        let db = world.db.clone();
-        async move {
-            for from in (0..messages).step_by(32) {
-                let tx = db.begin().await?;
-                tx.execute_unprepared("SAVEPOINT part").await?;
-                for _ in from..messages.min(from + 32) {
-                    tx.execute_unprepared("RELEASE SAVEPOINT part; SAVEPOINT part")
-                        .await?;
-                    tx.execute_unprepared(INSERT).await?;
-                }
-                tx.commit().await?;
-            }
-            Ok(())
-        }
-    })
-    .await
-}
-
 /// Messages a second of up to ten workers, as many as there are connections. Each does its part of the messages.
 async fn by_workers<W>(
     concurrency: usize,
@@ -333,59 +321,9 @@ pub(crate) async fn alone(world: &World, plan: &Plan) -> Outcome {
     Ok(())
 }
 
-/// The broker in the database, and the same work with other libraries if their program is there.
-pub(crate) async fn queued(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    fill_log(world, plan.rows, PLAIN).await?;
-    for concurrency in [1_u32, 16, 64] {
-        let (mut one, mut sharing) = (vec![], vec![]);
-        let (mut most, mut most_sharing) = (vec![], vec![]);
-        let mut peers = [("apalis", vec![]), ("ruststream", vec![])];
-        for _ in 0..plan.rounds {
-            let consumer = handlers![insert].concurrency(concurrency);
-            one.push(in_database(world, consumer, plan.rows).await?);
-            let consumer = handlers![insert].concurrency(concurrency);
-            let consumer = consumer.messages_per_transaction(32);
-            sharing.push(in_database(world, consumer, plan.rows).await?);
-            if let Some(program) = &plan.peers {
-                let many = concurrency as usize;
-                most.push(bare(world, many, plan.rows, false).await?);
-                most_sharing.push(bare_sharing(world, many, plan.rows).await?);
-                for (name, rates) in &mut peers {
-                    rates.push(peer(world, program, name, concurrency, plan.rows).await?);
-                }
-            }
-        }
-        let scenario = format!("queue in the database, {concurrency} at once");
-        let figure = |name: &str| Figure::new(world.name(), &scenario, name, "/s");
-        let mut figures = vec![
-            figure("handler with one insert").of(one),
-            figure("the same, 32 messages per transaction").of(sharing),
-        ];
-        if plan.peers.is_some() {
-            figures.push(figure("one transaction with one insert alone").of(most));
-            figures.push(figure("the same, 32 inserts per transaction").of(most_sharing));
-        }
-        for (name, rates) in peers {
-            if !rates.is_empty() {
-                let compared = figures
-                    .into_iter()
-                    .map(|figure| figure.against(name, &rates));
-                figures = compared.collect();
-                report.add(figure(name).of(rates));
-            }
-        }
-        for figure in figures {
-            report.add(figure);
-        }
-    }
-    if world.database == Database::Postgres {
-        beside(world, plan, report).await?;
-    }
-    Ok(())
-}
-
 /// The rows of other consumers must not slow a consumer down.
-async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
+pub(crate) async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
+    fill_log(world, plan.rows, PLAIN).await?;
     let run = async || in_database(world, handlers![insert].concurrency(16), plan.rows).await;
     let message = |consumer, rows| {
         format!(
@@ -445,32 +383,6 @@ async fn beside(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     let dead = figure("behind 300,000 deleted messages that an old snapshot sees").of(dead);
     report.add(dead.against("alone", &alone));
     Ok(())
-}
-
-/// Messages a second of another library.
-async fn peer(
-    world: &World,
-    program: &Path,
-    name: &str,
-    concurrency: u32,
-    messages: usize,
-) -> Outcome<f64> {
-    world.empty("effects").await?;
-    let done = tokio::process::Command::new(program)
-        .args([
-            name,
-            &world.url,
-            &concurrency.to_string(),
-            &messages.to_string(),
-        ])
-        .output()
-        .await?;
-    let (rate, error) = (
-        String::from_utf8_lossy(&done.stdout),
-        String::from_utf8_lossy(&done.stderr),
-    );
-    let rate = rate.trim().parse();
-    rate.map_err(|_| format!("{} {name}: {error}", program.display()).into())
 }
 
 /// Fills the log of the broker in the database with `rows` messages.

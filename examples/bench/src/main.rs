@@ -6,14 +6,17 @@
 mod backfill;
 mod baseline;
 mod consume;
+mod counter;
 mod drain;
 mod event;
 mod growth;
 mod idle;
 mod latency;
+mod libraries;
 mod modes;
 mod operators;
 mod ordered;
+mod page;
 mod peers;
 mod plot;
 mod publish;
@@ -38,10 +41,11 @@ pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
 outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--rows N]
-             [--peers PROGRAM] [--baseline PROGRAM] [--json FILE] [--plot FILE]
+             [--peers PROGRAM] [--baseline PROGRAM] [--json FILE] [--plot FILE] [--page FILE]
 
 Scenarios, all by default: publish drain growth consume queue ordered latency processes replication steady
            modes backfill idle operators traces
+           with --peers: libraries (a sixteenth of --rows)
            with `--features rabbitmq`: rabbitmq rabbitmq-backlog (five times --rows messages wait)
            for a profiler: relay (nothing but drains), handler (nothing but handlers)
 --database  where the tables are; may be given several times (default: postgres)
@@ -51,7 +55,8 @@ Scenarios, all by default: publish drain growth consume queue ordered latency pr
             that examples/bench/peers builds
 --baseline  compares each figure with that of PROGRAM, another build of this benchmark
 --json      writes every value of every round
---plot      draws the ratios";
+--plot      draws the ratios
+--page      replaces the marked tables of a page, such as docs/benchmarks.md";
 
 /// The scenarios and their sizes.
 #[derive(Debug)]
@@ -64,6 +69,7 @@ pub(crate) struct Plan {
     baseline: Option<PathBuf>,
     json: Option<PathBuf>,
     plot: Option<PathBuf>,
+    page: Option<PathBuf>,
 }
 
 impl Plan {
@@ -77,6 +83,7 @@ impl Plan {
             baseline: None,
             json: None,
             plot: None,
+            page: None,
         };
         let mut arguments = lexopt::Parser::from_env();
         while let Some(argument) = arguments.next()? {
@@ -100,6 +107,7 @@ impl Plan {
                 }
                 Arg::Long("json") => plan.json = Some(arguments.value()?.into()),
                 Arg::Long("plot") => plan.plot = Some(arguments.value()?.into()),
+                Arg::Long("page") => plan.page = Some(arguments.value()?.into()),
                 Arg::Value(name) => plan.scenarios.push(name.string()?),
                 other => return Err(format!("{}\n\n{HELP}", other.unexpected()).into()),
             }
@@ -107,6 +115,9 @@ impl Plan {
         let needs_rabbitmq = |name: &String| name.starts_with("rabbitmq");
         if !cfg!(feature = "rabbitmq") && plan.scenarios.iter().any(needs_rabbitmq) {
             return Err("the scenarios of RabbitMQ need `--features rabbitmq`".into());
+        }
+        if plan.peers.is_none() && plan.scenarios.iter().any(|name| name == "libraries") {
+            return Err("the scenario `libraries` needs `--peers`".into());
         }
         if plan.databases.is_empty() {
             plan.databases.push(Database::Postgres);
@@ -151,6 +162,9 @@ fn main() -> Outcome {
     if let Some(path) = &plan.plot {
         std::fs::write(path, plot::draw(&report))?;
     }
+    if let Some(path) = &plan.page {
+        std::fs::write(path, page::fill(&std::fs::read_to_string(path)?, &report)?)?;
+    }
     Ok(())
 }
 
@@ -179,8 +193,14 @@ async fn run(plan: &Plan) -> Outcome<Report> {
         if plan.wants("modes") {
             modes::measure(&world, plan, &mut report).await?;
         }
-        if plan.wants("queue") {
-            consume::queued(&world, plan, &mut report).await?;
+        if plan.wants("queue") && database == Database::Postgres {
+            consume::beside(&world, plan, &mut report).await?;
+        }
+        if let Some(program) = &plan.peers
+            && plan.wants("libraries")
+            && database == Database::Postgres
+        {
+            libraries::measure(&world, plan, program, &mut report).await?;
         }
         if plan.wants("ordered") {
             ordered::measure(&world, plan, &mut report).await?;

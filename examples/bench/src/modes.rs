@@ -18,7 +18,7 @@ const KEYS: Shape = Shape {
     keys: 1000,
 };
 /// Per direction. Timers round it up to a millisecond or more, so the round trip is measured.
-const DELAY: Duration = Duration::from_micros(400);
+pub(crate) const DELAY: Duration = Duration::from_micros(400);
 
 /// A name, the consumer, and the divisor of `--rows` that lets each mode run for about the same time.
 type Mode = (&'static str, fn() -> Consumer, usize);
@@ -84,7 +84,7 @@ async fn behind_a_delay(world: &World, plan: &Plan, report: &mut Report) -> Outc
     Ok(())
 }
 
-async fn round_trip(db: &sea_orm::DatabaseConnection) -> Outcome<Duration> {
+pub(crate) async fn round_trip(db: &sea_orm::DatabaseConnection) -> Outcome<Duration> {
     use sea_orm::{ConnectionTrait, TransactionTrait};
     const STATEMENTS: u32 = 50;
     let tx = db.begin().await?;

@@ -7,7 +7,7 @@ use crate::{Outcome, usage};
 /// Everything that was measured in one run.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    machine: usage::Machine,
+    pub(crate) machine: usage::Machine,
     pub(crate) figures: Vec<Figure>,
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn quantile(values: &[f64], part: f64) -> f64 {
 }
 
 /// Median and range.
-fn spread(values: &[f64]) -> String {
+pub(crate) fn spread(values: &[f64]) -> String {
     if let [value] = values {
         return number(*value);
     }

@@ -33,6 +33,12 @@ impl Machine {
     }
 }
 
+impl std::fmt::Display for Machine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} processors ({})", self.processors, self.model)
+    }
+}
+
 /// CPU time of this process and of the servers, so far.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CpuTime {

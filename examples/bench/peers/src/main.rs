@@ -1,11 +1,11 @@
-//! Handles messages from a queue in PostgreSQL with other libraries, as their own documentation shows it. Each handler inserts
-//! one row.
+//! Handles messages from a queue in PostgreSQL with other libraries, as their documentation shows it. Each handler inserts one row.
 //!
 //! ```text
-//! outbox-bench-peers apalis|ruststream URL CONCURRENCY MESSAGES
+//! outbox-bench-peers LIBRARY URL WORKER_URL CONCURRENCY MESSAGES
 //! ```
 //!
-//! Prints how many messages were handled a second. The table `effects` must exist.
+//! The queue is filled through `URL`, and handled through `WORKER_URL`. The program prints how many messages were handled, and in how
+//! many seconds. The table `effects` must exist.
 
 use std::{
     env,
@@ -15,6 +15,8 @@ use std::{
 };
 
 mod with_apalis;
+mod with_awa;
+mod with_river;
 mod with_ruststream;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -22,31 +24,55 @@ type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 const INSERT: &str = "INSERT INTO effects (number) VALUES (1)";
 /// The body of a message: as long as that of the event in the benchmark.
 const BODY: usize = 200;
+/// A slow library handles only a part of the messages.
+const LONGEST: Duration = Duration::from_secs(5);
 
 static HANDLED: AtomicUsize = AtomicUsize::new(0);
 
-/// Messages a second until all are handled.
-async fn rate(messages: usize) -> f64 {
-    let began = Instant::now();
-    while HANDLED.load(Ordering::Relaxed) < messages {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+struct Run {
+    url: String,
+    worker_url: String,
+    concurrency: usize,
+    messages: usize,
+}
+
+impl Run {
+    /// One connection per worker, and some for the library. PostgreSQL allows 100.
+    fn connections(&self) -> u32 {
+        self.concurrency.min(64) as u32 + 4
     }
-    messages as f64 / began.elapsed().as_secs_f64()
+
+    /// Waits until the messages are handled, and returns how long that took.
+    async fn handled(&self) -> Duration {
+        let began = Instant::now();
+        while HANDLED.load(Ordering::Relaxed) < self.messages && began.elapsed() < LONGEST {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        began.elapsed()
+    }
 }
 
 #[tokio::main]
 async fn main() -> Outcome {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    let [library, url, concurrency, messages] = arguments.as_slice() else {
-        return Err("usage: outbox-bench-peers apalis|ruststream URL CONCURRENCY MESSAGES".into());
+    let [library, url, worker_url, concurrency, messages] = arguments.as_slice() else {
+        return Err("usage: outbox-bench-peers LIBRARY URL WORKER_URL CONCURRENCY MESSAGES".into());
     };
-    let (concurrency, messages) = (concurrency.parse()?, messages.parse()?);
-    let rate = match library.as_str() {
-        "apalis" => with_apalis::run(url, concurrency, messages).await?,
-        "ruststream" => with_ruststream::run(url, concurrency, messages).await?,
+    let run = Run {
+        url: url.clone(),
+        worker_url: worker_url.clone(),
+        concurrency: concurrency.parse()?,
+        messages: messages.parse()?,
+    };
+    let took = match library.as_str() {
+        "apalis" => with_apalis::run(&run).await?,
+        "awa" => with_awa::run(&run).await?,
+        "riverqueue" => with_river::run(&run, false).await?,
+        "riverqueue-tx" => with_river::run(&run, true).await?,
+        "ruststream-sqlx" => with_ruststream::run(&run).await?,
         other => return Err(format!("`{other}` is not known").into()),
     };
-    println!("{rate}");
+    println!("{} {}", HANDLED.load(Ordering::Relaxed), took.as_secs_f64());
     // The workers have no more to do, and need not end.
     std::process::exit(0);
 }

@@ -7,7 +7,7 @@ use apalis_postgres::{Config, *};
 use futures::stream::{self, StreamExt};
 use sqlx::postgres::PgPoolOptions;
 
-use crate::{BODY, HANDLED, INSERT, Outcome};
+use crate::{BODY, HANDLED, INSERT, Outcome, Run};
 
 async fn insert(_: String, pool: Data<PgPool>) -> Result<(), BoxDynError> {
     sqlx::query(INSERT).execute(&*pool).await?;
@@ -15,31 +15,41 @@ async fn insert(_: String, pool: Data<PgPool>) -> Result<(), BoxDynError> {
     Ok(())
 }
 
-pub(crate) async fn run(url: &str, concurrency: usize, messages: usize) -> Outcome<f64> {
-    let pool = PgPoolOptions::new().connect(url).await?;
+pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
+    let pool = PgPoolOptions::new().connect(&run.url).await?;
     PostgresStorage::setup(&pool).await?;
-    sqlx::query("DELETE FROM apalis.jobs").execute(&pool).await?;
+    sqlx::query("DELETE FROM apalis.jobs")
+        .execute(&pool)
+        .await?;
     let config = Config::default()
         .queue("effects")
         .batch_size(100)
         .lock_tasks(false)
         .heartbeat_interval(Duration::from_secs(1))
         .missed_heartbeats(10);
-    let mut backend = PostgresStorage::new(&pool)
-        .with_config(config)
-        .with_pubsub();
+    let mut backend = PostgresStorage::new(&pool).with_config(config.clone());
     let mut tasks = stream::repeat_with(|| TaskBuilder::new("x".repeat(BODY)).build())
-        .take(messages)
+        .take(run.messages)
         .boxed();
     backend.push_all(&mut tasks).await?;
+    sqlx::query("VACUUM ANALYZE apalis.jobs")
+        .execute(&pool)
+        .await?;
+    let pool = PgPoolOptions::new()
+        .max_connections(run.connections())
+        .connect(&run.worker_url)
+        .await?;
+    let backend = PostgresStorage::new(&pool)
+        .with_config(config)
+        .with_pubsub();
     let worker = WorkerBuilder::new("effects")
         .backend(backend)
         .data(pool)
-        .concurrency(concurrency)
+        .concurrency(run.concurrency)
         .parallelize(tokio::spawn)
         .build(insert);
     tokio::select! {
         ended = worker.run() => Err(format!("the worker ended: {ended:?}").into()),
-        rate = crate::rate(messages) => Ok(rate),
+        took = run.handled() => Ok(took),
     }
 }

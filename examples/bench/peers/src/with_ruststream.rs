@@ -1,13 +1,13 @@
 //! `ruststream-sqlx`: its row lock form in transactional mode, with a connection for each worker.
 
-use std::{num::NonZeroUsize, sync::atomic::Ordering};
+use std::{num::NonZeroUsize, sync::atomic::Ordering, time::Duration};
 
 use ruststream::OutgoingMessage;
 use ruststream_sqlx::prelude::*;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, Postgres};
 
-use crate::{BODY, HANDLED, INSERT, Outcome};
+use crate::{BODY, HANDLED, INSERT, Outcome, Run};
 
 #[derive(Inbox, sqlx::FromRow)]
 #[inbox(table = "effect_jobs")]
@@ -48,8 +48,8 @@ async fn insert(_placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> Handl
     }
 }
 
-pub(crate) async fn run(url: &str, concurrency: usize, messages: usize) -> Outcome<f64> {
-    let pool = PgPoolOptions::new().connect(url).await?;
+pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
+    let pool = PgPoolOptions::new().connect(&run.url).await?;
     for sql in [
         "CREATE TABLE IF NOT EXISTS effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)",
         "TRUNCATE effect_jobs",
@@ -61,15 +61,17 @@ pub(crate) async fn run(url: &str, concurrency: usize, messages: usize) -> Outco
     })?;
     sqlx::query("INSERT INTO effect_jobs (payload) SELECT $1 FROM generate_series(1, $2)")
         .bind(body)
-        .bind(i64::try_from(messages)?)
+        .bind(i64::try_from(run.messages)?)
         .execute(&pool)
         .await?;
     // As autovacuum would have done for a table that is in use.
-    sqlx::query("VACUUM ANALYZE effect_jobs").execute(&pool).await?;
-    let options: PgConnectOptions = url.parse()?;
-    let connections = PgPoolOptions::new().max_connections(u32::try_from(concurrency)? + 1);
+    sqlx::query("VACUUM ANALYZE effect_jobs")
+        .execute(&pool)
+        .await?;
+    let options: PgConnectOptions = run.worker_url.parse()?;
+    let connections = PgPoolOptions::new().max_connections(run.connections());
     let broker = SqlxBroker::from_connect_options(options, connections);
-    let workers = NonZeroUsize::new(concurrency).ok_or("no workers")?;
+    let workers = NonZeroUsize::new(run.concurrency).ok_or("no workers")?;
     let app = RustStream::new(AppInfo::new("effects", "0.1.0")).with_broker(
         broker.route::<Job>("effects"),
         |broker| {
@@ -78,6 +80,6 @@ pub(crate) async fn run(url: &str, concurrency: usize, messages: usize) -> Outco
     );
     tokio::select! {
         ended = app.run() => Err(format!("the service ended: {ended:?}").into()),
-        rate = crate::rate(messages) => Ok(rate),
+        took = run.handled() => Ok(took),
     }
 }
