@@ -42,13 +42,16 @@ impl Run {
         self.concurrency.min(64) as u32 + 4
     }
 
-    /// Waits until the messages are handled, and returns how long that took.
-    async fn handled(&self) -> Duration {
+    /// Waits until the messages are handled, and returns their number and how long that took.
+    async fn handled(&self) -> (usize, Duration) {
         let began = Instant::now();
         while HANDLED.load(Ordering::Relaxed) < self.messages && began.elapsed() < LONGEST {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        began.elapsed()
+        let handled = (HANDLED.load(Ordering::Relaxed), began.elapsed());
+        // `ruststream-sqlx` commits after its handler has counted the message.
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        handled
     }
 }
 
@@ -64,7 +67,7 @@ async fn main() -> Outcome {
         concurrency: concurrency.parse()?,
         messages: messages.parse()?,
     };
-    let took = match library.as_str() {
+    let (handled, took) = match library.as_str() {
         "apalis" => with_apalis::run(&run).await?,
         "awa" => with_awa::run(&run).await?,
         "riverqueue" => with_river::run(&run, false).await?,
@@ -72,7 +75,7 @@ async fn main() -> Outcome {
         "ruststream-sqlx" => with_ruststream::run(&run).await?,
         other => return Err(format!("`{other}` is not known").into()),
     };
-    println!("{} {}", HANDLED.load(Ordering::Relaxed), took.as_secs_f64());
+    println!("{handled} {}", took.as_secs_f64());
     // The workers have no more to do, and need not end.
     std::process::exit(0);
 }

@@ -15,7 +15,7 @@ async fn insert(_: String, pool: Data<PgPool>) -> Result<(), BoxDynError> {
     Ok(())
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
+pub(crate) async fn run(run: &Run) -> Outcome<(usize, Duration)> {
     let pool = PgPoolOptions::new().connect(&run.url).await?;
     PostgresStorage::setup(&pool).await?;
     sqlx::query("DELETE FROM apalis.jobs")
@@ -50,6 +50,6 @@ pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
         .build(insert);
     tokio::select! {
         ended = worker.run() => Err(format!("the worker ended: {ended:?}").into()),
-        took = run.handled() => Ok(took),
+        handled = run.handled() => Ok(handled),
     }
 }

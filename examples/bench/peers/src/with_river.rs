@@ -36,7 +36,7 @@ async fn insert(
     Ok(WorkOutcome::Complete)
 }
 
-pub(crate) async fn run(run: &Run, in_transaction: bool) -> Outcome<Duration> {
+pub(crate) async fn run(run: &Run, in_transaction: bool) -> Outcome<(usize, Duration)> {
     let pool = PgPool::connect(&run.url).await?;
     PostgresMigrator::new(pool.clone()).migrate_up().await?;
     sqlx::query("TRUNCATE river_job, river_leader")

@@ -48,7 +48,7 @@ async fn insert(_placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> Handl
     }
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
+pub(crate) async fn run(run: &Run) -> Outcome<(usize, Duration)> {
     let pool = PgPoolOptions::new().connect(&run.url).await?;
     for sql in [
         "CREATE TABLE IF NOT EXISTS effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)",
@@ -80,6 +80,6 @@ pub(crate) async fn run(run: &Run) -> Outcome<Duration> {
     );
     tokio::select! {
         ended = app.run() => Err(format!("the service ended: {ended:?}").into()),
-        took = run.handled() => Ok(took),
+        handled = run.handled() => Ok(handled),
     }
 }
