@@ -191,7 +191,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// What was collected for a batch that is not full is returned by a stop, at once and
+    /// A stop returns the messages of a batch that is not full, at once and
     /// without a start.
     async fn a_stop_hands_back_what_was_collected(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 10).await;

@@ -1,4 +1,4 @@
-//! What is the same message, and what only looks like it.
+//! Copies of one message, and different messages that look alike.
 
 use async_nats::HeaderMap;
 use outbox::{Bus, PublishOptions};

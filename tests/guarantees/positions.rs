@@ -1,4 +1,4 @@
-//! What the broker has lost of a consumer's position, or still keeps of it, loses and doubles no effect.
+//! A lost or an old position of a consumer in the broker loses no effect, and repeats none.
 
 use std::time::Duration;
 
