@@ -33,7 +33,7 @@ const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 /// A Kafka cluster as the broker. Cheap to clone.
 ///
 /// **Experimental.** It has not run against Apache Kafka. Its tests run against the mock cluster of librdkafka 2.16. Those without
-/// faults have also run against tansu 0.6.0, and passed except for a rebalance that tansu does not finish. A successful SASL login
+/// faults have run against tansu 0.6.0 with an earlier publisher, and passed except for a rebalance that tansu does not finish. A successful SASL login
 /// is not tested.
 ///
 /// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is

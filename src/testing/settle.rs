@@ -27,13 +27,15 @@ impl Test {
     /// # Errors
     ///
     /// [`TestError::Unsettled`] says what still waits after 30 seconds without progress. For example, no runtime runs, or a consumer is paused.
+    /// It is also returned after five minutes of work without a jump of the clock.
     pub async fn settle(&self) -> Result<(), TestError> {
         self.settle_within(Duration::MAX).await
     }
 
-    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left.
+    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left. Use it if a handler
+    /// publishes its next event with a delay, because `settle` would never end.
     ///
-    /// The clock stops at each period of a schedule. A period takes up to a second, the relay's
+    /// The clock stops at each period of a schedule. Each period or delayed event takes up to a second, the relay's
     /// [`idle_poll`](crate::RelayOptions::idle_poll).
     ///
     /// # Errors

@@ -170,7 +170,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// Bodies made to break a reader are given up at once, and stop nobody.
+    /// Malformed bodies become dead letters at once, and stop no other message.
     async fn hostile_bodies_are_given_up_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let script = Script::always_ship();

@@ -66,7 +66,7 @@ async fn deliveries(shop: &Shop) -> u64 {
 }
 
 on_every_database! {
-    /// The order's own commit fails, and nobody hears of it.
+    /// The order's commit fails, and its event is not published.
     async fn an_order_whose_commit_fails_is_never_published(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();

@@ -502,7 +502,7 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
     const BACKLOG: i64 = 3_000;
     // So many reads that the periodic reads of the whole table do not matter, however slow the machine is.
     const BATCH: i64 = 10;
-    // Of its own: whoever writes in another database of a server delays the proof of a low watermark.
+    // A separate server, because a writer in another database delays the proof of a low watermark.
     let (_server, db) = Server::start(Database::Postgres).await;
     let shop = Shop::open(db).await;
     let db = &shop.db.connection;

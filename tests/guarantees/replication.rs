@@ -122,7 +122,7 @@ async fn without_the_stream_the_relay_reads_the_table() {
     assert_eq!(shop.published().await, (1..=300).collect::<Vec<_>>());
 }
 
-/// A commit waits for its standby. Nobody sees its order, and the event is not published.
+/// A commit waits for its standby. Its order is not visible, and the event is not published.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_waits_until_others_see_its_order() {
     let server = Postgres::start().await;

@@ -369,7 +369,7 @@ on_every_database! {
         running.await.unwrap().unwrap();
     }
 
-    /// A process that starts while its broker is away waits for it, and stops when it is asked to.
+    /// A process that starts while its broker is unavailable waits for it, and stops when it is asked to.
     async fn a_start_without_a_broker_waits_for_it(db: TestDatabase) {
         let shop = Shop::open(db).await;
         shop.order(1).await;

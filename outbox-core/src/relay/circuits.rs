@@ -3,7 +3,7 @@
 //! A circuit opens when a publish fails and the event is not the cause. After a pause it is half-open: one row is sent,
 //! then two, then four. It closes when enough of them are confirmed, or when no row waits for it.
 //!
-//! An unroutable subject can stay so for days. Its rows wait in the held table, where each row has the reason. Each walk returns
+//! An unroutable subject can stay so for days. Its rows wait in the held table, where the first row of each key has the reason. Each walk returns
 //! one of them, and the first answer closes the circuit.
 //!
 //! A subject with fields has one circuit per value, because each tenant can have its own stream. The number of circuits is

@@ -243,7 +243,7 @@ impl Scheduler {
     /// Whether this row is to come back alone, since the next one of its key may fail as well.
     pub(super) fn comes_alone(&self, head: &HeldHead) -> bool {
         let key = head.key.as_deref();
-        // A later row would use up the only try of its own subject, and be held again without being sent.
+        // An unroutable subject gets one row per walk. A later row of this key would be that row, and be held again unsent.
         self.circuits.is_open(&head.subject)
             || head.attempts > 0
             || key.is_some_and(|key| self.doubtful.contains(key))
