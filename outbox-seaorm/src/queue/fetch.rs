@@ -59,7 +59,8 @@ pub(super) async fn fetch(
     }
     let (delivered, waiting) = (head.delivered_seq, head.last_seq - head.delivered_seq);
     let is_backfilling = head.state != State::Live;
-    if waiting <= 0 && due_in.is_none_or(|due| !due.is_zero()) {
+    let is_due = due_in.is_some_and(|due| due.is_zero());
+    if waiting <= 0 && !is_due {
         return Ok(Fetched {
             messages: Vec::new(),
             claimed: Instant::now(),
@@ -75,7 +76,7 @@ pub(super) async fn fetch(
     } else {
         demand
     };
-    let redeliveries = if new_only { 0 } else { limit };
+    let redeliveries = if is_due && !new_only { limit } else { 0 };
     let (messages, claimed) = take(queue, limit, redeliveries).await?;
     let has_new = messages.iter().any(|(_, deliveries, ..)| *deliveries == 1);
     Ok(Fetched {
@@ -127,12 +128,33 @@ async fn take(
     redeliveries: i64,
 ) -> Result<(Vec<Taken>, Instant), StoreError> {
     let (store, name) = (&queue.store, queue.name.as_ref());
-    let tables = store.tables();
     // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
     let _in_flight = store.inner.in_flight.clone();
     let head = head::lock(&tx, name).await?;
     let claimed = Instant::now();
+    let mut deliveries = match redeliveries {
+        0 => HashMap::new(),
+        _ => claim_due(queue, &tx, redeliveries).await?,
+    };
+    let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
+    if let Some(head) = head.filter(|head| room > 0 && head.state != State::Rewinding) {
+        let new = advance(queue, &tx, &head, room).await?;
+        deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
+    }
+    tx.commit().await?;
+    // Without locks, as the messages may be large.
+    Ok((read(queue, &deliveries).await?, claimed))
+}
+
+/// Claims up to `limit` messages that are due again. Returns their numbers and their counts of deliveries.
+async fn claim_due(
+    queue: &Queue,
+    tx: &SystemTransaction<'_>,
+    limit: i64,
+) -> Result<HashMap<i64, i64>, StoreError> {
+    let (store, name) = (&queue.store, queue.name.as_ref());
+    let tables = store.tables();
     // A claim that is being settled is not waited for.
     let skip = match store.dialect().for_update() {
         "" => "",
@@ -146,10 +168,10 @@ async fn take(
         store.statement_time()
     );
     let due = tx.fetch(
-        store.sql(&sql, vec![name.into(), name.into(), redeliveries.into()]),
+        store.sql(&sql, vec![name.into(), name.into(), limit.into()]),
         |row| Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1)),
     );
-    let mut deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();
+    let deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();
     if !deliveries.is_empty() {
         let seqs: Vec<_> = deliveries.keys().copied().collect();
         let (these, values) = queue.these(&seqs);
@@ -162,14 +184,7 @@ async fn take(
         );
         tx.execute(store.sql(&sql, values)).await?;
     }
-    let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
-    if let Some(head) = head.filter(|head| room > 0 && head.state != State::Rewinding) {
-        let new = advance(queue, &tx, &head, room).await?;
-        deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
-    }
-    tx.commit().await?;
-    // Without locks, as the messages may be large.
-    Ok((read(queue, &deliveries).await?, claimed))
+    Ok(deliveries)
 }
 
 /// Whether the next `count` messages after this number take little memory.
