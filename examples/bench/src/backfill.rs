@@ -46,7 +46,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         tokio::time::sleep(PAUSE).await;
     }
     let mut before = Vec::new();
-    for _ in 0..100 {
+    for _ in 0..30 {
         before.push(ping(world, &handled).await?);
     }
 
@@ -62,9 +62,12 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
     starting.await??.stop().await?;
     other.stop().await?;
 
-    let scenario = format!("commit to handler, beside a new consumer of {}", plan.rows);
+    let scenario = format!("backfill of {} messages", plan.rows);
     for (name, times) in [("before", before), ("meanwhile", meanwhile)] {
-        for (kind, value) in [("median", median(&times)), ("most", quantile(&times, 1.0))] {
+        for (kind, value) in [
+            ("median", median(&times)),
+            ("highest", quantile(&times, 1.0)),
+        ] {
             let figure = Figure::new(world.name(), &scenario, &format!("{name}, {kind}"), "ms");
             report.add(figure.of(vec![value]));
         }

@@ -5,17 +5,16 @@ use std::time::{Duration, Instant};
 use outbox::{Broker, Runtime};
 
 use crate::{
-    Outcome, Plan,
+    Outcome, Plan, by_hand,
     event::Shape,
-    peers::{self, BATCH, SMALL_BATCH},
     report::{Figure, Report},
-    usage::CpuTime,
+    usage::{CpuTime, PROCESSES},
     world::{STREAM, World},
 };
 
-const LOOK: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(5);
 
-/// Messages a second of the relay, from its start to the last row's end.
+/// Messages per second of the relay, from its start to the last row's end.
 pub(crate) async fn relay(world: &World, rows: usize) -> Outcome<f64> {
     let stream = world.jetstream().await.get_stream(STREAM).await?;
     let stored = async || Ok(stream.get_info().await?.state.messages);
@@ -37,7 +36,7 @@ pub(crate) async fn relay_of<B: Broker>(
     while stored().await? < rows as u64
         || world.exists("SELECT 1 FROM outbox_event LIMIT 1").await?
     {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL).await;
     }
     let rate = rows as f64 / began.elapsed().as_secs_f64();
     running.stop().await?;
@@ -58,16 +57,14 @@ pub(crate) fn serial(publish: &[f64], database: &[f64]) -> Vec<f64> {
 }
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    for size in [256, 1024] {
-        for keys in [0, 1000] {
-            one(world, plan, report, Shape { size, keys }).await?;
-        }
+    for (size, keys) in [(256, 0), (256, 1000), (1024, 0)] {
+        one(world, plan, report, Shape { size, keys }).await?;
     }
     Ok(())
 }
 
-/// Nothing but drains, for a profiler.
-pub(crate) async fn alone(world: &World, plan: &Plan) -> Outcome {
+/// Only drains, for a profiler.
+pub(crate) async fn profile(world: &World, plan: &Plan) -> Outcome {
     for keys in [0, 1000] {
         for _ in 0..plan.rounds {
             world.fill(plan.rows, Shape { size: 256, keys }).await?;
@@ -75,28 +72,26 @@ pub(crate) async fn alone(world: &World, plan: &Plan) -> Outcome {
             let before = CpuTime::now();
             let rate = relay(world, plan.rows).await?;
             let cpu = CpuTime::now().each(&before, plan.rows);
-            println!("{rate:.0}/s, us of own, database, broker: {cpu:.1?}");
+            println!("{rate:.0}/s, µs of this process, the database and the broker: {cpu:.1?}");
         }
     }
     Ok(())
 }
 
 async fn one(world: &World, plan: &Plan, report: &mut Report, shape: Shape) -> Outcome {
-    let rows = plan.rows;
+    let rows = plan.rows * 256 / shape.size.midpoint(256);
     let (mut publish, mut database, mut ours) = (vec![], vec![], vec![]);
-    let (mut hand, mut small) = (vec![], vec![]);
+    let mut hand = vec![];
     let mut cpu = [vec![], vec![], vec![]];
     for _ in 0..plan.rounds {
         world.fill(rows, shape).await?;
-        publish.push(peers::publish(world).await?);
+        publish.push(by_hand::publish(world).await?);
         world.purge().await?;
-        database.push(peers::read_and_delete(world).await?);
+        database.push(by_hand::read_and_delete(world).await?);
         world.fill(rows, shape).await?;
-        for (batch, rates) in [(BATCH, &mut hand), (SMALL_BATCH, &mut small)] {
-            peers::prepare_by_hand(world).await?;
-            rates.push(peers::by_hand(world, batch).await?);
-            world.purge().await?;
-        }
+        by_hand::prepare(world).await?;
+        hand.push(by_hand::relay(world).await?);
+        world.purge().await?;
         let before = CpuTime::now();
         ours.push(relay(world, rows).await?);
         for (all, one) in cpu.iter_mut().zip(CpuTime::now().each(&before, rows)) {
@@ -111,20 +106,17 @@ async fn one(world: &World, plan: &Plan, report: &mut Report, shape: Shape) -> O
     let scenario = format!("drain of {rows} rows, {} B, {keys}", shape.size);
     let figure = |name: &str, unit| Figure::new(world.name(), &scenario, name, unit);
     let limit = serial(&publish, &database);
-    report.add(figure("P: publishing alone", "/s").of(publish));
-    report.add(figure("D: reading and deleting alone", "/s").of(database));
+    report.add(figure("P: only publishing", "/s").of(publish));
+    report.add(figure("D: only reading and deleting", "/s").of(database));
     report.add(figure("hand-written relay", "/s").of(hand.clone()));
-    let by_hundreds = figure("hand-written relay, 100 rows a batch", "/s");
-    report.add(by_hundreds.of(small.clone()));
     let relay = figure("relay", "/s").of(ours);
     report.add(
         relay
             .against("1/(1/P+1/D)", &limit)
-            .against("hand-written", &hand)
-            .against("hand-written, 100 rows a batch", &small),
+            .against("hand-written", &hand),
     );
-    for (name, values) in ["own", "database", "broker"].into_iter().zip(cpu) {
-        report.add(figure(&format!("relay: CPU, {name}"), "us").of(values));
+    for (name, values) in PROCESSES.into_iter().zip(cpu) {
+        report.add(figure(&format!("processor time per event: {name}"), "µs").of(values));
     }
     Ok(())
 }

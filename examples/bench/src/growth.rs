@@ -10,39 +10,32 @@ use crate::{
     Outcome, Plan, drain,
     event::{PLAIN, Placed},
     report::{Figure, Report},
-    usage::Work,
     world::World,
 };
 
-/// Each of these is drained once a round, after a drain without anything special.
+const ORDER: &str = "INSERT INTO orders (note) VALUES ('an order')";
+
+/// The state of the database during a drain.
 #[derive(Debug, Clone, Copy)]
 enum Case {
-    Held(usize),
+    Held,
     OldSnapshot,
     OpenWriter,
     RolledBack,
     Passed,
 }
 
-/// The cases, and what each drain of them is called.
-const CASES: [(Case, &[&str]); 6] = [
-    (Case::Held(10_000), &["10,000 rows are held"]),
-    (Case::Held(100_000), &["100,000 rows are held"]),
-    (Case::OldSnapshot, &["an old snapshot is held open"]),
+const CASES: [(Case, &str); 5] = [
+    (Case::Held, "as many events are held"),
     (
-        Case::OpenWriter,
-        &["a transaction that has written is open, twice the rows"],
+        Case::OldSnapshot,
+        "an old snapshot still sees as many deleted rows",
     ),
-    (
-        Case::RolledBack,
-        &["a tenth of the numbers was rolled back"],
-    ),
+    (Case::OpenWriter, "a transaction that has written is open"),
+    (Case::RolledBack, "a tenth of the rows was rolled back"),
     (
         Case::Passed,
-        &[
-            "ten times as many rows have passed just now",
-            "and autovacuum has come since",
-        ],
+        "five times as many rows were published just before",
     ),
 ];
 
@@ -99,112 +92,55 @@ async fn add_with_gaps(world: &World, rows: usize) -> Outcome {
     Ok(())
 }
 
-/// The cost of one drain.
-#[derive(Debug, Default)]
-struct Drained {
-    rate: f64,
-    /// Statements and pages of the database, if they were asked for.
-    work: Option<Work>,
-    rows: usize,
-}
-
-/// Drains, and asks the database what it did if `counting`.
-async fn drain(world: &World, rows: usize, counting: bool) -> Outcome<Drained> {
-    let before = if counting {
-        Work::so_far(world).await?
-    } else {
-        None
-    };
-    let rate = drain::relay(world, rows).await?;
-    let work = match before {
-        Some(before) => Work::so_far(world).await?.map(|after| Work {
-            statements: after.statements - before.statements,
-            pages: after.pages - before.pages,
-        }),
-        None => None,
-    };
-    Ok(Drained { rate, work, rows })
-}
-
-/// Waits until autovacuum has removed what is dead. False if there is none, or it does not come.
-async fn vacuumed(world: &World) -> Outcome<bool> {
-    if world.database != Database::Postgres {
-        return Ok(false);
-    }
-    let end = Instant::now() + Duration::from_secs(180);
-    let dead = "SELECT 1 FROM pg_stat_user_tables WHERE relname = 'outbox_event' AND n_dead_tup > 10000 \
-                UNION ALL SELECT 1 FROM pg_stat_progress_vacuum";
-    while world.exists(dead).await? {
-        if Instant::now() > end {
-            return Ok(false);
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Ok(true)
-}
-
-async fn under(world: &World, case: Case, rows: usize, counting: bool) -> Outcome<Vec<Drained>> {
+/// Rows per second.
+async fn drain_in(world: &World, case: Case, rows: usize) -> Outcome<f64> {
     world.fill(0, PLAIN).await?;
+    let (mut rows, mut old) = (rows, None);
     match case {
-        Case::Held(held) => {
-            hold(world, held).await?;
+        Case::Held => {
+            hold(world, rows).await?;
             world.fill(rows, PLAIN).await?;
-            let drained = drain(world, rows, counting).await?;
-            world.empty("outbox_held").await?;
-            Ok(vec![drained])
         }
         Case::OldSnapshot => {
-            let old = snapshot(world).await?;
-            // Dead row versions from before, which nobody may remove.
-            world.add(rows, PLAIN).await?;
-            drain::relay(world, rows).await?;
-            world.purge().await?;
-            world.add(rows, PLAIN).await?;
-            let drained = drain(world, rows, counting).await?;
-            old.rollback().await?;
-            Ok(vec![drained])
+            old = Some(snapshot(world).await?);
+            after_drains(world, 1, rows).await?;
         }
         Case::OpenWriter => {
-            if world.database == Database::Sqlite {
-                return Ok(Vec::new());
-            }
-            // What is dead was deleted by the relay that goes on: on average as many as in the case before.
-            let old = snapshot(world).await?;
-            old.execute_unprepared("INSERT INTO orders (note) VALUES ('an order')")
-                .await?;
-            world.add(2 * rows, PLAIN).await?;
-            let drained = drain(world, 2 * rows, counting).await?;
-            old.rollback().await?;
-            Ok(vec![drained])
+            let writer = old.insert(snapshot(world).await?);
+            writer.execute_unprepared(ORDER).await?;
+            // The relay deletes the rows itself. On average, there are as many deleted rows as in the case before.
+            rows *= 2;
+            world.add(rows, PLAIN).await?;
         }
         Case::RolledBack => {
-            let rows = rows / 900 * 900;
+            rows = rows / 900 * 900;
             add_with_gaps(world, rows).await?;
-            world.settle_down().await?;
-            Ok(vec![drain(world, rows, counting).await?])
+            world.vacuum().await?;
         }
-        Case::Passed => {
-            for _ in 0..10 {
-                world.add(rows, PLAIN).await?;
-                drain::relay(world, rows).await?;
-                world.purge().await?;
-            }
-            world.add(rows, PLAIN).await?;
-            let mut drained = vec![drain(world, rows, counting).await?];
-            if vacuumed(world).await? {
-                world.purge().await?;
-                world.add(rows, PLAIN).await?;
-                drained.push(drain(world, rows, counting).await?);
-            }
-            Ok(drained)
-        }
+        Case::Passed => after_drains(world, 5, rows).await?,
     }
+    let rate = drain::relay(world, rows).await?;
+    if let Some(old) = old {
+        old.rollback().await?;
+    }
+    world.empty("outbox_held").await?;
+    Ok(rate)
 }
 
-/// Transactions a second of eight writers, while `relay` drains what they and others wrote or not.
+/// Adds `rows` behind the deleted rows of earlier drains.
+async fn after_drains(world: &World, drains: usize, rows: usize) -> Outcome {
+    for _ in 0..drains {
+        world.add(rows, PLAIN).await?;
+        drain::relay(world, rows).await?;
+        world.purge().await?;
+    }
+    world.add(rows, PLAIN).await
+}
+
+/// Transactions per second of eight writers. If `relay` is set, a relay drains `rows` and their events meanwhile.
 async fn writers(world: &World, rows: usize, relay: bool) -> Outcome<f64> {
     const WRITERS: usize = 8;
-    const WHILE: Duration = Duration::from_secs(3);
+    const WHILE: Duration = Duration::from_secs(1);
     world.fill(rows, PLAIN).await?;
     let running = if relay {
         let runtime = world.bus.runtime().broker(world.broker.clone());
@@ -217,8 +153,7 @@ async fn writers(world: &World, rows: usize, relay: bool) -> Outcome<f64> {
         let mut written = 0_usize;
         while Instant::now() < end {
             let tx = world.db.begin().await?;
-            tx.execute_unprepared("INSERT INTO orders (note) VALUES ('a customer''s order')")
-                .await?;
+            tx.execute_unprepared(ORDER).await?;
             world.bus.publish(&tx, &Placed::new(0, PLAIN)).await?;
             tx.commit().await?;
             written += 1;
@@ -233,51 +168,26 @@ async fn writers(world: &World, rows: usize, relay: bool) -> Outcome<f64> {
 }
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    let rows = plan.rows;
+    let rows = plan.rows / 2;
     let scenario = format!("growth, drain of {rows} rows");
     let figure = |name: &str| Figure::new(world.name(), &scenario, name, "/s");
-    for (case, names) in CASES {
-        let mut plain = Vec::new();
-        let mut special = vec![Vec::new(); names.len()];
-        let mut counted = Vec::new();
-        for round in 0..plan.rounds {
-            world.fill(rows, PLAIN).await?;
-            // Counting takes its time, and the counts hardly differ.
-            let counting = round == 0;
-            let before = drain(world, rows, counting).await?;
-            plain.push(before.rate);
-            counted.push(("a drain just before", before));
-            let drained = under(world, case, rows, counting).await?;
-            for ((name, rates), drained) in names.iter().zip(&mut special).zip(drained) {
-                rates.push(drained.rate);
-                counted.push((name, drained));
-            }
-        }
-        for (name, rates) in names.iter().zip(special) {
-            // A case that could not be had in each round has nothing to be compared with.
-            if rates.len() == plain.len() {
-                let rates = figure(name).of(rates);
-                report.add(rates.against("a drain just before", &plain));
-            }
-        }
-        for (name, drained) in counted {
-            if let Some(work) = drained.work {
-                let rows = drained.rows as f64;
-                let of = |what: &str, unit, value| {
-                    let name = format!("{name}: {what}");
-                    Figure::new(world.name(), &scenario, &name, unit).of(vec![value])
-                };
-                report.add(of("statements", "/1,000", work.statements / rows * 1000.0));
-                report.add(of("pages", "/row", work.pages / rows));
-            }
+    let (mut plain, mut rates) = (Vec::new(), CASES.map(|_| Vec::new()));
+    for _ in 0..plan.few_rounds() {
+        world.fill(rows, PLAIN).await?;
+        plain.push(drain::relay(world, rows).await?);
+        for ((case, _), rates) in CASES.iter().zip(&mut rates) {
+            rates.push(drain_in(world, *case, rows).await?);
         }
     }
+    for ((_, name), rates) in CASES.iter().zip(rates) {
+        report.add(figure(name).of(rates).against("a plain drain", &plain));
+    }
     let (mut without, mut with) = (vec![], vec![]);
-    for _ in 0..plan.rounds {
+    for _ in 0..plan.few_rounds() {
         without.push(writers(world, rows, false).await?);
         with.push(writers(world, rows, true).await?);
     }
-    let name = "transactions of 8 writers while it drains";
+    let name = "transactions of 8 writers during the drain";
     report.add(figure(name).of(with).against("without a relay", &without));
     Ok(())
 }

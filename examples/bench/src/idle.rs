@@ -1,124 +1,130 @@
-//! The resources that an idle process uses.
+//! The resources of a service in a separate process: while it is idle, and after many messages.
 
-use std::time::Duration;
+use std::{process::Stdio, time::Duration};
 
-use outbox::{Broker, Bus, HandlerError, StartAt, handler, handlers};
-use outbox_tests::{Database, connect};
-use sea_orm::{ConnectionTrait, DbBackend, Statement};
+use outbox::{Bus, JetStream, handlers};
+use outbox_tests::{connect, eventually};
+use tokio::{
+    process::{Child, Command},
+    time::sleep,
+};
 
 use crate::{
-    Outcome,
-    event::{PLAIN, Placed},
-    replication,
+    Outcome, Plan,
+    counter::Counter,
+    event::PLAIN,
+    handling::{Handled, insert_batches},
     report::{Figure, Report},
-    usage::{CpuTime, memory},
+    usage::{cpu_time, memory},
     world::World,
 };
 
-const WHILE: Duration = Duration::from_secs(60);
-/// Recurring statements are prepared at their first use, and PostgreSQL counts those of an idle connection up to 10 s late.
-const WARM_UP: Duration = Duration::from_secs(35);
+/// The first argument of the service's process. The URL of the database follows, and that of NATS if it is the broker.
+pub(crate) const SERVE: &str = "--serve";
+/// The start's statements and the first round of each background task are not counted.
+const WARM_UP: Duration = Duration::from_secs(10);
+const MEASURED: Duration = Duration::from_secs(30);
 
-#[handler(consumer = "idle")]
-async fn nothing(_: Placed) -> Result<(), HandlerError> {
-    Ok(())
-}
-
-/// How many transactions PostgreSQL has counted. Each statement outside a transaction is one.
-async fn transactions(world: &World) -> Outcome<f64> {
-    if world.database != Database::Postgres {
-        return Ok(0.0);
-    }
-    // Each connection reports about once a second.
-    let sql = "SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = current_database()";
-    let counted = world
-        .db
-        .query_one_raw(Statement::from_string(DbBackend::Postgres, sql));
-    let row = counted.await?.ok_or("no statistics")?;
-    Ok(row.try_get_by_index::<i64>(0)? as f64)
-}
-
-pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
-    with(world, report, "JetStream", world.broker.clone()).await?;
-    with(
-        world,
-        report,
-        "the broker in the database",
-        world.bus.broker(),
-    )
-    .await?;
-    standby(world, report).await?;
-    if world.database == Database::Postgres {
-        let bus = replication::receiving(world).await?;
-        let runtime = bus.runtime().broker(world.broker.clone());
-        let running = runtime.start().await?;
-        replication::open(world).await?;
-        tokio::time::sleep(WARM_UP).await;
-        let before = transactions(world).await?;
-        tokio::time::sleep(WHILE).await;
-        let each = (transactions(world).await? - before) / WHILE.as_secs_f64();
-        running.stop().await?;
-        let name = "transactions for one with logical replication";
-        report.add(Figure::new(world.name(), "idle relays", name, "/s").of(vec![each]));
-    }
-    Ok(())
-}
-
-/// The statements of a standby relay.
-async fn standby(world: &World, report: &mut Report) -> Outcome {
-    let mut transactions = Vec::new();
-    let mut running = Vec::new();
-    for _ in 0..2 {
-        let bus = Bus::new("shop", connect(&world.url, 10).await?);
-        let runtime = bus.runtime().broker(world.broker.clone());
-        running.push(runtime.start().await?);
-        tokio::time::sleep(WARM_UP).await;
-        let before = self::transactions(world).await?;
-        tokio::time::sleep(WHILE).await;
-        transactions.push((self::transactions(world).await? - before) / WHILE.as_secs_f64());
-    }
-    for running in running {
-        running.stop().await?;
-    }
-    if let [active, both] = transactions[..] {
-        let figure = |name: &str| Figure::new(world.name(), "idle relays", name, "/s");
-        report.add(figure("transactions for the active one").of(vec![active]));
-        report.add(figure("transactions for a standby").of(vec![both - active]));
-    }
-    Ok(())
-}
-
-async fn with<B: Broker>(world: &World, report: &mut Report, name: &str, broker: B) -> Outcome {
-    world.fill(0, PLAIN).await?;
-    let runtime = world.bus.runtime().broker(broker);
-    let running = runtime
-        .consumer(handlers![nothing].start_at(StartAt::Now))
-        .start()
-        .await?;
-    tokio::time::sleep(WARM_UP).await;
-    let (before, transactions) = (CpuTime::now(), transactions(world).await?);
-    tokio::time::sleep(WHILE).await;
-    let after = CpuTime::now();
-    let transactions = self::transactions(world).await? - transactions;
-    running.stop().await?;
-    let share = |now: Duration, then: Duration| {
-        now.saturating_sub(then).as_secs_f64() / WHILE.as_secs_f64() * 100.0
+/// Runs a relay and a consumer until the process is killed.
+pub(crate) async fn serve(database: &str, nats: Option<&str>) -> Outcome {
+    let bus = Bus::new("shop", connect(database, 10).await?);
+    let runtime = bus.runtime().state(Handled::default());
+    let runtime = runtime.consumer(handlers![insert_batches]);
+    let _running = match nats {
+        Some(url) => {
+            runtime
+                .broker(JetStream::connect(url).await?)
+                .start()
+                .await?
+        }
+        None => runtime.start().await?,
     };
-    let scenario = format!("idle, relay and consumer, {name}");
-    let figure = |name: &str, unit| Figure::new(world.name(), &scenario, name, unit);
-    if world.database == Database::Postgres {
-        let each = transactions / WHILE.as_secs_f64();
-        report.add(figure("transactions of the database", "/s").of(vec![each]));
+    std::future::pending().await
+}
+
+/// A process of the service.
+struct Service {
+    name: &'static str,
+    id: u32,
+    counter: Counter,
+    _child: Child,
+}
+
+impl Service {
+    async fn start(name: &'static str, world: &World, nats: Option<&str>) -> Outcome<Self> {
+        let counter = Counter::start(&world.url).await?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args([SERVE, &counter.url]).args(nats);
+        let child = command.stdin(Stdio::null()).kill_on_drop(true).spawn()?;
+        // The process that is started next must find the lease taken.
+        let lease = async || {
+            world
+                .exists("SELECT 1 FROM outbox_lease")
+                .await
+                .unwrap_or(false)
+        };
+        eventually("a leader", Duration::from_secs(30), lease).await;
+        Ok(Self {
+            name,
+            id: child.id().ok_or("the service has ended")?,
+            counter,
+            _child: child,
+        })
     }
-    for (name, value) in [
-        ("own CPU, of one processor", share(after.own, before.own)),
-        ("database", share(after.database, before.database)),
-        ("broker", share(after.broker, before.broker)),
-    ] {
-        report.add(figure(name, "%").of(vec![value]));
+}
+
+pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
+    // Creates the stream.
+    world.purge().await?;
+    let (nats, other) = (world.nats.nats().url(), World::start(world.database).await?);
+    let leader = Service::start("leader, JetStream", world, Some(nats)).await?;
+    let standby = Service::start("standby, JetStream", world, Some(nats)).await?;
+    let in_database = Service::start("leader, broker in the database", &other, None).await?;
+    let mut add = |scenario: &str, name: String, unit, value| {
+        report.add(Figure::new(world.name(), scenario, &name, unit).of(vec![value]));
+    };
+    let services = [&leader, &standby, &in_database];
+    sleep(WARM_UP).await;
+    let mut before = Vec::new();
+    for service in services {
+        service.counter.take();
+        before.push(cpu_time(service.id)?);
     }
-    let (now, most) = memory();
-    report.add(figure("memory of this program, now", "MiB").of(vec![now]));
-    report.add(figure("memory of this program, at its highest", "MiB").of(vec![most]));
+    sleep(MEASURED).await;
+    for (service, before) in services.into_iter().zip(before) {
+        let [_, statements] = service.counter.take();
+        let cpu = cpu_time(service.id)?.saturating_sub(before);
+        for (what, unit, value) in [
+            (
+                "statements",
+                "/s",
+                statements as f64 / MEASURED.as_secs_f64(),
+            ),
+            ("one processor", "%", cpu.div_duration_f64(MEASURED) * 100.0),
+            ("memory", "MiB", memory(service.id, "VmRSS")?),
+        ] {
+            add("idle", format!("{}: {what}", service.name), unit, value);
+        }
+    }
+    drop((standby, in_database, other));
+    let half = plan.rows * 5;
+    for messages in [half, 2 * half] {
+        world.add(half, PLAIN).await?;
+        while usize::try_from(world.count("effects").await?)? < messages {
+            sleep(Duration::from_secs(1)).await;
+        }
+        for (what, field) in [
+            ("memory", "VmRSS"),
+            ("the part that is not the program's file", "RssAnon"),
+        ] {
+            let name = format!("after {messages} messages: {what}");
+            add(
+                "idle after a backlog",
+                name,
+                "MiB",
+                memory(leader.id, field)?,
+            );
+        }
+    }
     Ok(())
 }

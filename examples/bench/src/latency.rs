@@ -1,16 +1,17 @@
 //! How long it takes from a commit to its effect.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use outbox::{Broker, Bus, HandlerError, SeaOrm, State, handler, handlers};
 use outbox_tests::{Database, connect};
+use parking_lot::Mutex;
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::{
-    Outcome, Plan,
+    Outcome,
     event::{PLAIN, Placed},
     replication,
     report::{Figure, Report, quantile},
@@ -20,14 +21,14 @@ use crate::{
 /// How fast orders come.
 #[derive(Debug, Clone, Copy)]
 struct Load {
-    /// Orders a second.
+    /// Orders per second.
     rate: u32,
-    orders: u32,
+    seconds: u32,
 }
 
 const STEADY: Load = Load {
     rate: 200,
-    orders: 2000,
+    seconds: 5,
 };
 
 /// When the handler of each order has started, and when its effect was written.
@@ -43,39 +44,40 @@ async fn effect(
     let started = Instant::now();
     tx.execute_unprepared("INSERT INTO effects (number) VALUES (1)")
         .await?;
-    let mut effects = effects.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut effects = effects.0.0.lock();
     effects.push((placed.number, started, Instant::now()));
     Ok(())
 }
 
-pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    let own = (&world.bus, &world.bus);
-    let scenario = "commit to effect through JetStream";
-    let broker = world.broker.clone();
-    through(world, plan, report, scenario, own, broker, STEADY).await?;
-    let scenario = "commit to effect through the database";
+pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
+    let buses = (&world.bus, &world.bus);
+    let figure = |name| Figure::new(world.name(), "latency in one process", name, "ms");
     through(
         world,
-        plan,
         report,
-        scenario,
-        own,
-        world.bus.broker(),
+        figure("JetStream"),
+        buses,
+        world.broker.clone(),
         STEADY,
     )
-    .await
+    .await?;
+    // A service keeps its broker, so the other broker gets another database.
+    let other = World::start(world.database).await?;
+    let (buses, figure) = ((&other.bus, &other.bus), figure("broker in the database"));
+    through(&other, report, figure, buses, other.bus.broker(), STEADY).await?;
+    between_processes(world, report).await
 }
 
 /// From a commit in one process to the start of its handler in another one. Here both are parts of this program that share
 /// only the database, so that they have the same clock.
-pub(crate) async fn between_processes(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    let with_hints = SeaOrm::new(connect(&world.url, 10).await?);
+async fn between_processes(world: &World, report: &mut Report) -> Outcome {
+    let listening = SeaOrm::new(connect(&world.url, 10).await?);
     let without = SeaOrm::builder(connect(&world.url, 20).await?);
     let mut readers = vec![
-        ("with hints", Bus::new("shop", with_hints)),
+        ("default", Bus::new("shop", listening)),
         // Such a store does not listen.
         (
-            "without hints",
+            "without notifications",
             Bus::new("shop", without.share_connections().build()?),
         ),
     ];
@@ -84,15 +86,10 @@ pub(crate) async fn between_processes(world: &World, plan: &Plan, report: &mut R
         readers.push(("with logical replication", receiving));
     }
     for (name, reader) in readers {
-        for load in [(1, 30), (100, 1500), (1000, 10_000)] {
-            let load = Load {
-                rate: load.0,
-                orders: load.1,
-            };
-            let buses = (&world.bus, &reader);
-            let scenario = format!("between processes, {name}");
-            let broker = world.broker.clone();
-            through(world, plan, report, &scenario, buses, broker, load).await?;
+        for (rate, seconds) in [(1, 12), (1000, 4)] {
+            let figure = Figure::new(world.name(), "latency between processes", name, "ms");
+            let (buses, load) = ((&world.bus, &reader), Load { rate, seconds });
+            through(world, report, figure, buses, world.broker.clone(), load).await?;
         }
     }
     Ok(())
@@ -101,68 +98,65 @@ pub(crate) async fn between_processes(world: &World, plan: &Plan, report: &mut R
 /// The first bus publishes, the second one relays and handles.
 async fn through<B: Broker>(
     world: &World,
-    plan: &Plan,
     report: &mut Report,
-    scenario: &str,
+    figure: Figure,
     (writer, reader): (&Bus, &Bus),
     broker: B,
     load: Load,
 ) -> Outcome {
-    let Load { rate, orders } = load;
-    let mut quantiles = [(0.5, vec![]), (0.99, vec![]), (0.999, vec![])];
-    for _ in 0..plan.rounds {
-        world.fill(0, PLAIN).await?;
-        world.empty("outbox_inbox").await?;
-        let effects = Effects::default();
-        let runtime = reader.runtime().broker(broker.clone());
-        let running = runtime
-            .state(effects.clone())
-            .consumer(handlers![effect])
-            .start()
-            .await?;
-        let mut committed = Vec::new();
-        let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
-        for number in 0..u64::from(orders) {
-            ticks.tick().await;
-            let tx = writer.begin().await?;
-            writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
-            tx.commit().await?;
-            committed.push(Instant::now());
-        }
-        let all = || {
-            effects
-                .0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .len()
-        };
-        outbox_tests::eventually("all effects", Duration::from_secs(60), async || {
-            all() >= committed.len()
-        })
-        .await;
-        running.stop().await?;
-        let effects = effects.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // The relay and its consumer can be faster than the committer learns of its commit.
-        let times: Vec<f64> = effects
-            .iter()
-            .filter_map(|(number, started, done)| {
-                // Within one process, the effect counts.
-                let one = std::ptr::eq(writer, reader);
-                let at = if one { done } else { started };
-                let committed = committed.get(usize::try_from(*number).ok()?)?;
-                Some(at.saturating_duration_since(*committed).as_secs_f64() * 1000.0)
-            })
-            .collect();
-        // The first ones are for connections and caches.
-        let warm = times.get(orders as usize / 10..).unwrap_or_default();
-        for (part, values) in &mut quantiles {
-            values.push(quantile(warm, *part));
-        }
+    let (rate, orders) = (load.rate, load.rate * load.seconds);
+    world.fill(0, PLAIN).await?;
+    world.empty("outbox_inbox").await?;
+    let effects = Effects::default();
+    let runtime = reader.runtime().broker(broker.clone());
+    let running = runtime
+        .state(effects.clone())
+        .consumer(handlers![effect])
+        .start()
+        .await?;
+    let mut committed = Vec::new();
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
+    for number in 0..u64::from(orders) {
+        ticks.tick().await;
+        let tx = writer.begin().await?;
+        writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
+        tx.commit().await?;
+        committed.push(Instant::now());
     }
-    let scenario = format!("{scenario}, {rate} orders a second");
-    for (part, values) in quantiles {
-        let name = format!("p{}", part * 100.0);
-        report.add(Figure::new(world.name(), &scenario, &name, "ms").of(values));
+    let all = || effects.0.lock().len();
+    outbox_tests::eventually("all effects", Duration::from_secs(60), async || {
+        all() >= committed.len()
+    })
+    .await;
+    running.stop().await?;
+    let effects = effects.0.lock();
+    // The relay and its consumer can be faster than the committer learns of its commit.
+    let times: Vec<f64> = effects
+        .iter()
+        .filter_map(|(number, started, done)| {
+            // Within one process, the effect counts.
+            let one = std::ptr::eq(writer, reader);
+            let at = if one { done } else { started };
+            let committed = committed.get(usize::try_from(*number).ok()?)?;
+            Some(at.saturating_duration_since(*committed).as_secs_f64() * 1000.0)
+        })
+        .collect();
+    // The first ones are for connections and caches.
+    let warm = times.get(orders as usize / 10..).unwrap_or_default();
+    let highest = if orders < 100 {
+        ("highest", 1.0)
+    } else {
+        ("99th percentile", 0.99)
+    };
+    for (what, part) in [("median", 0.5), highest] {
+        let name = format!("{}, {rate} per second: {what}", figure.name);
+        report.add(
+            Figure {
+                name,
+                ..figure.clone()
+            }
+            .of(vec![quantile(warm, part)]),
+        );
     }
     Ok(())
 }

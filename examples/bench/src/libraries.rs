@@ -2,74 +2,95 @@
 //!
 //! Only equal promises are compared. Each handler inserts one row.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use outbox::{Bus, Consumer, HandlerError, State, handler, handlers};
+use outbox::{Bus, Consumer, HandlerError, SeaOrm, State, handler, handlers};
 use outbox_tests::{Proxy, connect};
-use sea_orm::{ConnectionTrait, DatabaseConnection};
+use sea_orm::DatabaseConnection;
 
 use crate::{
     Outcome, Plan,
-    consume::{Handled, INSERT, fill_log, fill_queue, insert, rate},
+    consume::{DELAY, round_trip},
     counter::Counter,
     event::{PLAIN, Placed},
-    modes::{DELAY, round_trip},
+    handling::{Handled, fill_log, fill_queue, insert, insert_effect, reset, run},
+    limits::Limit,
     report::{Figure, Report},
     world::World,
 };
 
-/// The pool of the application. outbox has the same number of connections for its handlers.
-const CONNECTIONS: u32 = 10;
+/// A measurement ends after this time, even if messages are left. The program of the peers has the same limit.
+const LONGEST: Duration = Duration::from_millis(1500);
 
 #[handler(consumer = "insert")]
-async fn insert_alone(
+async fn autocommit(
     _: Placed,
     db: State<DatabaseConnection>,
     handled: State<Handled>,
 ) -> Result<(), HandlerError> {
-    db.execute_unprepared(INSERT).await?;
+    insert_effect(&*db).await?;
     handled.add(1);
     Ok(())
 }
 
 #[derive(Clone, Copy)]
 enum Contender {
-    /// The consumer, and the peers that it is compared with.
-    Ours(fn() -> Consumer, &'static [&'static str]),
+    /// outbox with its default pool.
+    Ours(fn() -> Consumer),
+    /// outbox with a connection per handler.
+    LargePool(fn() -> Consumer),
     /// The library's name in the program of the peers.
     Peer(&'static str),
+    Bare(Limit),
 }
 
-use Contender::{Ours, Peer};
+use Contender::{Bare, LargePool, Ours, Peer};
 
-/// The first four commit the effect and the completion together. The others can repeat the effect.
-const CONTENDERS: [(&str, Contender); 8] = [
+const RIVER_TX: &str = "riverqueue, one transaction";
+const RUSTSTREAM: &str = "ruststream-sqlx";
+
+/// A name, the contender, and the names that it is compared with.
+const CONTENDERS: [(&str, Contender, &[&str]); 12] = [
     (
         "outbox",
-        Ours(
-            || handlers![insert],
-            &["riverqueue, one transaction", "ruststream-sqlx", "apalis"],
-        ),
+        Ours(|| handlers![insert]),
+        &[RIVER_TX, RUSTSTREAM],
+    ),
+    (
+        "outbox, a connection per handler",
+        LargePool(|| handlers![insert]),
+        &[RIVER_TX, RUSTSTREAM],
     ),
     (
         "outbox, 32 per transaction",
-        Ours(
-            || handlers![insert].messages_per_transaction(32),
-            &["apalis"],
-        ),
+        Ours(|| handlers![insert].messages_per_transaction(32)),
+        &["apalis"],
     ),
-    ("riverqueue, one transaction", Peer("riverqueue-tx")),
-    ("ruststream-sqlx", Peer("ruststream-sqlx")),
+    (RIVER_TX, Peer("riverqueue-tx"), &[]),
+    (RUSTSTREAM, Peer(RUSTSTREAM), &[]),
     (
         "outbox, at least once",
-        Ours(
-            || handlers![insert_alone].without_inbox(),
-            &["apalis", "awa", "riverqueue"],
-        ),
+        Ours(|| handlers![autocommit].without_inbox()),
+        &["apalis", "awa", "riverqueue"],
     ),
-    ("apalis", Peer("apalis")),
-    ("awa", Peer("awa")),
-    ("riverqueue", Peer("riverqueue")),
+    ("apalis", Peer("apalis"), &[]),
+    ("awa", Peer("awa"), &[]),
+    ("riverqueue", Peer("riverqueue"), &[]),
+    (
+        "limit: the inbox's statements",
+        Bare(Limit::Inbox(1)),
+        &[RUSTSTREAM],
+    ),
+    (
+        "limit: the same, 32 per transaction",
+        Bare(Limit::Inbox(32)),
+        &["apalis"],
+    ),
+    (
+        "limit: only the `INSERT`",
+        Bare(Limit::Autocommit),
+        &["apalis"],
+    ),
 ];
 
 /// The way to the database, and the load.
@@ -77,17 +98,23 @@ struct Setup<'a> {
     url: &'a str,
     concurrency: u32,
     messages: usize,
+    /// Set behind the network delay.
     counter: Option<&'a Counter>,
 }
 
-pub(crate) async fn measure(
-    world: &World,
-    plan: &Plan,
-    program: &Path,
-    report: &mut Report,
-) -> Outcome {
-    let messages = plan.rows / 16;
-    for (concurrency, messages) in [(1, messages / 2), (16, messages)] {
+impl Setup<'_> {
+    /// The application's pool has the size that the peers have.
+    async fn pool(&self) -> Outcome<DatabaseConnection> {
+        Ok(connect(self.url, self.concurrency + 4).await?)
+    }
+}
+
+pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
+    let Some(program) = &plan.peers else {
+        return Err("the scenario `libraries` needs `--peers`".into());
+    };
+    fill_log(world, plan.rows / 8, PLAIN).await?;
+    for (concurrency, messages) in [(1, plan.rows / 16), (16, plan.rows / 8)] {
         let setup = Setup {
             url: &world.url,
             concurrency,
@@ -105,7 +132,7 @@ pub(crate) async fn measure(
     let setup = Setup {
         url: &url,
         concurrency: 16,
-        messages: messages / 3,
+        messages: plan.rows / 16,
         counter: Some(&counter),
     };
     let scenario = format!("libraries, 16 at once, behind a round trip of {millis:.1} ms");
@@ -120,18 +147,29 @@ async fn compare(
     scenario: &str,
     report: &mut Report,
 ) -> Outcome {
-    world.empty("outbox_stream_message").await?;
-    fill_log(world, setup.messages, PLAIN).await?;
+    // Nearby, the processors are the limit and not the connections.
+    let contenders = CONTENDERS
+        .iter()
+        .filter(|(_, contender, _)| setup.counter.is_some() || !matches!(contender, LargePool(_)));
     // Per contender: messages per second, round trips and statements.
-    let mut results = CONTENDERS.map(|_| [vec![], vec![], vec![]]);
+    let mut results: Vec<_> = contenders
+        .map(|it| (it, [vec![], vec![], vec![]]))
+        .collect();
     for _ in 0..plan.rounds {
-        for ((_, contender), [rates, round_trips, statements]) in
-            CONTENDERS.iter().zip(&mut results)
-        {
+        for ((_, contender, _), [rates, round_trips, statements]) in &mut results {
             setup.counter.map(Counter::take);
-            let (handled, rate) = match contender {
-                Ours(consumer, _) => ours(world, consumer(), setup).await?,
+            let (handled, rate) = match *contender {
+                Ours(consumer) => ours(world, consumer(), setup, None).await?,
+                LargePool(consumer) => {
+                    ours(world, consumer(), setup, Some(setup.concurrency)).await?
+                }
                 Peer(name) => peer(world, program, name, setup).await?,
+                Bare(limit) => {
+                    reset(world).await?;
+                    limit
+                        .run(&setup.pool().await?, setup.concurrency, LONGEST / 2)
+                        .await?
+                }
             };
             rates.push(rate);
             let counts = setup.counter.into_iter().flat_map(Counter::take);
@@ -140,17 +178,20 @@ async fn compare(
             }
         }
     }
-    let named = || CONTENDERS.iter().zip(&results);
-    for ((name, contender), [rates, ..]) in named() {
+    for ((name, _, peers), [rates, ..]) in &results {
         let figure = Figure::new(world.name(), scenario, name, "/s").of(rates.clone());
-        let peers = named()
-            .filter(|((other, _), _)| matches!(contender, Ours(_, peers) if peers.contains(other)));
-        report.add(peers.fold(figure, |figure, ((peer, _), [rates, ..])| {
+        let peers = results
+            .iter()
+            .filter(|((other, ..), _)| peers.contains(other));
+        report.add(peers.fold(figure, |figure, ((peer, ..), [rates, ..])| {
             figure.against(peer, rates)
         }));
     }
+    let counted = results.iter().filter(|((_, contender, _), _)| {
+        setup.counter.is_some() && matches!(contender, Ours(_) | Peer(_))
+    });
     for (place, unit) in [(1, "round trips"), (2, "statements")] {
-        for ((name, _), values) in named().filter(|_| setup.counter.is_some()) {
+        for ((name, ..), values) in counted.clone() {
             let scenario = format!("libraries, {unit} per message");
             report.add(Figure::new(world.name(), &scenario, name, "").of(values[place].clone()));
         }
@@ -159,22 +200,32 @@ async fn compare(
 }
 
 /// The handled messages, and their number per second.
-async fn ours(world: &World, consumer: Consumer, setup: &Setup<'_>) -> Outcome<(usize, f64)> {
-    fill_queue(world, &consumer).await?;
-    world
-        .db
-        .execute_unprepared("VACUUM ANALYZE outbox_queue_message")
-        .await?;
-    let db = connect(setup.url, CONNECTIONS).await?;
-    let runtime = Bus::new("shop", db.clone()).runtime().state(db.clone());
-    let rate = rate(
-        runtime,
-        consumer.concurrency(setup.concurrency),
-        setup.messages,
-    )
-    .await?;
+async fn ours(
+    world: &World,
+    consumer: Consumer,
+    setup: &Setup<'_>,
+    connections: Option<u32>,
+) -> Outcome<(usize, f64)> {
+    fill_queue(world, &consumer, setup.messages).await?;
+    let db = setup.pool().await?;
+    let store = connections
+        .into_iter()
+        .fold(SeaOrm::builder(db.clone()), |store, most| {
+            store.max_connections(most)
+        });
+    let runtime = Bus::new("shop", store.build()?).runtime().state(db.clone());
+    let consumer = consumer.concurrency(setup.concurrency);
+    let (handled, rate) = run(runtime, consumer, setup.messages, LONGEST).await?;
     db.close().await?;
-    Ok((setup.messages, rate))
+    check_effects(world, "outbox", handled).await?;
+    Ok((handled, rate))
+}
+
+async fn check_effects(world: &World, name: &str, handled: usize) -> Outcome {
+    if usize::try_from(world.count("effects").await?)? < handled {
+        return Err(format!("{name} has counted messages without an effect").into());
+    }
+    Ok(())
 }
 
 async fn peer(
@@ -195,11 +246,8 @@ async fn peer(
         String::from_utf8_lossy(&done.stderr),
     );
     let last = output.lines().last().and_then(|line| line.split_once(' '));
-    let (handled, seconds) =
-        last.ok_or_else(|| format!("{} {name}: {error}", program.display()))?;
-    let (handled, seconds): (usize, f64) = (handled.parse()?, seconds.parse()?);
-    if usize::try_from(world.count("effects").await?)? < handled {
-        return Err(format!("{name} has counted messages without an effect").into());
-    }
-    Ok((handled, handled as f64 / seconds))
+    let (handled, rate) = last.ok_or_else(|| format!("{} {name}: {error}", program.display()))?;
+    let handled = handled.parse()?;
+    check_effects(world, name, handled).await?;
+    Ok((handled, rate.parse()?))
 }

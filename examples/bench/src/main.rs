@@ -1,30 +1,31 @@
-//! Measures the workspace on separate servers, in one run, several rounds of each thing interleaved.
+//! Measures outbox on servers that this program starts. `cargo run --release -p outbox-bench -- --help` shows the options.
 //!
-//! `cargo run --release -p outbox-bench -- --help` says how. Ratios are what counts: database, broker
-//! and framework share one machine, and what a figure is compared with was measured in the same round.
+//! Database, broker and outbox share one machine. So each figure is compared with others of the same round.
 
 mod backfill;
 mod baseline;
+mod by_hand;
 mod consume;
 mod counter;
+mod crowded_queue;
+mod dashboard;
 mod drain;
 mod event;
 mod growth;
+mod handling;
 mod idle;
 mod latency;
 mod libraries;
-mod modes;
-mod operators;
+mod limits;
 mod ordered;
 mod page;
-mod peers;
 mod plot;
 mod publish;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
 mod replication;
 mod report;
-mod steady;
+mod stop;
 mod traces;
 mod usage;
 mod world;
@@ -43,23 +44,43 @@ const HELP: &str = "\
 outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--rows N]
              [--peers PROGRAM] [--baseline PROGRAM] [--json FILE] [--plot FILE] [--page FILE]
 
-Scenarios, all by default: publish drain growth consume queue ordered latency processes replication steady
-           modes backfill idle operators traces
-           with --peers: libraries (a sixteenth of --rows)
-           with `--features rabbitmq`: rabbitmq rabbitmq-backlog (five times --rows messages wait)
-           for a profiler: relay (nothing but drains), handler (nothing but handlers)
---database  where the tables are; may be given several times (default: postgres)
---rounds    how often each thing is measured (default: 7)
---rows      rows of a drain, and messages of a consumer (default: 100000)
---peers     compares the broker in the database with other libraries, on PostgreSQL. PROGRAM is the one
-            that examples/bench/peers builds
+Scenarios, all by default:
+    rabbitmq (needs `--features rabbitmq`) publish drain consume ordered crowded-queue backfill
+    libraries (needs --peers) latency stop idle replication growth dashboard traces
+For a profiler: profile-relay profile-handlers
+
+--database  may be given several times. By default, all scenarios run on PostgreSQL, and publish, drain
+            and consume also on MariaDB and SQLite with a quarter of the rows
+--rounds    how often each figure is measured (default: 5). Slow scenarios have at most 3 rounds
+--rows      the rows of a drain (default: 100000). The other sizes are derived from it
+--peers     the program that examples/bench/peers builds
 --baseline  compares each figure with that of PROGRAM, another build of this benchmark
 --json      writes every value of every round
---plot      draws the ratios
---page      replaces the marked tables of a page, such as docs/benchmarks.md";
+--plot      draws the comparisons with other programs
+--page      replaces all tables of a page such as docs/benchmarks.md. Needs all scenarios";
+
+/// The first one measures the memory of this process. The last one installs a `tracing` subscriber.
+const SCENARIOS: [&str; 15] = [
+    "rabbitmq",
+    "publish",
+    "drain",
+    "consume",
+    "ordered",
+    "crowded-queue",
+    "backfill",
+    "libraries",
+    "latency",
+    "stop",
+    "idle",
+    "replication",
+    "growth",
+    "dashboard",
+    "traces",
+];
+const ON_EVERY_DATABASE: [&str; 3] = ["publish", "drain", "consume"];
 
 /// The scenarios and their sizes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Plan {
     scenarios: Vec<String>,
     databases: Vec<Database>,
@@ -77,7 +98,7 @@ impl Plan {
         let mut plan = Self {
             scenarios: Vec::new(),
             databases: Vec::new(),
-            rounds: 7,
+            rounds: 5,
             rows: 100_000,
             peers: None,
             baseline: None,
@@ -112,26 +133,35 @@ impl Plan {
                 other => return Err(format!("{}\n\n{HELP}", other.unexpected()).into()),
             }
         }
-        let needs_rabbitmq = |name: &String| name.starts_with("rabbitmq");
-        if !cfg!(feature = "rabbitmq") && plan.scenarios.iter().any(needs_rabbitmq) {
-            return Err("the scenarios of RabbitMQ need `--features rabbitmq`".into());
+        let is_available = |name: &&str| match *name {
+            "rabbitmq" => cfg!(feature = "rabbitmq"),
+            "libraries" => plan.peers.is_some(),
+            _ => true,
+        };
+        let is_complete = plan.scenarios.is_empty()
+            && plan.databases.is_empty()
+            && SCENARIOS.iter().all(is_available);
+        if plan.page.is_some() && !is_complete {
+            return Err("`--page` needs `--peers` and `--features rabbitmq`, and neither a scenario nor `--database`".into());
         }
-        if plan.peers.is_none() && plan.scenarios.iter().any(|name| name == "libraries") {
-            return Err("the scenario `libraries` needs `--peers`".into());
-        }
-        if plan.databases.is_empty() {
-            plan.databases.push(Database::Postgres);
+        if plan.scenarios.is_empty() {
+            plan.scenarios = SCENARIOS
+                .into_iter()
+                .filter(is_available)
+                .map(String::from)
+                .collect();
         }
         Ok(Some(plan))
     }
 
-    fn wants(&self, scenario: &str) -> bool {
-        self.scenarios.is_empty() || self.scenarios.iter().any(|name| name == scenario)
+    /// The rounds of a slow scenario.
+    pub(crate) fn few_rounds(&self) -> usize {
+        self.rounds.min(3)
     }
 }
 
-/// Begins anew with the servers' data on a disk, unless the environment says where it is to be: the
-/// harness would keep it in memory, where a commit costs next to nothing.
+/// Restarts this program with the servers' data on a disk, unless the environment names a directory. The harness would
+/// keep the data in memory, where a commit costs almost nothing.
 fn on_disk() -> Outcome {
     if std::env::var_os(DATA_DIR).is_some() {
         return Ok(());
@@ -146,6 +176,13 @@ fn on_disk() -> Outcome {
 }
 
 fn main() -> Outcome {
+    let arguments: Vec<_> = std::env::args().collect();
+    if let [_, first, database, nats @ ..] = arguments.as_slice()
+        && first == idle::SERVE
+    {
+        let serve = idle::serve(database, nats.first().map(String::as_str));
+        return tokio::runtime::Runtime::new()?.block_on(serve);
+    }
     let Some(plan) = Plan::parse()? else {
         println!("{HELP}");
         return Ok(());
@@ -153,7 +190,7 @@ fn main() -> Outcome {
     on_disk()?;
     let report = match &plan.baseline {
         Some(program) => baseline::compare(program, &plan)?,
-        // Everything measured is spawned: what `block_on` drives itself pays for its wake-ups.
+        // Everything measured is spawned: a future in `block_on` wakes up more slowly.
         None => tokio::runtime::Runtime::new()?.block_on(run(&plan))?,
     };
     if let Some(path) = &plan.json {
@@ -170,68 +207,57 @@ fn main() -> Outcome {
 
 async fn run(plan: &Plan) -> Outcome<Report> {
     let mut report = Report::default();
-    for &database in &plan.databases {
-        let world = World::start(database).await?;
-        if plan.wants("publish") {
-            publish::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("drain") {
-            drain::measure(&world, plan, &mut report).await?;
-        }
-        if plan.scenarios.iter().any(|name| name == "relay") {
-            drain::alone(&world, plan).await?;
-        }
-        if plan.scenarios.iter().any(|name| name == "handler") {
-            consume::alone(&world, plan).await?;
-        }
-        if plan.wants("growth") {
-            growth::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("consume") {
-            consume::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("modes") {
-            modes::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("queue") && database == Database::Postgres {
-            consume::beside(&world, plan, &mut report).await?;
-        }
-        if let Some(program) = &plan.peers
-            && plan.wants("libraries")
-            && database == Database::Postgres
-        {
-            libraries::measure(&world, plan, program, &mut report).await?;
-        }
-        if plan.wants("ordered") {
-            ordered::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("latency") {
-            latency::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("processes") {
-            latency::between_processes(&world, plan, &mut report).await?;
-        }
-        if plan.wants("replication") {
-            replication::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("steady") {
-            steady::measure(&world, plan, &mut report).await?;
-        }
-        if plan.wants("backfill") {
-            backfill::measure(&world, plan, &mut report).await?;
-        }
-        #[cfg(feature = "rabbitmq")]
-        rabbitmq::measure(&world, plan, &mut report).await?;
-        if plan.wants("idle") {
-            idle::measure(&world, &mut report).await?;
-        }
-        if plan.wants("operators") {
-            operators::measure(&world, plan, &mut report).await?;
-        }
-        // Once, since a process has one subscriber.
-        if plan.wants("traces") && plan.databases.first() == Some(&database) {
-            traces::measure(&world, plan, &mut report).await?;
+    let smaller = Plan {
+        rows: plan.rows / 4,
+        rounds: plan.few_rounds(),
+        ..plan.clone()
+    };
+    let by_default = [
+        (Database::Postgres, plan),
+        (Database::MariaDb, &smaller),
+        (Database::Sqlite, &smaller),
+    ];
+    let databases: Vec<_> = match plan.databases.is_empty() {
+        true => by_default.into(),
+        false => plan
+            .databases
+            .iter()
+            .map(|database| (*database, plan))
+            .collect(),
+    };
+    for (database, plan) in databases {
+        for scenario in &plan.scenarios {
+            if database == Database::Postgres || ON_EVERY_DATABASE.contains(&scenario.as_str()) {
+                // New servers, so that the rows of one scenario do not slow the next one down.
+                let world = World::start(database).await?;
+                report.servers.extend(world.versions().await?);
+                measure(scenario, &world, plan, &mut report).await?;
+            }
         }
     }
     Ok(report)
+}
+
+async fn measure(scenario: &str, world: &World, plan: &Plan, report: &mut Report) -> Outcome {
+    match scenario {
+        #[cfg(feature = "rabbitmq")]
+        "rabbitmq" => rabbitmq::measure(world, plan, report).await,
+        "publish" => publish::measure(world, plan, report).await,
+        "drain" => drain::measure(world, plan, report).await,
+        "consume" => consume::measure(world, plan, report).await,
+        "ordered" => ordered::measure(world, plan, report).await,
+        "crowded-queue" => crowded_queue::measure(world, plan, report).await,
+        "backfill" => backfill::measure(world, plan, report).await,
+        "libraries" => libraries::measure(world, plan, report).await,
+        "latency" => latency::measure(world, report).await,
+        "stop" => stop::measure(world, plan, report).await,
+        "idle" => idle::measure(world, plan, report).await,
+        "replication" => replication::measure(world, plan, report).await,
+        "growth" => growth::measure(world, plan, report).await,
+        "dashboard" => dashboard::measure(world, plan, report).await,
+        "traces" => traces::measure(world, plan, report).await,
+        "profile-relay" => drain::profile(world, plan).await,
+        "profile-handlers" => handling::profile(world, plan).await,
+        _ => Err(format!("this build has no scenario `{scenario}`\n\n{HELP}").into()),
+    }
 }

@@ -4,8 +4,8 @@ use outbox::{Consumer, handlers};
 
 use crate::{
     Outcome, Plan,
-    consume::{fill, fill_log, in_database, insert, ours},
     event::Shape,
+    handling::{fill, fill_log, in_database, in_jetstream, insert},
     report::{Figure, Report},
     world::World,
 };
@@ -17,23 +17,30 @@ fn consumer() -> Consumer {
 }
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    for keys in [100_000, 1000, 10, 1] {
+    for keys in [1000, 10, 1] {
         // One key at a time is slow.
-        let rows = plan.rows.min(if keys == 1 { 2000 } else { usize::MAX });
+        let rows = plan.rows / if keys == 1 { 100 } else { 32 };
         let shape = Shape { size: 256, keys };
-        let scenario = format!("ordered consumer, {keys} keys, {AT_ONCE} at once");
-        let figure = |name: &str| Figure::new(world.name(), &scenario, name, "/s");
+        let scenario = format!("ordered consumer, {AT_ONCE} at once");
+        let figure = |broker: &str| {
+            Figure::new(
+                world.name(),
+                &scenario,
+                &format!("{broker}, ordering keys: {keys}"),
+                "/s",
+            )
+        };
         let (mut ordered, mut plain) = (vec![], vec![]);
         fill(world, rows, shape).await?;
-        for _ in 0..plan.rounds {
-            ordered.push(ours(world, consumer().ordered(), rows).await?);
-            plain.push(ours(world, consumer(), rows).await?);
+        for _ in 0..plan.few_rounds() {
+            ordered.push(in_jetstream(world, consumer().ordered(), rows).await?);
+            plain.push(in_jetstream(world, consumer(), rows).await?);
         }
         report.add(figure("JetStream").of(ordered).against("unordered", &plain));
         let (mut ordered, mut plain) = (vec![], vec![]);
         world.empty("outbox_stream_message").await?;
         fill_log(world, rows, shape).await?;
-        for _ in 0..plan.rounds {
+        for _ in 0..plan.few_rounds() {
             ordered.push(in_database(world, consumer().ordered(), rows).await?);
             plain.push(in_database(world, consumer(), rows).await?);
         }

@@ -1,7 +1,7 @@
 //! Writes the figures of a run into a Markdown page.
 //!
-//! The lines between `<!-- figures: WORDS -->` and `<!-- end -->` are replaced by one table per scenario whose name begins with the words.
-//! Blocks without such a scenario stay as they are. Each block names its commit and its machine.
+//! The lines between `<!-- figures: WORDS -->` and `<!-- end -->` are replaced by one table per scenario. The words are the
+//! beginning of `DATABASE: SCENARIO`. The block `<!-- figures: run -->` names the commit, the machine and the servers.
 
 use std::process::Command;
 
@@ -18,9 +18,10 @@ pub(crate) fn fill(page: &str, report: &Report) -> Outcome<String> {
         .args(["describe", "--always", "--dirty", "--exclude=*"])
         .output()?;
     let origin = format!(
-        "Commit {}, on {}.",
+        "All tables are from one run of commit {}, on {}, with {}.\n\n",
         String::from_utf8(commit.stdout)?.trim(),
-        report.machine
+        report.machine,
+        Vec::from_iter(report.servers.iter().map(String::as_str)).join(", ")
     );
     let mut blocks = page.split(START);
     let mut filled = blocks.next().unwrap_or_default().to_owned();
@@ -28,22 +29,24 @@ pub(crate) fn fill(page: &str, report: &Report) -> Outcome<String> {
         let (words, rest) = block
             .split_once(" -->")
             .ok_or("a marker of the page does not end")?;
-        let (old, after) = rest
+        let (_, after) = rest
             .split_once(END)
             .ok_or_else(|| format!("the block `{words}` does not end"))?;
         let figures: Vec<_> = report
             .figures
             .iter()
-            .filter(|it| it.scenario.starts_with(words))
+            .filter(|it| format!("{}: {}", it.database, it.scenario).starts_with(words))
             .collect();
         let scenarios =
             figures.chunk_by(|a, b| (&a.scenario, &a.database) == (&b.scenario, &b.database));
-        let tables: String = scenarios.map(table).collect();
-        let new = match tables.is_empty() {
-            true => old.to_owned(),
-            false => format!("\n\n{tables}{origin}\n\n"),
+        let new = match words {
+            "run" => origin.clone(),
+            _ => scenarios.map(table).collect(),
         };
-        filled.push_str(&format!("{START}{words} -->{new}{END}{after}"));
+        if new.is_empty() {
+            return Err(format!("the run has no figures for the block `{words}`").into());
+        }
+        filled.push_str(&format!("{START}{words} -->\n\n{new}{END}{after}"));
     }
     Ok(filled)
 }
@@ -62,10 +65,13 @@ fn table(figures: &[&Figure]) -> String {
     };
     let mut lines = vec![
         format!(
-            "| {}, {} | median [range] of {} rounds |{}",
+            "| {}, {} | {} |{}",
             first.scenario,
             first.database,
-            first.values.len(),
+            match first.values.len() {
+                1 => "one round".to_owned(),
+                rounds => format!("median [range] of {rounds} rounds"),
+            },
             third("relative to")
         ),
         format!("| --- | --- |{}", third("---")),

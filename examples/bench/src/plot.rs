@@ -1,64 +1,62 @@
-//! The ratios as a picture.
+//! The comparisons with other programs, as a picture.
 
-use std::fmt::Write;
+use crate::report::{Figure, Report, median};
 
-use crate::report::{Report, median};
-
-const WIDTH: f64 = 850.0;
-const LABELS: f64 = 520.0;
+const WIDTH: f64 = 820.0;
+/// The width of the labels.
+const LEFT: f64 = 400.0;
 const ROW: f64 = 18.0;
+/// The pixels of a ratio of 1.
+const SCALE: f64 = 90.0;
+/// Longer bars are cut.
+const LONGEST: f64 = 4.0;
 
-/// An SVG with a bar for each ratio; a line where both would be equal.
+/// An SVG with one bar per ratio of speeds. A bar is red if outbox is slower.
 pub(crate) fn draw(report: &Report) -> String {
-    let bars: Vec<(String, f64)> = report
-        .figures
-        .iter()
-        .flat_map(|figure| {
-            figure.against.iter().map(move |ratio| {
-                let label = format!(
-                    "{}, {}: {} / {}",
-                    figure.database, figure.scenario, figure.name, ratio.of
+    let database = report.figures.first().map(|it| &it.database);
+    let is_shown = |it: &&Figure| {
+        Some(&it.database) == database
+            && ["libraries", "drain"]
+                .iter()
+                .any(|name| it.scenario.starts_with(name))
+            && !it.against.is_empty()
+            && !it.name.starts_with("limit")
+    };
+    let figures: Vec<_> = report.figures.iter().filter(is_shown).collect();
+    let (mut shapes, mut y) = (String::new(), 0.0);
+    for scenario in figures.chunk_by(|a, b| a.scenario == b.scenario) {
+        y += 1.5 * ROW;
+        let title = &scenario[0].scenario;
+        shapes += &format!("<text x=\"8\" y=\"{y}\" font-weight=\"bold\">{title}</text>\n");
+        for figure in scenario {
+            for ratio in &figure.against {
+                y += ROW;
+                shapes += &bar(
+                    &format!("{} ÷ {}", figure.name, ratio.of),
+                    median(&ratio.values),
+                    y,
                 );
-                (label, median(&ratio.values))
-            })
-        })
-        .collect();
-    let most = bars
-        .iter()
-        .map(|(_, ratio)| *ratio)
-        .fold(2.0, f64::max)
-        .min(6.0);
-    let scale = (WIDTH - LABELS - 60.0) / most;
-    let height = ROW * bars.len() as f64 + 24.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" \
-         font-family=\"sans-serif\" font-size=\"9\">\n\
-         <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n"
-    );
-    for (row, (label, ratio)) in bars.iter().enumerate() {
-        let y = ROW * row as f64 + 6.0;
-        let length = ratio.min(most) * scale;
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(
-            svg,
-            "<text x=\"{:.0}\" y=\"{:.0}\" text-anchor=\"end\">{}</text>\
-             <rect x=\"{LABELS}\" y=\"{y:.0}\" width=\"{length:.1}\" height=\"12\" fill=\"#4a7ab5\"/>\
-             <text x=\"{:.1}\" y=\"{:.0}\">{ratio:.2}</text>",
-            LABELS - 6.0,
-            y + 9.0,
-            escape(label),
-            LABELS + length + 4.0,
-            y + 9.0,
-        );
+            }
+        }
     }
-    let one = LABELS + scale;
-    let _ = writeln!(
-        svg,
-        "<line x1=\"{one:.1}\" y1=\"0\" x2=\"{one:.1}\" y2=\"{height:.0}\" stroke=\"#b54a4a\" stroke-dasharray=\"3\"/>\n</svg>"
-    );
-    svg
+    let (height, one) = (y + ROW, LEFT + SCALE);
+    format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"11\">\n\
+         <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n\
+         <line x1=\"{one}\" y1=\"{ROW}\" x2=\"{one}\" y2=\"{height}\" stroke=\"#555\" stroke-dasharray=\"3\"/>\n\
+         <text x=\"{one}\" y=\"13\" text-anchor=\"middle\">equal speed</text>\n{shapes}</svg>\n"
+    )
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
+fn bar(label: &str, ratio: f64, y: f64) -> String {
+    let length = ratio.min(LONGEST) * SCALE;
+    let colour = if ratio < 1.0 { "#b54a4a" } else { "#4a7ab5" };
+    format!(
+        "<text x=\"{}\" y=\"{y}\" text-anchor=\"end\">{label}</text>\
+         <rect x=\"{LEFT}\" y=\"{}\" width=\"{length:.1}\" height=\"12\" fill=\"{colour}\"/>\
+         <text x=\"{:.1}\" y=\"{y}\">{ratio:.2}</text>\n",
+        LEFT - 6.0,
+        y - 10.0,
+        LEFT + length.max(SCALE) + 4.0,
+    )
 }

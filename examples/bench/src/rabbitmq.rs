@@ -24,12 +24,12 @@ use uuid::Uuid;
 
 use crate::{
     Outcome, Plan,
-    consume::{self, insert},
+    by_hand::{self, WINDOW},
     drain,
     event::{PLAIN, Shape},
-    peers::{self, WINDOW},
+    handling::{self, insert},
     report::{Figure, Report},
-    usage::{CpuTime, memory},
+    usage::memory,
     world::World,
 };
 
@@ -40,21 +40,13 @@ const CONSUMER: &str = "shop.insert";
 const HANDLED: usize = 20_000;
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    if !plan.wants("rabbitmq") && !plan.wants("rabbitmq-backlog") {
-        return Ok(());
-    }
     let server = Server::start().await?;
     // First, because the allocator keeps the memory of the other measurements.
-    if plan.wants("rabbitmq-backlog") {
-        backlog(world, &server, plan, report).await?;
+    backlog(world, &server, plan, report).await?;
+    for keys in [0, 1000] {
+        relay(world, &server, plan, report, Shape { size: 256, keys }).await?;
     }
-    if plan.wants("rabbitmq") {
-        for keys in [0, 1000] {
-            relay(world, &server, plan, report, Shape { size: 256, keys }).await?;
-        }
-        consumer(world, &server, plan, report).await?;
-    }
-    Ok(())
+    consumer(world, &server, plan, report).await
 }
 
 /// A message with the properties that the adapter gives it.
@@ -167,7 +159,7 @@ impl Server {
     async fn fill(&self, world: &World, count: usize) -> Outcome {
         self.empty().await?;
         world.fill(1, PLAIN).await?;
-        let row = peers::read_all(world, |row| Ok(row.clone())).await?.pop();
+        let row = by_hand::read_all(world, |row| Ok(row.clone())).await?.pop();
         let Message(properties, payload) = Message::of(&row.ok_or("no row")?)?;
         world.empty("outbox_event").await?;
         let copy = move |_| {
@@ -181,49 +173,13 @@ impl Server {
         self.publish((0..count).map(copy)).await?;
         // A new consumer would get the messages of the broker in the database first.
         world.empty("outbox_stream_message").await?;
-        consume::reset(world).await
+        handling::reset(world).await
     }
 
     async fn consume(&self, world: &World, consumer: Consumer, messages: usize) -> Outcome<f64> {
         let broker = RabbitMq::connect(self.process.url()).await?;
         let runtime = world.bus.runtime().broker(broker);
-        consume::handle(world, runtime, consumer, messages).await
-    }
-}
-
-/// The speed and the CPU time per message of one thing, round by round.
-#[derive(Default)]
-struct Rounds {
-    rates: Vec<f64>,
-    cpu: [Vec<f64>; 3],
-}
-
-impl Rounds {
-    async fn measure(
-        &mut self,
-        messages: usize,
-        work: impl Future<Output = Outcome<f64>>,
-    ) -> Outcome {
-        let before = CpuTime::now();
-        self.rates.push(work.await?);
-        let used = CpuTime::now().each(&before, messages);
-        for (all, one) in self.cpu.iter_mut().zip(used) {
-            all.push(one);
-        }
-        Ok(())
-    }
-
-    /// `figure` has the name. `against` is what the speed is compared with.
-    fn report(self, report: &mut Report, figure: &Figure, against: Option<(&str, &[f64])>) {
-        let speed = figure.clone().of(self.rates);
-        report.add(match against {
-            Some((name, others)) => speed.against(name, others),
-            None => speed,
-        });
-        for (process, values) in ["own", "database", "broker"].into_iter().zip(self.cpu) {
-            let name = format!("{}: CPU, {process}", figure.name);
-            report.add(Figure::new(&figure.database, &figure.scenario, &name, "us").of(values));
-        }
+        handling::handle(world, runtime, consumer, messages).await
     }
 }
 
@@ -234,60 +190,49 @@ async fn relay(
     report: &mut Report,
     shape: Shape,
 ) -> Outcome {
-    let rows = plan.rows;
-    let (mut publish, mut database, mut ours) = (Rounds::default(), vec![], Rounds::default());
-    for _ in 0..plan.rounds {
+    let rows = plan.rows / 2;
+    let (mut publish, mut database, mut ours) = (vec![], vec![], vec![]);
+    for _ in 0..plan.few_rounds() {
         world.fill(rows, shape).await?;
         server.empty().await?;
-        let messages = peers::read_all(world, Message::of).await?.into_iter();
-        publish.measure(rows, server.publish(messages)).await?;
+        let messages = by_hand::read_all(world, Message::of).await?.into_iter();
+        publish.push(server.publish(messages).await?);
         server.empty().await?;
-        database.push(peers::read_and_delete(world).await?);
+        database.push(by_hand::read_and_delete(world).await?);
         world.fill(rows, shape).await?;
         let runtime = world.bus.runtime().broker(server.broker.clone());
         let drained = drain::relay_of(world, runtime, rows, async || server.stored().await);
-        ours.measure(rows, drained).await?;
+        ours.push(drained.await?);
     }
-    let scenario = format!("drain of {rows} rows to RabbitMQ, {} keys", shape.keys);
+    let scenario = format!(
+        "RabbitMQ, drain of {rows} rows, ordering keys: {}",
+        shape.keys
+    );
     let figure = |name: &str| Figure::new(world.name(), &scenario, name, "/s");
-    let limit = drain::serial(&publish.rates, &database);
-    publish.report(report, &figure("P: publishing alone"), None);
-    report.add(figure("D: reading and deleting alone").of(database));
-    ours.report(report, &figure("relay"), Some(("1/(1/P+1/D)", &limit)));
+    let limit = drain::serial(&publish, &database);
+    report.add(figure("P: only publishing").of(publish));
+    report.add(figure("D: only reading and deleting").of(database));
+    report.add(figure("relay").of(ours).against("1/(1/P+1/D)", &limit));
     Ok(())
 }
 
 async fn consumer(world: &World, server: &Server, plan: &Plan, report: &mut Report) -> Outcome {
     let messages = plan.rows.min(HANDLED);
-    let plain: fn() -> Consumer = || handlers![insert];
-    let modes = [
-        ("default settings", plain),
-        ("32 messages per transaction", || {
-            handlers![insert].messages_per_transaction(32)
-        }),
-    ];
-    for (mode, consumer) in modes {
-        let (mut database, mut ours) = (Rounds::default(), Rounds::default());
-        for _ in 0..plan.rounds {
-            server.empty().await?;
-            world.empty("outbox_stream_message").await?;
-            consume::fill_log(world, messages, PLAIN).await?;
-            consume::fill_queue(world, &consumer()).await?;
-            let handled = consume::handle(world, world.bus.runtime(), consumer(), messages);
-            database.measure(messages, handled).await?;
-            server.fill(world, messages).await?;
-            let handled = server.consume(world, consumer(), messages);
-            ours.measure(messages, handled).await?;
-            if server.stored().await? > 0 {
-                return Err("the consumer has left messages in RabbitMQ".into());
-            }
+    let (mut database, mut ours) = (vec![], vec![]);
+    for _ in 0..plan.few_rounds() {
+        server.empty().await?;
+        world.empty("outbox_stream_message").await?;
+        handling::fill_log(world, messages, PLAIN).await?;
+        database.push(handling::in_database(world, handlers![insert], messages).await?);
+        server.fill(world, messages).await?;
+        ours.push(server.consume(world, handlers![insert], messages).await?);
+        if server.stored().await? > 0 {
+            return Err("the consumer has left messages in RabbitMQ".into());
         }
-        let scenario = format!("consume {messages} messages, {mode}");
-        let figure = |name: &str| Figure::new(world.name(), &scenario, name, "/s");
-        let rates = database.rates.clone();
-        database.report(report, &figure("broker in the database"), None);
-        ours.report(report, &figure("RabbitMQ"), Some(("database", &rates)));
     }
+    let scenario = format!("RabbitMQ, consume {messages} messages");
+    let figure = Figure::new(world.name(), &scenario, "default settings", "/s").of(ours);
+    report.add(figure.against("broker in the database", &database));
     Ok(())
 }
 
@@ -299,21 +244,24 @@ async fn backlog(world: &World, server: &Server, plan: &Plan, report: &mut Repor
         let (mut mib, mut rows) = (0.0_f64, 0);
         let watch = async {
             loop {
-                mib = mib.max(memory().0);
+                mib = mib.max(memory(std::process::id(), "VmRSS")?);
                 rows = rows.max(world.count("outbox_queue_message").await?);
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        let rate = tokio::select! {
+        tokio::select! {
             rate = server.consume(world, handlers![insert], messages) => rate?,
             failed = watch => return failed,
         };
-        let scenario = format!("consume {messages} of {waiting} messages that wait in RabbitMQ");
-        let figure =
-            |name, unit, value| Figure::new(world.name(), &scenario, name, unit).of(vec![value]);
-        report.add(figure("handler with one insert", "/s", rate));
-        report.add(figure("most memory of the process", "MiB", mib));
-        report.add(figure("most rows in the queue", "rows", rows as f64));
+        for (what, unit, value) in [
+            ("memory", "MiB", mib),
+            ("rows in the queue", "", rows as f64),
+        ] {
+            let name = format!("{waiting} messages wait: {what}");
+            report.add(
+                Figure::new(world.name(), "RabbitMQ, highest values", &name, unit).of(vec![value]),
+            );
+        }
     }
     Ok(())
 }

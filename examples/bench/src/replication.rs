@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outbox::{Bus, SeaOrm};
-use outbox_tests::{Database, connect};
+use outbox_tests::connect;
 use sea_orm::{ConnectionTrait, DbBackend, Statement};
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 const WRITERS: usize = 8;
-const LOOK: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(5);
 
 /// A bus whose relay receives events.
 pub(crate) async fn receiving(world: &World) -> Outcome<Bus> {
@@ -24,23 +24,20 @@ pub(crate) async fn receiving(world: &World) -> Outcome<Bus> {
 }
 
 /// Waits until the relay has a stream and has caught up.
-pub(crate) async fn open(world: &World) -> Outcome {
+async fn open(world: &World) -> Outcome {
     while !world
         .exists("SELECT 1 FROM pg_replication_slots WHERE active AND temporary")
         .await?
     {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL).await;
     }
     tokio::time::sleep(Duration::from_secs(6)).await;
     Ok(())
 }
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    if world.database != Database::Postgres {
-        return Ok(());
-    }
     let mut rounds = [Measured::default(), Measured::default()];
-    for _ in 0..plan.rounds {
+    for _ in 0..plan.few_rounds() {
         for (receives, measured) in [false, true].into_iter().zip(&mut rounds) {
             let bus = if receives {
                 receiving(world).await?
@@ -51,9 +48,9 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         }
     }
     let [reads, receives] = rounds;
-    let scenario = format!("{WRITERS} writers beside a relay that receives events");
+    let scenario = format!("logical replication, {WRITERS} writers");
     let figure = |name: &str, unit| Figure::new(world.name(), &scenario, name, unit);
-    let than = "with one that reads the table";
+    let than = "a relay that reads the table";
     for (name, unit, ours, theirs) in [
         ("commits", "/s", receives.commits, reads.commits),
         ("published", "/s", receives.published, reads.published),
@@ -82,7 +79,7 @@ impl Measured {
             open(world).await?;
         }
         let (log, cpu, began) = (position(world).await?, CpuTime::now(), Instant::now());
-        let each = plan.rows / WRITERS;
+        let each = plan.rows / 10 / WRITERS;
         let writers: Vec<_> = (0..WRITERS)
             .map(|_| {
                 let bus = world.bus.clone();
@@ -102,7 +99,7 @@ impl Measured {
         let events = (each * WRITERS) as f64;
         self.commits.push(events / began.elapsed().as_secs_f64());
         while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
         }
         self.published.push(events / began.elapsed().as_secs_f64());
         self.log.push((position(world).await? - log) / events);

@@ -1,5 +1,7 @@
 //! The results, as a table and as JSON.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, usage};
@@ -8,6 +10,8 @@ use crate::{Outcome, usage};
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) machine: usage::Machine,
+    /// Names and versions.
+    pub(crate) servers: BTreeSet<String>,
     pub(crate) figures: Vec<Figure>,
 }
 
@@ -15,6 +19,7 @@ impl Default for Report {
     fn default() -> Self {
         Self {
             machine: usage::Machine::this(),
+            servers: BTreeSet::new(),
             figures: Vec::new(),
         }
     }
@@ -27,7 +32,7 @@ pub(crate) struct Figure {
     pub(crate) database: String,
     pub(crate) name: String,
     pub(crate) unit: String,
-    /// One value a round.
+    /// One value per round.
     pub(crate) values: Vec<f64>,
     /// The same as multiples of others of the same round.
     pub(crate) against: Vec<Ratio>,

@@ -6,8 +6,9 @@ use outbox::handlers;
 use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 use crate::{
-    Outcome, Plan, consume,
+    Outcome, Plan,
     event::PLAIN,
+    handling,
     publish::{self, How},
     report::{Figure, Report},
     world::World,
@@ -26,21 +27,21 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         .with(layer.with_filter(filter))
         .try_init()?;
 
-    consume::fill(world, plan.rows, PLAIN).await?;
+    let messages = plan.rows / 24;
+    handling::fill(world, messages, PLAIN).await?;
     let (mut times, mut rates) = ([vec![], vec![]], [vec![], vec![]]);
     for _ in 0..plan.rounds {
         for (index, filter) in FILTERS.iter().enumerate() {
             switch.reload(EnvFilter::new(filter))?;
-            world.empty("outbox_event").await?;
-            times[index].push(publish::time(world, 8, How::Begin).await?);
-            let consumer = handlers![consume::insert].concurrency(16);
-            rates[index].push(consume::ours(world, consumer, plan.rows).await?);
+            times[index].extend(publish::round(world, 8, &[How::Begin]).await?);
+            let consumer = handlers![handling::insert].concurrency(16);
+            rates[index].push(handling::in_jetstream(world, consumer, messages).await?);
         }
     }
     switch.reload(EnvFilter::new("off"))?;
     for (what, unit, [off, on]) in [
-        ("order and publish, 8 writers", "us", times),
-        ("handler with one INSERT, 16 at once", "/s", rates),
+        ("order and publish, 8 writers", "µs", times),
+        ("handler with one `INSERT`, 16 at once", "/s", rates),
     ] {
         let figure =
             |name: &str| Figure::new(world.name(), "traces", &format!("{what}, {name}"), unit);

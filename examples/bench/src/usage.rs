@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use outbox_tests::Database;
-use sea_orm::{ConnectionTrait, Statement};
 use serde::Serialize;
 
-use crate::{Outcome, world::World};
+use crate::Outcome;
+
+/// The processes of [`CpuTime::each`].
+pub(crate) const PROCESSES: [&str; 3] = ["outbox", "database", "broker"];
 
 /// The machine of a run.
 #[derive(Debug, Serialize)]
@@ -72,7 +73,7 @@ impl CpuTime {
         }
     }
 
-    /// Microseconds of each a message, since `before`.
+    /// Microseconds per message, since `before`.
     pub(crate) fn each(&self, before: &Self, messages: usize) -> [f64; 3] {
         let micros = |now: Duration, then: Duration| {
             now.saturating_sub(then).as_secs_f64() * 1e6 / messages as f64
@@ -110,60 +111,16 @@ fn of(process: &std::path::Path) -> Option<(String, Duration)> {
     Some((name, Duration::from_secs_f64(ticks as f64 / TICKS_A_SECOND)))
 }
 
-/// The resident memory of this process in MiB: now, and at its highest.
-pub(crate) fn memory() -> (f64, f64) {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mib = |name: &str| {
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix(name))
-            .and_then(|rest| rest.split_whitespace().next())
-            .and_then(|kib| kib.parse::<f64>().ok())
-            .unwrap_or_default()
-            / 1024.0
-    };
-    (mib("VmRSS:"), mib("VmHWM:"))
+/// A figure of memory from `/proc/PID/status`, such as `VmRSS`, in MiB.
+pub(crate) fn memory(process: u32, field: &str) -> Outcome<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kib = line.and_then(|rest| rest.split_whitespace().nth(1));
+    Ok(kib.ok_or("no such figure of memory")?.parse::<f64>()? / 1024.0)
 }
 
-/// The database's own counters.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Work {
-    pub(crate) statements: f64,
-    /// Pages that were looked at, in memory or not.
-    pub(crate) pages: f64,
-}
-
-impl Work {
-    /// `None` for SQLite, which does not count. PostgreSQL's connections tell what they did when they have
-    /// been idle for ten seconds.
-    pub(crate) async fn so_far(world: &World) -> Outcome<Option<Self>> {
-        let numbers = match world.database {
-            Database::Sqlite => return Ok(None),
-            Database::Postgres => {
-                const TOLD: Duration = Duration::from_secs(11);
-                tokio::time::sleep(TOLD).await;
-                let sql = "SELECT xact_commit + xact_rollback, blks_hit + blks_read \
-                           FROM pg_stat_database WHERE datname = current_database()";
-                let row = row(world, sql).await?;
-                [row.try_get_by_index(0)?, row.try_get_by_index(1)?]
-            }
-            Database::MariaDb | Database::MySql => {
-                let status = async |name| -> Outcome<i64> {
-                    let sql = format!("SHOW GLOBAL STATUS LIKE '{name}'");
-                    let value: String = row(world, &sql).await?.try_get_by_index(1)?;
-                    Ok(value.parse()?)
-                };
-                let pages = status("Innodb_buffer_pool_read_requests").await?;
-                [status("Questions").await?, pages]
-            }
-        };
-        let [statements, pages] = numbers.map(|number: i64| number as f64);
-        Ok(Some(Self { statements, pages }))
-    }
-}
-
-async fn row(world: &World, sql: &str) -> Outcome<sea_orm::QueryResult> {
-    let statement = Statement::from_string(world.db.get_database_backend(), sql);
-    let row = world.db.query_one_raw(statement).await?;
-    Ok(row.ok_or("no row")?)
+/// The CPU time of one process.
+pub(crate) fn cpu_time(process: u32) -> Outcome<Duration> {
+    let found = of(format!("/proc/{process}").as_ref());
+    Ok(found.ok_or("the process has ended")?.1)
 }

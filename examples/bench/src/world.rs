@@ -101,6 +101,24 @@ impl World {
         }
     }
 
+    /// The names and versions of the two servers.
+    pub(crate) async fn versions(&self) -> Outcome<[String; 2]> {
+        let sql = match self.database {
+            Database::Postgres => "SELECT current_setting('server_version')",
+            Database::MariaDb | Database::MySql => "SELECT VERSION()",
+            Database::Sqlite => "SELECT sqlite_version()",
+        };
+        let statement = Statement::from_string(self.db.get_database_backend(), sql);
+        let row = self.db.query_one_raw(statement).await?;
+        let version: String = row.ok_or("no version")?.try_get_by_index(0)?;
+        let number = version.split([' ', '-']).next().unwrap_or_default();
+        let nats = self.nats.nats().connect().await.server_info().version;
+        Ok([
+            format!("{} {number}", self.name()),
+            format!("nats-server {nats}"),
+        ])
+    }
+
     pub(crate) async fn jetstream(&self) -> Context {
         self.nats.nats().jetstream().await
     }
@@ -119,7 +137,7 @@ impl World {
     pub(crate) async fn fill(&self, rows: usize, shape: Shape) -> Outcome {
         self.empty("outbox_event").await?;
         self.add(rows, shape).await?;
-        self.settle_down().await?;
+        self.vacuum().await?;
         self.purge().await
     }
 
@@ -139,8 +157,8 @@ impl World {
         Ok(())
     }
 
-    /// Lets the database do now what it would do meanwhile.
-    pub(crate) async fn settle_down(&self) -> Outcome {
+    /// Runs the background work of the database now, so that it does not disturb a measurement.
+    pub(crate) async fn vacuum(&self) -> Outcome {
         let statements: &[&str] = match self.database {
             Database::Postgres => &["VACUUM ANALYZE outbox_event", "CHECKPOINT"],
             Database::MariaDb | Database::MySql => &["ANALYZE TABLE outbox_event"],

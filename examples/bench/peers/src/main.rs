@@ -4,8 +4,8 @@
 //! outbox-bench-peers LIBRARY URL WORKER_URL CONCURRENCY MESSAGES
 //! ```
 //!
-//! The queue is filled through `URL`, and handled through `WORKER_URL`. The program prints how many messages were handled, and in how
-//! many seconds. The table `effects` must exist.
+//! The queue is filled through `URL`, and handled through `WORKER_URL`. The program prints how many messages were handled, and how
+//! many per second. The table `effects` must exist.
 
 use std::{
     env,
@@ -25,7 +25,7 @@ const INSERT: &str = "INSERT INTO effects (number) VALUES (1)";
 /// The body of a message: as long as that of the event in the benchmark.
 const BODY: usize = 200;
 /// A slow library handles only a part of the messages.
-const LONGEST: Duration = Duration::from_secs(5);
+const LONGEST: Duration = Duration::from_millis(1500);
 
 static HANDLED: AtomicUsize = AtomicUsize::new(0);
 
@@ -42,13 +42,18 @@ impl Run {
         self.concurrency.min(64) as u32 + 4
     }
 
-    /// Waits until the messages are handled, and returns their number and how long that took.
-    async fn handled(&self) -> (usize, Duration) {
-        let began = Instant::now();
-        while HANDLED.load(Ordering::Relaxed) < self.messages && began.elapsed() < LONGEST {
+    /// Returns the number of handled messages, and their number per second since the first one.
+    async fn handled(&self) -> (usize, f64) {
+        let count = || HANDLED.load(Ordering::Relaxed);
+        while count() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let (first, began) = (count(), Instant::now());
+        while count() < self.messages && began.elapsed() < LONGEST {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let handled = (HANDLED.load(Ordering::Relaxed), began.elapsed());
+        let last = count();
+        let handled = (last, (last - first) as f64 / began.elapsed().as_secs_f64());
         // `ruststream-sqlx` commits after its handler has counted the message.
         tokio::time::sleep(Duration::from_millis(30)).await;
         handled
@@ -67,7 +72,7 @@ async fn main() -> Outcome {
         concurrency: concurrency.parse()?,
         messages: messages.parse()?,
     };
-    let (handled, took) = match library.as_str() {
+    let (handled, rate) = match library.as_str() {
         "apalis" => with_apalis::run(&run).await?,
         "awa" => with_awa::run(&run).await?,
         "riverqueue" => with_river::run(&run, false).await?,
@@ -75,7 +80,7 @@ async fn main() -> Outcome {
         "ruststream-sqlx" => with_ruststream::run(&run).await?,
         other => return Err(format!("`{other}` is not known").into()),
     };
-    println!("{handled} {}", took.as_secs_f64());
+    println!("{handled} {rate}");
     // The workers have no more to do, and need not end.
     std::process::exit(0);
 }

@@ -15,7 +15,7 @@ async fn insert(_: String, pool: Data<PgPool>) -> Result<(), BoxDynError> {
     Ok(())
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<(usize, Duration)> {
+pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
     let pool = PgPoolOptions::new().connect(&run.url).await?;
     PostgresStorage::setup(&pool).await?;
     sqlx::query("DELETE FROM apalis.jobs")

@@ -31,7 +31,7 @@ fn client(pool: PgPool, queue: &str, workers: u32) -> Outcome<Client> {
     Ok(builder.build()?)
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<(usize, Duration)> {
+pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
     let pool = PgPool::connect(&run.url).await?;
     sqlx_awa::query("DROP SCHEMA IF EXISTS awa CASCADE")
         .execute(&pool)

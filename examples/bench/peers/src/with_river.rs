@@ -2,7 +2,7 @@
 //!
 //! Its documentation says that the fetch cooldown limits the throughput. So the cooldown is the shortest, and not the default of 100 ms.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::sync::atomic::Ordering;
 
 use riverqueue::{
     BoxError, Client, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome,
@@ -36,7 +36,7 @@ async fn insert(
     Ok(WorkOutcome::Complete)
 }
 
-pub(crate) async fn run(run: &Run, in_transaction: bool) -> Outcome<(usize, Duration)> {
+pub(crate) async fn run(run: &Run, in_transaction: bool) -> Outcome<(usize, f64)> {
     let pool = PgPool::connect(&run.url).await?;
     PostgresMigrator::new(pool.clone()).migrate_up().await?;
     sqlx::query("TRUNCATE river_job, river_leader")

@@ -1,6 +1,6 @@
 //! `ruststream-sqlx`: its row lock form in transactional mode, with a connection for each worker.
 
-use std::{num::NonZeroUsize, sync::atomic::Ordering, time::Duration};
+use std::{num::NonZeroUsize, sync::atomic::Ordering};
 
 use ruststream::OutgoingMessage;
 use ruststream_sqlx::prelude::*;
@@ -48,7 +48,7 @@ async fn insert(_placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> Handl
     }
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<(usize, Duration)> {
+pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
     let pool = PgPoolOptions::new().connect(&run.url).await?;
     for sql in [
         "CREATE TABLE IF NOT EXISTS effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)",

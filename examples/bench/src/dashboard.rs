@@ -17,7 +17,6 @@ use outbox_core::{
     store::{OrderedStore, OutboxRow},
     wire,
 };
-use outbox_tests::Database;
 use sea_orm::ConnectionTrait;
 use tower::ServiceExt;
 use uuid::Uuid;
@@ -31,7 +30,6 @@ use crate::{
 
 /// Dead letters that are written one by one. The others are copies of them.
 const SEED: usize = 500;
-const MOST_IN_NATS: usize = 100_000;
 const PAGES: [(&str, &str); 3] = [
     ("/", "overview"),
     ("/dead-letters", "causes of dead letters"),
@@ -87,23 +85,21 @@ async fn multiply(world: &World, table: &str, columns: &str, copied: &str, rows:
     }
 }
 
-async fn fetch(app: &Router, page: &str) -> Outcome<usize> {
+async fn fetch(app: &Router, page: &str) -> Outcome {
     let request = Request::get(page).body(Body::empty())?;
     let response = app.clone().oneshot(request).await?;
     if !response.status().is_success() {
         return Err(format!("{page}: {}", response.status()).into());
     }
-    Ok(to_bytes(response.into_body(), usize::MAX).await?.len())
+    to_bytes(response.into_body(), usize::MAX).await?;
+    Ok(())
 }
 
-/// `--rows` events wait, and a tenth as many messages are dead letters.
+/// Ten times `--rows` events wait, and `--rows` messages are dead letters. NATS has a tenth of those.
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     let queue = world.bus.broker();
     with(world, plan, report, "in the database", queue).await?;
-    if world.database == Database::Postgres {
-        with(world, plan, report, "in NATS", world.broker.clone()).await?;
-    }
-    Ok(())
+    with(world, plan, report, "in NATS", world.broker.clone()).await
 }
 
 async fn with<B: Broker>(
@@ -113,16 +109,12 @@ async fn with<B: Broker>(
     place: &str,
     broker: B,
 ) -> Outcome {
-    let rows = i64::try_from(plan.rows)?;
+    let rows = i64::try_from(plan.rows * 10)?;
     world.fill(1000, PLAIN).await?;
     let message = "message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at, service, attempts, first_error";
     multiply(world, "outbox_event", message, message, rows).await?;
     let in_nats = place == "in NATS";
-    let letters = if in_nats {
-        (plan.rows / 10).min(MOST_IN_NATS)
-    } else {
-        SEED
-    };
+    let letters = if in_nats { plan.rows / 10 } else { SEED };
     // With the names of the service.
     let owned = world.bus.store().ordered(broker.clone());
     let mut writing = tokio::task::JoinSet::new();
@@ -143,7 +135,7 @@ async fn with<B: Broker>(
         let copied = format!("origin_seq + {{there}}, {others}");
         multiply(world, "outbox_dead_letter", &columns, &copied, rows / 10).await?;
     }
-    world.settle_down().await?;
+    world.vacuum().await?;
     let access = Access::from_fn(|_| {
         Some(Operator {
             name: "ann".to_owned(),
@@ -154,16 +146,14 @@ async fn with<B: Broker>(
     for (page, name) in PAGES {
         fetch(&app, page).await?;
         let mut times = Vec::new();
-        let mut size = 0;
         for _ in 0..plan.rounds {
             let began = Instant::now();
-            size = fetch(&app, page).await?;
+            fetch(&app, page).await?;
             times.push(began.elapsed().as_secs_f64() * 1000.0);
         }
-        let scenario = format!("dashboard, dead letters {place}");
-        let figure = |name: &str, unit| Figure::new(world.name(), &scenario, name, unit);
-        report.add(figure(&format!("{name}, time"), "ms").of(times));
-        report.add(figure(&format!("{name}, size"), "KiB").of(vec![size as f64 / 1024.0]));
+        let scenario = format!("dashboard, {rows} events wait");
+        let name = format!("{name}, dead letters {place}");
+        report.add(Figure::new(world.name(), &scenario, &name, "ms").of(times));
     }
     world.empty("outbox_event").await?;
     world.empty("outbox_dead_letter").await

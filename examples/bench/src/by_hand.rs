@@ -1,4 +1,4 @@
-//! Hand-written relays and other libraries, for comparison.
+//! A hand-written relay and its bare steps, for comparison.
 
 use std::{collections::VecDeque, future::IntoFuture, sync::Arc, time::Instant};
 
@@ -17,9 +17,7 @@ use sea_orm::{ConnectionTrait, DatabaseConnection, Statement, TransactionTrait};
 use crate::{Outcome, world::World};
 
 /// Rows of a batch, and messages that are not confirmed: those of the relay.
-pub(crate) const BATCH: u32 = 1000;
-/// Rows of a batch as those who write a relay by hand mostly have them.
-pub(crate) const SMALL_BATCH: u32 = 100;
+const BATCH: u32 = 1000;
 pub(crate) const WINDOW: usize = 512;
 
 const MAX_BYTES: usize = 8 << 20;
@@ -115,7 +113,7 @@ pub(crate) async fn read_all<T>(
     }
 }
 
-/// Messages a second of publishing alone: the rows as they are, from memory.
+/// Messages per second of publishing alone: the rows as they are, from memory.
 pub(crate) async fn publish(world: &World) -> Outcome<f64> {
     let messages = read_all(world, Message::of).await?;
     let mut pipeline = Pipeline::new(world.jetstream().await);
@@ -141,7 +139,7 @@ fn query(low_watermark: i64) -> ReadQuery {
     }
 }
 
-/// Rows a second of reading and deleting them in batches, with a broker that does nothing.
+/// Rows per second of reading and deleting them in batches, with a broker that does nothing.
 pub(crate) async fn read_and_delete(world: &World) -> Outcome<f64> {
     let store = world.bus.store().clone();
     tokio::spawn(async move {
@@ -170,11 +168,11 @@ pub(crate) async fn read_and_delete(world: &World) -> Outcome<f64> {
 }
 
 /// The table of the hand-written relay, with the outbox's rows.
-pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
+pub(crate) async fn prepare(world: &World) -> Outcome {
     let db = &world.db;
     db.execute_unprepared("DROP TABLE IF EXISTS hand_outbox")
         .await?;
-    // Not every database counts an empty column by itself: the number of the row is taken over.
+    // The rows keep their numbers, so the table needs no sequence.
     let (text, bytes, time, id, new_id, index) = match world.database {
         Database::Postgres => (
             "TEXT",
@@ -207,7 +205,7 @@ pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
          sent BOOLEAN NOT NULL)"
     ))
     .await?;
-    // With ids of their own: the stream would take the relay's messages for repetitions.
+    // With new ids. Otherwise the stream would take the relay's messages for repetitions.
     db.execute_unprepared(&format!(
         "INSERT INTO hand_outbox SELECT seq, {new_id}, event_type, subject, ordering_key, payload, occurred_at, \
          FALSE FROM outbox_event"
@@ -227,16 +225,16 @@ pub(crate) async fn prepare_by_hand(world: &World) -> Outcome {
     Ok(())
 }
 
-/// Messages a second of a relay as one writes it by hand: rows are locked, published in a pipeline,
+/// Messages per second of a relay as one writes it by hand: rows are locked, published in a pipeline,
 /// marked as sent by one statement, and committed, batch after batch.
-pub(crate) async fn by_hand(world: &World, batch: u32) -> Outcome<f64> {
+pub(crate) async fn relay(world: &World) -> Outcome<f64> {
     let (db, backend) = (world.db.clone(), world.database);
     let mut pipeline = Pipeline::new(world.jetstream().await);
     tokio::spawn(async move {
         let began = Instant::now();
         let mut count = 0;
         loop {
-            let done = batch_by_hand(&db, backend, &mut pipeline, batch).await?;
+            let done = batch(&db, backend, &mut pipeline).await?;
             if done == 0 {
                 return Ok(rate(count, began));
             }
@@ -246,11 +244,10 @@ pub(crate) async fn by_hand(world: &World, batch: u32) -> Outcome<f64> {
     .await?
 }
 
-async fn batch_by_hand(
+async fn batch(
     db: &DatabaseConnection,
     database: Database,
     pipeline: &mut Pipeline,
-    limit: u32,
 ) -> Outcome<usize> {
     let backend = db.get_database_backend();
     let lock = match database {
@@ -260,7 +257,7 @@ async fn batch_by_hand(
     let tx = db.begin().await?;
     let read = format!(
         "SELECT seq, message_id, event_type, subject, ordering_key, payload, occurred_at FROM hand_outbox \
-         WHERE NOT sent ORDER BY seq LIMIT {limit}{lock}"
+         WHERE NOT sent ORDER BY seq LIMIT {BATCH}{lock}"
     );
     let rows = tx
         .query_all_raw(Statement::from_string(backend, read))

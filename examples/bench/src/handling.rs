@@ -1,0 +1,248 @@
+//! Handlers that insert one row, and how their speed is measured.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use outbox::{
+    Broker, Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers, relay::Relay,
+};
+use outbox_core::broker::{ConsumerSpec, History, StartAt, SubscribingBroker};
+use outbox_tests::Database;
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
+
+use crate::{
+    Outcome, Plan,
+    event::{PLAIN, Placed, Shape},
+    usage::CpuTime,
+    world::{STREAM, World},
+};
+
+const POLL: Duration = Duration::from_millis(5);
+
+/// A prepared statement, as in the handlers of the other libraries.
+pub(crate) async fn insert_effect(db: &impl ConnectionTrait) -> Result<(), DbErr> {
+    let sql = "INSERT INTO effects (number) VALUES (1)";
+    let statement = Statement::from_string(db.get_database_backend(), sql);
+    db.execute_raw(statement).await.map(drop)
+}
+
+/// Counts the handled messages.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Handled(Arc<AtomicUsize>);
+
+impl Handled {
+    pub(crate) fn add(&self, messages: usize) {
+        self.0.fetch_add(messages, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Messages per second, from the first message until `messages` are handled or `longest` has passed.
+    pub(crate) async fn rate(&self, messages: usize, longest: Duration) -> f64 {
+        while self.count() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let (first, began) = (self.count(), Instant::now());
+        while self.count() < messages && began.elapsed() < longest {
+            tokio::time::sleep(POLL).await;
+        }
+        (self.count() - first) as f64 / began.elapsed().as_secs_f64()
+    }
+}
+
+#[handler(consumer = "nothing")]
+pub(crate) async fn nothing(_: Placed, handled: State<Handled>) -> Result<(), HandlerError> {
+    handled.add(1);
+    Ok(())
+}
+
+#[handler(consumer = "insert")]
+pub(crate) async fn insert(
+    _: Placed,
+    tx: &DatabaseTransaction,
+    handled: State<Handled>,
+) -> Result<(), HandlerError> {
+    insert_effect(tx).await?;
+    handled.add(1);
+    Ok(())
+}
+
+#[handler(consumer = "insert-batches")]
+pub(crate) async fn insert_batches(
+    placed: Vec<Placed>,
+    tx: &DatabaseTransaction,
+    handled: State<Handled>,
+) -> Result<(), HandlerError> {
+    let rows = vec!["(1)"; placed.len()].join(", ");
+    tx.execute_unprepared(&format!("INSERT INTO effects (number) VALUES {rows}"))
+        .await?;
+    handled.add(placed.len());
+    Ok(())
+}
+
+/// Removes the rows of an earlier measurement.
+pub(crate) async fn reset(world: &World) -> Outcome {
+    for table in [
+        "outbox_inbox",
+        "outbox_attempt",
+        "effects",
+        "outbox_queue_claim",
+        "outbox_queue_backfill",
+    ] {
+        world.empty(table).await?;
+    }
+    for sql in [
+        "DELETE FROM outbox_queue_message WHERE queue <> 'shop.absent'",
+        "DELETE FROM outbox_queue WHERE name <> 'shop.absent'",
+    ] {
+        world.db.execute_unprepared(sql).await?;
+    }
+    Ok(())
+}
+
+/// Messages per second from JetStream.
+pub(crate) async fn in_jetstream(
+    world: &World,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    reset(world).await?;
+    let jetstream = world.jetstream().await;
+    let stream = jetstream.get_stream(STREAM).await?;
+    let _ = stream
+        .delete_consumer(&format!("shop_{}", consumer.name()))
+        .await;
+    // The broker that has read this consumer before would continue where it was.
+    let broker = JetStream::connect(world.nats.nats().url()).await?;
+    let runtime = world.bus.runtime().broker(broker);
+    handle(world, runtime, consumer, messages).await
+}
+
+/// Runs the consumer until it has handled `messages`, and returns how many that were per second.
+pub(crate) async fn handle<B: Broker>(
+    world: &World,
+    runtime: Runtime<B>,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    let (_, rate) = run(runtime, consumer, messages, Duration::MAX).await?;
+    let recorded = world.count("outbox_inbox").await?;
+    if usize::try_from(recorded)? < messages {
+        return Err(format!("{messages} messages were handled, and {recorded} recorded").into());
+    }
+    Ok(rate)
+}
+
+/// The same for at most `longest`, without a look into the inbox. Also returns the number of handled messages.
+pub(crate) async fn run<B: Broker>(
+    runtime: Runtime<B>,
+    consumer: Consumer,
+    messages: usize,
+    longest: Duration,
+) -> Outcome<(usize, f64)> {
+    let handled = Handled::default();
+    let runtime = runtime.without_relay().state(handled.clone());
+    let starting = runtime.consumer(consumer).start();
+    let measuring = async { Ok(handled.rate(messages, longest).await) };
+    let (running, rate) = tokio::try_join!(starting, measuring)?;
+    running.stop().await?;
+    Ok((handled.count(), rate))
+}
+
+/// The same with the broker in the database, whose log has all messages.
+pub(crate) async fn in_database(
+    world: &World,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    in_database_of(&world.bus, world, consumer, messages).await
+}
+
+/// The same through another bus on the world's database.
+pub(crate) async fn in_database_of(
+    bus: &Bus,
+    world: &World,
+    consumer: Consumer,
+    messages: usize,
+) -> Outcome<f64> {
+    fill_queue(world, &consumer, messages).await?;
+    handle(world, bus.runtime(), consumer, messages).await
+}
+
+/// Copies messages of the log into the consumer's queue. Otherwise a measurement would include a backfill.
+pub(crate) async fn fill_queue(world: &World, consumer: &Consumer, messages: usize) -> Outcome {
+    reset(world).await?;
+    let spec = ConsumerSpec {
+        name: consumer.name().to_owned(),
+        subjects: vec!["bench.placed".to_owned()],
+        ack_wait: Duration::from_secs(30),
+        start: StartAt::Now,
+        order: None,
+        history: History::Unknown,
+        keys: Default::default(),
+    };
+    world.bus.broker().subscribe(&spec).await?;
+    let (queue, content) = (
+        format!("shop.{}", spec.name),
+        "message_id, subject, headers, payload, stored_at",
+    );
+    for sql in [
+        format!(
+            "INSERT INTO outbox_queue_message (queue, seq, {content}, origin_stream, origin_seq, replays) \
+             SELECT name, last_seq + ROW_NUMBER() OVER (ORDER BY seq), {content}, 'database', seq, 0 \
+             FROM outbox_stream_message, outbox_queue WHERE name = '{queue}' ORDER BY seq LIMIT {messages}"
+        ),
+        format!("UPDATE outbox_queue SET last_seq = last_seq + {messages} WHERE name = '{queue}'"),
+    ] {
+        world.db.execute_unprepared(&sql).await?;
+    }
+    if world.database == Database::Postgres {
+        // As autovacuum would have done for a table that is in use.
+        let sql = "VACUUM ANALYZE outbox_queue_message";
+        world.db.execute_unprepared(sql).await?;
+    }
+    Ok(())
+}
+
+/// Fills the stream with `rows` messages.
+pub(crate) async fn fill(world: &World, rows: usize, shape: Shape) -> Outcome {
+    world.fill(rows, shape).await?;
+    let relay = Relay::new(world.bus.clone(), world.broker.clone());
+    while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
+        relay.dispatch_batch().await?;
+    }
+    Ok(())
+}
+
+/// Only handlers, for a profiler.
+pub(crate) async fn profile(world: &World, plan: &Plan) -> Outcome {
+    fill_log(world, plan.rows, PLAIN).await?;
+    for (concurrency, shared) in [(1, 1), (16, 1), (1, 32), (16, 32)] {
+        let consumer = handlers![insert].concurrency(concurrency);
+        let consumer = consumer.messages_per_transaction(shared);
+        fill_queue(world, &consumer, plan.rows).await?;
+        println!("handlers begin: {concurrency} at once, {shared} per transaction");
+        let before = CpuTime::now();
+        let rate = handle(world, world.bus.runtime(), consumer, plan.rows).await?;
+        let cpu = CpuTime::now().each(&before, plan.rows);
+        println!("{rate:.0}/s, µs of this process, the database and the broker: {cpu:.1?}");
+    }
+    Ok(())
+}
+
+/// Fills the log of the broker in the database with `rows` messages.
+pub(crate) async fn fill_log(world: &World, rows: usize, shape: Shape) -> Outcome {
+    world.fill(rows, shape).await?;
+    let relay = Relay::new(world.bus.clone(), world.bus.broker());
+    while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
+        relay.dispatch_batch().await?;
+    }
+    Ok(())
+}
