@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use crate::guarantees::{
-    command_line::Cli,
-    shop::{DEADLINE, numbers},
+use crate::{
+    admin::command_line::Cli,
+    support::shop::{DEADLINE, numbers},
 };
 
 /// The bound of a queue.

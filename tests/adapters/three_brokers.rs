@@ -11,7 +11,7 @@ use outbox_tests::{
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
-use crate::guarantees::shop::{DEADLINE, connect, numbers};
+use crate::support::shop::{DEADLINE, connect, numbers};
 
 /// The targets of JetStream, RabbitMQ and Kafka.
 const TARGETS: [&str; 3] = ["default", "warehouse", "analytics"];

@@ -14,7 +14,7 @@ use super::{
     service::{Mail, Step, jobs, send},
     world::{World, problems},
 };
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 const OURS: &str =
     "pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'outbox %'";

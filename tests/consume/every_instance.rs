@@ -18,7 +18,7 @@ use super::{
     service::{Job, Step, of_one_key, third_has, work},
     world::{World, problems, with_direct_broker},
 };
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 /// The state of one instance: the job and the attempt of each call.
 #[derive(Clone, Default)]
@@ -164,8 +164,7 @@ async fn an_instance_misses_no_event_of_an_outage_of_nats() {
     let stream = nats.jetstream.get_stream("SHOP").await.unwrap();
     let durable = futures_util::StreamExt::next(&mut stream.consumer_names()).await;
     let proxy = outbox_tests::Proxy::start(nats.server.nats().url()).await;
-    let cut_off =
-        crate::guarantees::shop::connect_to(&proxy.through(nats.server.nats().url())).await;
+    let cut_off = crate::support::shop::connect_to(&proxy.through(nats.server.nats().url())).await;
     proxy.cut().await;
     let second = Cache::default();
     let runtime = world.bus.runtime().without_relay().state(second.clone());

@@ -12,7 +12,7 @@ use super::{
     service::{Step, of_one_key},
     world::{World, problems},
 };
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 async fn on_nats(database: Database) -> World {
     World::open(Cell {

@@ -16,7 +16,7 @@ use super::{
     service::{Job, Step, jobs, third_has},
     world::World,
 };
-use crate::guarantees::shop::await_count;
+use crate::support::shop::await_count;
 
 /// The part of a failed attempt that takes the time.
 #[derive(Clone, Copy)]

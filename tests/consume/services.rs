@@ -134,7 +134,7 @@ async fn no_layer_hides_an_ended_transaction() {
         .publish(&jobs(1, |_| vec![sql("COMMIT"), Step::Hang]))
         .await;
     let timeout = tower::timeout::TimeoutLayer::new(Duration::from_secs(1));
-    let retry = tower::retry::RetryLayer::new(crate::guarantees::layers::Again(1));
+    let retry = tower::retry::RetryLayer::new(crate::consume::layers::Again(1));
     let running = world
         .start_consumer(handlers![work].layer(timeout).layer(retry))
         .await;

@@ -16,7 +16,7 @@ use outbox_core::{
 use outbox_tests::{eventually, unique};
 
 use super::cell::Broker;
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 /// The variables that lead another process to the broker of a cell.
 const ADDRESS: &str = "CELL_SOURCE_ADDRESS";

@@ -16,7 +16,7 @@ use super::{
     service::{Step, jobs, of_one_key},
     world::{World, with_direct_broker},
 };
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 async fn open(broker: Broker, mode: Mode, database: Database) -> World {
     World::open(Cell {

@@ -12,7 +12,7 @@ use super::{
     service::{Job, Redo, Step, jobs, of_one_key, redos},
     world::{World, problems},
 };
-use crate::guarantees::shop::DEADLINE;
+use crate::support::shop::DEADLINE;
 
 /// A world with the stream `JOBS`.
 async fn open(mode: Mode, database: Database) -> World {

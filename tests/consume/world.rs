@@ -21,7 +21,7 @@ use super::{
     service::{Job, Probe},
     source::Source,
 };
-use crate::guarantees::shop::{DEADLINE, connect, numbers};
+use crate::support::shop::{DEADLINE, connect, numbers};
 
 /// Evaluates an expression with the world's broker, whose type depends on the cell.
 macro_rules! with_broker {

@@ -9,9 +9,9 @@ use outbox::{Bus, handlers};
 use outbox_tests::{Database, eventually};
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection};
 
-use crate::guarantees::{
-    procedures::{order, record, with_effects},
-    shop::{DEADLINE, numbers},
+use crate::{
+    guide::procedures::{order, record, with_effects},
+    support::shop::{DEADLINE, numbers},
 };
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ use outbox_tests::{
 };
 
 use super::crash_points::PROGRAM;
-use crate::guarantees::server::Server;
+use crate::support::server::Server;
 
 const RAGE: Duration = Duration::from_secs(12);
 /// So short a storm has few faults. These follow each storm, while the messages of a killed node wait for their time-out.

@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{ChildStdin, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 use tokio::sync::watch;
 
@@ -103,7 +103,7 @@ impl Child {
     ///
     /// When the child does not take it.
     pub fn write_line(&self, line: &str) {
-        let mut stdin = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stdin = self.stdin.lock();
         let stdin = stdin.as_mut().expect("stdin is a pipe");
         writeln!(stdin, "{line}")
             .and_then(|()| stdin.flush())
@@ -117,7 +117,7 @@ impl Child {
     /// When the system does not tell.
     #[must_use]
     pub fn has_exited(&self) -> bool {
-        let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut process = self.process.lock();
         process
             .try_wait()
             .expect("ask for the child's state")
@@ -169,7 +169,7 @@ impl Child {
     }
 
     fn process(&self) -> MutexGuard<'_, std::process::Child> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+        self.process.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::{
     io,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
+use parking_lot::Mutex;
 use tracing::{
     Dispatch,
     subscriber::{DefaultGuard, NoSubscriber},
@@ -39,7 +40,7 @@ impl Log {
     /// The lines so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self.0.lock();
         let text = String::from_utf8(log.clone()).expect("a log in UTF-8");
         // Not `lines()`, which takes a carriage return for a part of the line's end.
         text.trim_end().split('\n').map(str::to_owned).collect()
@@ -48,7 +49,7 @@ impl Log {
 
 impl io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.0.lock();
         log.extend(bytes);
         Ok(bytes.len())
     }

@@ -34,7 +34,7 @@ on_every_database! {
             drop(futures_util::FutureExt::now_or_never(tx.begin()));
             store.rollback(tx).await.expect("roll back");
             run(&only, "INSERT INTO notes VALUES (1)").await;
-            let notes = crate::guarantees::shop::numbers(&db.connection, "SELECT number FROM notes");
+            let notes = crate::support::shop::numbers(&db.connection, "SELECT number FROM notes");
             assert_eq!(notes.await.len(), written);
         }
     }

@@ -5,7 +5,7 @@ use outbox_tests::{Database, eventually, test_on};
 use serde::{Deserialize, Serialize};
 
 use super::support::*;
-use crate::guarantees::server::Server;
+use crate::support::server::Server;
 
 const PACKET: usize = 512 << 10;
 

@@ -14,7 +14,7 @@ use outbox_tests::{Database, MySql, Postgres, TestDatabase, test_on};
 use sea_orm::{DatabaseConnection, IsolationLevel, TransactionTrait};
 
 use super::support::*;
-use crate::broker::spec;
+use crate::nats::spec;
 
 /// Inserts `rows` of each kind: settled, waiting, delayed and dead messages, and entries of the inbox and the audit log.
 async fn fill(db: &TestDatabase, rows: u32) {

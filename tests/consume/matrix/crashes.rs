@@ -12,7 +12,7 @@ use crate::{
         source::{Client, with_client},
         world::World,
     },
-    guarantees::shop::{DEADLINE, connect_to},
+    support::shop::{DEADLINE, connect_to},
 };
 
 matrix!(

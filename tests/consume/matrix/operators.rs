@@ -15,7 +15,7 @@ use crate::{
         service::{RETRY_AFTER, Step, jobs},
         world::{World, with_broker},
     },
-    guarantees::shop::DEADLINE,
+    support::shop::DEADLINE,
 };
 
 matrix!(

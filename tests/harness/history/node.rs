@@ -1,11 +1,8 @@
 //! A process of the shop. It is told by its environment what to do and where to die.
 
-use std::{
-    collections::HashMap,
-    error::Error,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, error::Error, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::sentences;
 use async_nats::jetstream::stream::Config;
@@ -258,7 +255,7 @@ fn observe_places() {
     }
     static PASSED: Mutex<Option<HashMap<String, u32>>> = Mutex::new(None);
     failpoint::observe(|place| {
-        let mut passed = PASSED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut passed = PASSED.lock();
         let count = passed
             .get_or_insert_default()
             .entry(place.to_owned())

@@ -1,0 +1,787 @@
+//! The dashboard over HTTP: authentication, roles, and changes.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use axum::{
+    Router,
+    body::{Body, to_bytes},
+    extract::ConnectInfo,
+    http::{HeaderMap, Request, StatusCode, header},
+};
+use futures_util::future::join_all;
+use outbox::{
+    Backoff, Bus, DeadKeyPolicy, HandlerError, PublishOptions, State, TraceContext,
+    admin::{Action, Component},
+    dashboard::{Access, Operator, Role, dashboard, local},
+    handler, handlers,
+};
+use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database};
+use tower::ServiceExt;
+use tracing_subscriber::filter::LevelFilter;
+use url::form_urlencoded;
+
+use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
+
+pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
+const PREFIX: &str = "/admin/outbox";
+const ORIGIN: &str = "https://ops.test";
+
+type Fields = Vec<(String, String)>;
+
+/// Sends the requests that a browser would send.
+#[derive(Clone)]
+struct Client {
+    app: Router,
+    cookie: String,
+    origin: &'static str,
+    address: [u8; 4],
+}
+
+struct Answer {
+    status: StatusCode,
+    headers: HeaderMap,
+    html: String,
+}
+
+impl Answer {
+    #[track_caller]
+    fn has(&self, text: &str) -> &Self {
+        assert!(self.html.contains(text), "no {text:?} in {}", self.html);
+        self
+    }
+
+    fn location(&self) -> &str {
+        assert_eq!(self.status, StatusCode::SEE_OTHER, "{}", self.html);
+        self.headers[header::LOCATION].to_str().unwrap()
+    }
+
+    /// The path and the fields that a click on a button sends.
+    fn form(&self, label: &str) -> (String, Fields) {
+        let attribute = |tag: &str, name: &str| {
+            let (_, value) = tag.split_once(&format!(" {name}=\""))?;
+            let value = value.split('"').next()?;
+            Some(value.replace("&quot;", "\"").replace("&amp;", "&"))
+        };
+        let is_button = |tag: &str| tag.starts_with("button") && tag.contains(&format!(">{label}"));
+        let forms = self.html.split("<form").skip(1);
+        let mut forms = forms.filter_map(|form| form.split("</form>").next());
+        let form = forms.find(|form| form.split('<').any(is_button));
+        let form = form.unwrap_or_else(|| panic!("no button {label:?} in {}", self.html));
+        let tags = form
+            .split('<')
+            .filter(|tag| tag.contains("type=\"hidden\"") || is_button(tag));
+        let fields =
+            tags.filter_map(|tag| Some((attribute(tag, "name")?, attribute(tag, "value")?)));
+        (attribute(form, "action").unwrap(), fields.collect())
+    }
+}
+
+impl Client {
+    fn of(app: Router) -> Self {
+        Self {
+            app,
+            cookie: String::new(),
+            origin: ORIGIN,
+            address: [10, 0, 0, 1],
+        }
+    }
+
+    /// The dashboard below a prefix, as in a user's service.
+    fn new(pages: Router) -> Self {
+        Self::of(Router::new().nest_service(PREFIX, pages))
+    }
+
+    async fn signed_in(shop: &Shop) -> Self {
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let mut client = Self::new(dashboard(
+            admin,
+            Access::token("ann", TOKEN, Role::Admin).unwrap(),
+        ));
+        client.sign_in(TOKEN, "/").await.location();
+        client
+    }
+
+    async fn send(&mut self, request: axum::http::request::Builder, body: String) -> Answer {
+        let request = request
+            .header(header::HOST, "ops.test")
+            .header(header::COOKIE, &self.cookie)
+            .extension(ConnectInfo(SocketAddr::from((self.address, 1))));
+        let response = self
+            .app
+            .clone()
+            .oneshot(request.body(Body::from(body)).unwrap());
+        let (head, body) = response.await.unwrap().into_parts();
+        if let Some(cookie) = head.headers.get(header::SET_COOKIE) {
+            self.cookie = cookie
+                .to_str()
+                .unwrap()
+                .split(';')
+                .next()
+                .unwrap()
+                .to_owned();
+        }
+        let html = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().to_vec()).unwrap();
+        if !html.is_empty() {
+            let policy = head.headers[header::CONTENT_SECURITY_POLICY]
+                .to_str()
+                .unwrap();
+            assert!(
+                policy.starts_with("default-src 'none'") && !policy.contains("unsafe"),
+                "{policy}"
+            );
+        }
+        assert!(
+            !html.contains("<script>alert") && !html.contains('\u{202e}'),
+            "{html}"
+        );
+        Answer {
+            status: head.status,
+            headers: head.headers,
+            html,
+        }
+    }
+
+    async fn follow(&mut self, address: &str) -> Answer {
+        self.send(Request::get(address), String::new()).await
+    }
+
+    async fn get(&mut self, page: &str) -> Answer {
+        self.follow(&format!("{PREFIX}{page}")).await
+    }
+
+    async fn sees(&self, page: &str, text: &str) -> Answer {
+        eventually(text, DEADLINE, async || {
+            let answer = self.clone().get(page).await;
+            if answer.html.contains(text) {
+                Ok(answer)
+            } else {
+                Err(answer.html)
+            }
+        })
+        .await
+    }
+
+    /// Sends a form. `typed` replaces or adds fields.
+    async fn submit(
+        &mut self,
+        (path, mut fields): (String, Fields),
+        typed: &[(&str, &str)],
+    ) -> Answer {
+        fields.retain(|(name, _)| typed.iter().all(|(other, _)| other != name));
+        let body = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(fields)
+            .extend_pairs(typed)
+            .finish();
+        let request = Request::post(path)
+            .header(header::ORIGIN, self.origin)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        self.send(request, body).await
+    }
+
+    async fn sign_in(&mut self, token: &str, next: &str) -> Answer {
+        let form = (format!("{PREFIX}/sign-in"), Vec::new());
+        self.submit(form, &[("token", token), ("next", next)]).await
+    }
+
+    /// Clicks a button, confirms `question`, and returns the next page.
+    async fn change(
+        &mut self,
+        page: &Answer,
+        button: &str,
+        typed: &[(&str, &str)],
+        question: &str,
+    ) -> Answer {
+        let asked = self.submit(page.form(button), typed).await;
+        let applied = self
+            .submit(asked.form(question), &[("reason", "a test")])
+            .await;
+        self.follow(applied.location()).await
+    }
+}
+
+async fn empty_service() -> (Bus, TestDatabase) {
+    let db = Database::Sqlite.fresh().await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    (bus, db)
+}
+
+#[tokio::test]
+async fn a_binary_payload_is_shown_as_digits_and_has_no_editor() {
+    /// Its bytes are printable text.
+    #[derive(prost::Message, outbox::IntegrationEvent)]
+    #[event(subject = "shop.notes.added", codec = outbox::codec::Prost)]
+    struct Note(#[prost(string, tag = "1")] String);
+
+    #[handler(consumer = "notes")]
+    async fn reject(_: Note) -> Result<(), HandlerError> {
+        Err(HandlerError::reject("never"))
+    }
+
+    let db = Database::Sqlite.fresh().await;
+    let test = outbox::testing::Test::new(db.connection.clone())
+        .await
+        .unwrap();
+    let bus = test.bus();
+    let running = bus
+        .runtime()
+        .consumer(handlers![reject])
+        .start()
+        .await
+        .unwrap();
+    let tx = bus.begin().await.unwrap();
+    bus.publish(&tx, &Note("123456789".to_owned()))
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    test.settle().await.unwrap();
+    assert_eq!(test.published::<Note>().await.unwrap()[0].0, "123456789");
+    let id = test.dead_letters().await.unwrap()[0].id;
+    let access = Access::token("ann", TOKEN, Role::Admin).unwrap();
+    let mut ann = Client::new(dashboard(bus.admin(), access));
+    ann.sign_in(TOKEN, "/").await.location();
+    let open = ann
+        .get(&format!("/message?id={id}"))
+        .await
+        .form("Open and edit");
+    let page = ann.submit(open, &[]).await;
+    page.has("0a09313233343536373839").has("outbox dead edit");
+    assert!(!page.html.contains("<textarea"));
+    running.stop().await.unwrap();
+}
+
+/// The cookie is not the token, works in every instance, and ends with the sign-out or a new token.
+#[tokio::test]
+async fn a_session_begins_with_a_token_and_ends_with_the_sign_out() {
+    for weak in [
+        "short",
+        &"a".repeat(40),
+        &"0123456789abcdef".repeat(2),
+        "abcdefghijklmnopqrstuvwxyz012345",
+    ] {
+        assert!(Access::token("ann", weak, Role::Admin).is_err(), "{weak}");
+    }
+    let (bus, _db) = empty_service().await;
+    let instance = |token| {
+        Client::new(dashboard(
+            bus.admin(),
+            Access::token("ann", token, Role::Admin).unwrap(),
+        ))
+    };
+    let mut ann = instance(TOKEN);
+    let asked = ann.get("/messages?state=blocked").await;
+    assert_eq!(asked.status, StatusCode::UNAUTHORIZED);
+    let answer = ann.submit(asked.form("Sign in"), &[("token", TOKEN)]).await;
+    assert_eq!(answer.location(), "/admin/outbox/messages?state=blocked");
+    let cookie = answer.headers[header::SET_COOKIE].to_str().unwrap();
+    for attribute in [
+        "HttpOnly",
+        "SameSite=Lax",
+        "Secure",
+        "Path=/admin/outbox;",
+        "Max-Age=28800",
+    ] {
+        assert!(
+            cookie.contains(attribute) && !cookie.contains(TOKEN),
+            "{cookie}"
+        );
+    }
+    for page in ["", "/"] {
+        ann.get(page)
+            .await
+            .has("Signed in as ann")
+            .has("href=\"/admin/outbox/style.css\"");
+    }
+    let mut again = instance(TOKEN);
+    for outside in [
+        "//evil.test",
+        "https://evil.test",
+        "/../other",
+        "/\\evil.test",
+    ] {
+        assert_eq!(again.sign_in(TOKEN, outside).await.location(), PREFIX);
+    }
+    assert_ne!(again.cookie, ann.cookie);
+    let mut plain = Client {
+        origin: "http://ops.test",
+        ..instance(TOKEN)
+    };
+    plain
+        .sign_in(TOKEN, "/")
+        .await
+        .has("Signing in needs HTTPS");
+    assert_eq!(plain.cookie, "");
+
+    let with_cookie = |client: Client, cookie: &str| Client {
+        cookie: cookie.to_owned(),
+        ..client
+    };
+    with_cookie(instance(TOKEN), &ann.cookie)
+        .get("/")
+        .await
+        .has("Signed in as ann");
+    let new_token = instance("5be07d913ac48f26e1b7306c9d4a82f5");
+    with_cookie(new_token, &ann.cookie)
+        .get("/")
+        .await
+        .has("Your session has ended");
+    let expires = ann.cookie.split('.').nth(1).unwrap();
+    let prolonged = ann.cookie.replace(expires, &format!("{expires}0"));
+    with_cookie(ann.clone(), &prolonged)
+        .get("/")
+        .await
+        .has("Your session has ended");
+    let mut copy = ann.clone();
+    let sign_out = ann.get("/").await.form("Sign out");
+    ann.submit(sign_out, &[]).await.location();
+    assert_eq!(ann.cookie, "outbox-session=");
+    copy.get("/").await.has("Your session has ended");
+}
+
+/// Guesses by form and by cookie share one limit. The operator passes a queue of them.
+#[tokio::test]
+async fn guesses_are_slow_and_logged_and_lock_nobody_out() {
+    const GUESSES: u32 = 10;
+    let (bus, _db) = empty_service().await;
+    let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
+    let mut ann = Client::new(dashboard(
+        bus.admin(),
+        Access::token("ann", TOKEN, Role::Admin).unwrap(),
+    ));
+    let stranger = Client {
+        address: [10, 6, 6, 6],
+        ..ann.clone()
+    };
+    let guesses = (0..GUESSES).map(|guess| {
+        let mut stranger = stranger.clone();
+        async move {
+            stranger.cookie = format!("outbox-session={}.99999999999.guess", uuid::Uuid::new_v4());
+            let answer = match guess % 2 {
+                0 => stranger.sign_in("guess", "/").await,
+                _ => stranger.get("/").await,
+            };
+            assert_eq!(answer.status, StatusCode::UNAUTHORIZED);
+        }
+    });
+    let began = Instant::now();
+    let (_, answer) = tokio::join!(biased; join_all(guesses), ann.sign_in(TOKEN, "/"));
+    assert!(began.elapsed() >= Duration::from_millis(200) * (GUESSES - 1));
+    assert_eq!(answer.location(), PREFIX);
+    let lines = log.lines();
+    for secret in ["wrong token", "wrong session cookie"] {
+        let logged = lines
+            .iter()
+            .filter(|line| line.contains(secret) && line.contains("10.6.6.6"));
+        assert_eq!(logged.count(), 5, "{lines:#?}");
+    }
+    let place = lines.iter().position(|line| line.contains("signed in"));
+    assert!(place.is_some_and(|place| place < 4), "{lines:#?}");
+    assert!(
+        !lines.concat().contains("guess") && !lines.concat().contains(TOKEN),
+        "{lines:#?}"
+    );
+}
+
+/// Other servers on the loopback interface do not get the cookie, because they do not know its path.
+#[tokio::test]
+async fn one_link_opens_the_dashboard_once() {
+    let (bus, _db) = empty_service().await;
+    let (pages, link) = local(bus.admin(), "ann");
+    let (mut first, mut second) = (Client::of(pages.clone()), Client::of(pages));
+    let (home, _) = link.split_once("/sign-in").unwrap();
+    assert_eq!(second.follow("/").await.status, StatusCode::NOT_FOUND);
+    assert_eq!(
+        second.follow(&format!("{home}/sign-in?code=")).await.status,
+        StatusCode::UNAUTHORIZED
+    );
+    let answer = first.follow(&link).await;
+    let cookie = answer.headers[header::SET_COOKIE].to_str().unwrap();
+    assert!(
+        home.len() > 32 && cookie.contains(&format!("Path={home};")),
+        "{cookie}"
+    );
+    first
+        .follow(answer.location())
+        .await
+        .has("Signed in as ann");
+    second.follow(&link).await.has("A sign-in link works once");
+}
+
+/// Nobody enters without a token, changes anything from another page, or does more than the role allows. Text from
+/// messages and operators is shown, and not obeyed.
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_and_hostile_messages_do_no_harm() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let admin = shop.bus.admin().broker(shop.broker.clone());
+    let (relay, consumer) = (
+        shop.relay(),
+        shop.consumer(&Script::new(|_, _| Act::Reject), shipping()),
+    );
+    let hostile = "</pre><script>alert(1)</script>\u{202e}";
+    let message = format!("/message?id={}", shop.order_for(1, Some(hostile)).await);
+    shop.await_dead_letters(1).await;
+    let pause = Action::Pause(Component::Consumer("shipping".to_owned()));
+    admin.run(pause, hostile, hostile).await.unwrap();
+
+    let mut ann = Client::signed_in(&shop).await;
+    let mut stranger = Client {
+        cookie: String::new(),
+        ..ann.clone()
+    };
+    let pages = [
+        "/",
+        "/dead-letters",
+        "/dead-letter-list",
+        "/discarded",
+        "/messages?state=retrying",
+        "/consumers",
+        "/consumer?name=shipping",
+        "/processes",
+        "/audit-log",
+        "/replay?id=1",
+        &message,
+    ];
+    for page in pages {
+        let refused = stranger.get(page).await;
+        assert_eq!(refused.status, StatusCode::UNAUTHORIZED, "{page}");
+        assert!(!refused.html.contains("shop"), "{}", refused.html);
+        assert_eq!(ann.get(page).await.status, StatusCode::OK, "{page}");
+    }
+    ann.get("/audit-log")
+        .await
+        .has("&lt;script&gt;alert(1)&lt;/script&gt;\\u202e");
+    let page = ann.get(&message).await;
+    let (open, plan) = (page.form("Open"), page.form("Discard"));
+    ann.submit(open.clone(), &[])
+        .await
+        .has("&lt;script&gt;alert(1)");
+    let apply = ann
+        .submit(plan.clone(), &[])
+        .await
+        .form("Discard 1 dead letter");
+
+    let mut other_session = stranger.clone();
+    other_session.sign_in(TOKEN, "/").await;
+    let other_site = Client {
+        origin: "https://ops.test:8443",
+        ..ann.clone()
+    };
+    // The application's own sign-in knows bob, and tokens work beside it.
+    let bob = |headers: &HeaderMap| {
+        let operator = Operator {
+            name: "bob".to_owned(),
+            role: Role::Viewer,
+        };
+        (headers[header::COOKIE] == "user=bob").then_some(operator)
+    };
+    let access = Access::from_fn(bob)
+        .and_token("eve", TOKEN, Role::Inspector)
+        .unwrap();
+    let mut eve = Client::new(dashboard(admin.clone(), access));
+    let mut bob = Client {
+        cookie: "user=bob".to_owned(),
+        ..eve.clone()
+    };
+    assert!(
+        !bob.get(&message)
+            .await
+            .has("Signed in as bob")
+            .html
+            .contains("method=\"post\"")
+    );
+    for form in [open, plan, apply.clone()] {
+        assert_eq!(
+            stranger.submit(form.clone(), &[]).await.status,
+            StatusCode::UNAUTHORIZED
+        );
+        for mut client in [other_session.clone(), other_site.clone(), bob.clone()] {
+            assert_eq!(
+                client.submit(form.clone(), &[]).await.status,
+                StatusCode::FORBIDDEN
+            );
+        }
+    }
+    eve.sign_in(TOKEN, "/").await;
+    let (_, fields) = eve.get(&message).await.form("Open");
+    eve.submit(apply, &[("csrf_token", &fields[0].1)])
+        .await
+        .has("This needs the role Admin");
+    assert_eq!(shop.dead_letters().await.len(), 1, "still there");
+    let entries = admin.audit_log(None, 10).await.unwrap();
+    assert_eq!(
+        entries.len(),
+        2,
+        "only the pause and the opened payload: {entries:?}"
+    );
+
+    // This dashboard lacks the service's broker.
+    let mut blind = Client::new(dashboard(
+        shop.bus.admin(),
+        Access::token("ann", TOKEN, Role::Admin).unwrap(),
+    ));
+    blind.sign_in(TOKEN, "/").await;
+    blind
+        .get("/")
+        .await
+        .has("is unknown")
+        .has("Dead letters <b>?</b>");
+    blind
+        .get("/dead-letters")
+        .await
+        .has("This cannot be shown")
+        .has("NATS");
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+#[handler(consumer = "billing", backoff = Backoff::fixed(Duration::from_secs(3600)))]
+async fn bill(order: OrderPlaced, script: State<Script>) -> Result<(), HandlerError> {
+    match script.start(order.number) {
+        Act::Fail => Err(HandlerError::retry("the bank is closed")),
+        _ => Ok(()),
+    }
+}
+
+on_every_database! {
+    /// Dead letters that come after the question stay. If some of the question's are gone, the dashboard asks again.
+    async fn a_confirmed_question_changes_only_the_messages_that_it_showed(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let script = Script::new(|number, _| if number < 100 { Act::Reject } else { Act::Ship });
+        let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+        let mut ann = Client::signed_in(&shop).await;
+        for number in 1..=2 {
+            shop.order(number).await;
+        }
+        let causes = ann.sees("/dead-letters", "2 dead letters, 1 cause").await;
+        let two = ann.submit(causes.form("Discard"), &[]).await.form("Discard 2 dead letters");
+        shop.order(3).await;
+        let letters = shop.await_dead_letters(3).await;
+        let three = ann.submit(causes.form("Discard"), &[]).await.form("Discard 3 dead letters");
+        let applied = ann.submit(two, &[]).await;
+        ann.follow(applied.location()).await.has("2 dead letters discarded").has("1 dead letter, 1 cause");
+        ann.submit(three, &[]).await.has("Nothing was changed").has("Discard 1 dead letter?");
+        assert_eq!(shop.dead_letters().await, letters[2..]);
+
+        let [first, second, third] = [0, 1, 2].map(|index| letters[index].id.to_string());
+        let discarded = ann.get("/discarded").await;
+        ann.submit(discarded.form("Erase"), &[]).await.has("no message is selected");
+        ann.change(&discarded, "Erase", &[("id", &first)], "Erase 1 message").await.has("1 message erased");
+        ann.change(&discarded, "Restore", &[("id", &second)], "Restore 1 message").await.has("No discarded message");
+        shop.await_dead_letters(2).await;
+
+        let open = ann.get(&format!("/message?id={third}")).await.has("is dead in shipping").form("Open and edit");
+        let editor = ann.submit(open, &[]).await;
+        ann.submit(editor.form("Edit and replay"), &[("payload", "x")]).await.has("the new payload is not JSON");
+        let payload = [("payload", r#"{"number":100,"customer":null}"#)];
+        ann.change(&editor, "Edit and replay", &payload, "Edit and replay 1").await.has("1 dead letter edited and replayed");
+        shop.await_effects([100]).await;
+        let original = ann.get("/audit-log").await.has("a test").form("Open the original");
+        ann.submit(original, &[]).await.has("&quot;number&quot;:3");
+        relay.stop().await;
+        consumer.stop().await;
+    }
+}
+
+/// Retrying and scheduled messages are listed with their reasons, and the ticked ones are changed.
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_are_shown_and_changed_before_they_die() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|number, before| {
+        if number < 3 && before == 0 {
+            Act::Fail
+        } else {
+            Act::Ship
+        }
+    });
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, handlers![bill]));
+    let mut ann = Client::signed_in(&shop).await;
+    let ids = [shop.order(1).await, shop.order(2).await].map(|id| format!("billing:{id}"));
+    let tx = shop.bus.begin().await.unwrap();
+    let delayed = PublishOptions::new().delay(Duration::from_secs(7230));
+    let delayed = delayed.name("grace-7");
+    let scheduled = shop
+        .bus
+        .publish_with(
+            &tx,
+            &OrderPlaced {
+                number: 3,
+                customer: None,
+            },
+            delayed,
+        )
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+
+    let retrying = eventually("two delayed retries", DEADLINE, async || {
+        let page = ann.clone().get("/messages?state=retrying").await;
+        if page.html.matches("Next attempt").count() == 2 {
+            Ok(page)
+        } else {
+            Err(page.html)
+        }
+    })
+    .await;
+    retrying
+        .has("2 retrying messages")
+        .has("the bank is closed");
+    assert!(
+        !ann.get("/")
+            .await
+            .has("retries 2 messages")
+            .html
+            .contains("All is well")
+    );
+    ann.get("/consumer?name=billing")
+        .await
+        .has("billing retries 2 messages")
+        .has("the bank is closed")
+        .has("bill</code>");
+    ann.change(
+        &retrying,
+        "Retry now",
+        &[("id", &ids[0])],
+        "Retry 1 message",
+    )
+    .await;
+    ann.sees(&format!("/message?id={}", ids[0]), "was handled")
+        .await;
+    ann.change(
+        &retrying,
+        "Dead-letter now",
+        &[("id", &ids[1])],
+        "Dead-letter 1 message",
+    )
+    .await;
+    ann.sees(&format!("/message?id={}", ids[1]), "is dead in billing")
+        .await;
+
+    ann.get("/messages?state=scheduled")
+        .await
+        .has("1 scheduled message")
+        .has("grace-7")
+        .has("in 2 h");
+    let page = format!("/message?id={scheduled}");
+    let waiting = ann.get(&page).await;
+    ann.change(
+        waiting.has("waits in the outbox"),
+        "Publish now",
+        &[],
+        "Reschedule 1 scheduled event",
+    )
+    .await;
+    ann.sees(&page, "was handled").await;
+
+    consumer.stop().await;
+    let page = ann.sees("/consumer?name=billing", "Remove billing").await;
+    ann.change(&page, "Remove billing", &[], "Remove consumer billing")
+        .await
+        .has("Consumer billing is removed")
+        .has("0 consumers");
+    relay.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_and_blocked_messages_are_listed() {
+    // On SQLite, a handler that hangs has the write lock, and no heartbeat can report it.
+    let shop = Shop::open(Database::Postgres.fresh().await).await;
+    let script = Script::new(|number, _| if number == 1 { Act::Reject } else { Act::Hang });
+    let ordered = shipping().ordered().on_dead_event(DeadKeyPolicy::Block);
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, ordered));
+    let ann = Client::signed_in(&shop).await;
+    shop.order_for(1, Some("ann")).await;
+    let blocked = shop.order_for(2, Some("ann")).await;
+    let letter = shop.await_dead_letters(1).await[0].id.to_string();
+    ann.sees("/messages?state=blocked", "1 blocked message")
+        .await
+        .has(&blocked.to_string())
+        .has(&letter)
+        .has("until you replay, discard or release it");
+    let running = shop.order_for(3, Some("bob")).await;
+    ann.sees("/messages?state=running", "1 running message")
+        .await
+        .has(&running.to_string());
+    relay.stop().await;
+    consumer.abort().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_is_stopped_and_continued() {
+    const LETTERS: i64 = 20;
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|_, before| if before == 0 { Act::Reject } else { Act::Ship });
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+    let mut ann = Client::signed_in(&shop).await;
+    for number in 0..LETTERS {
+        shop.order(number).await;
+    }
+    let causes = ann.sees("/dead-letters", "20 dead letters, 1 cause").await;
+    let start = ann
+        .submit(causes.form("Replay"), &[])
+        .await
+        .form("Replay 20");
+    let pace = [("canary", "0"), ("per_second", "1")];
+    ann.submit(start, &pace).await.location();
+
+    let page = ann.sees("/replay?id=1", "Stop the replay").await;
+    let stopped = ann.change(&page, "Stop the replay", &[], "Stop").await;
+    stopped.has("Stopped: ");
+    assert!(!shop.dead_letters().await.is_empty());
+    ann.change(&stopped, "Resume the replay", &[], "Resume")
+        .await;
+    ann.sees("/replay?id=1", "20 of 20 replayed").await;
+    shop.await_effects(0..LETTERS).await;
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+/// One failure with a short delay is not a problem yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_is_not_calm_while_a_message_retries() {
+    #[handler(consumer = "billing", backoff = Backoff::fixed(Duration::from_secs(40)))]
+    async fn fail(_: OrderPlaced) -> Result<(), HandlerError> {
+        Err(HandlerError::retry("the bank is closed"))
+    }
+
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let (relay, consumer) = (
+        shop.relay(),
+        shop.consumer(&Script::always_ship(), handlers![fail]),
+    );
+    shop.order(1).await;
+    let ann = Client::signed_in(&shop).await;
+    ann.sees("/", "Nothing is dead, stuck or late yet")
+        .await
+        .has("1 retrying message");
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_dead_message_shows_its_trace() {
+    const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::new(|_, _| Act::Reject);
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+    let trace = TraceContext::new(Some(format!("00-{TRACE_ID}-00f067aa0ba902b7-01")), None);
+    let (order, options) = (
+        OrderPlaced {
+            number: 1,
+            customer: None,
+        },
+        PublishOptions::new().trace(trace),
+    );
+    let tx = shop.bus.begin().await.unwrap();
+    let id = shop.bus.publish_with(&tx, &order, options).await.unwrap();
+    tx.commit().await.unwrap();
+    let ann = Client::signed_in(&shop).await;
+    let page = ann
+        .sees(&format!("/message?id={id}"), "is dead in shipping")
+        .await;
+    page.has(TRACE_ID);
+    relay.stop().await;
+    consumer.stop().await;
+}

@@ -1,0 +1,11 @@
+//! The tools of operators: the administration API, the command and the dashboard.
+
+mod browser;
+pub(crate) mod command_line;
+mod dashboard;
+mod held_events;
+mod incidents;
+mod pausing;
+mod problems;
+mod replays;
+mod unforeseen;

@@ -1,0 +1,5 @@
+//! The procedures and the code of the documentation.
+
+mod own_table;
+pub(crate) mod procedures;
+mod recipes;

@@ -1,0 +1,8 @@
+//! The relay, from the outbox to the broker.
+
+mod debezium;
+mod key_order;
+mod relaying;
+mod replication;
+mod resending;
+mod several_brokers;

@@ -1,0 +1,7 @@
+//! A runtime as a whole: its start, its stop, its telemetry, and the data of earlier builds.
+
+mod formats;
+mod observing;
+mod starting;
+mod stopping;
+mod tracing;

@@ -1,0 +1,5 @@
+//! Fixtures that several folders use.
+
+pub(crate) mod recorder;
+pub(crate) mod server;
+pub(crate) mod shop;
