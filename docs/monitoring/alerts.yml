@@ -4,7 +4,7 @@ groups:
     rules:
       # The backlog grows
       - { alert: OutboxIsLate, for: 2m, expr: "max by (target) (outbox_oldest_pending_age_seconds) > 60" }
-      - { alert: OutboxHasNoRelay, for: 1m, expr: "max by (target) (outbox_relay_active) < 1 or absent(outbox_relay_active)" }
+      - { alert: OutboxHasNoRelay, for: 1m, expr: "max by (target) (outbox_relay_leader) < 1 or absent(outbox_relay_leader)" }
       # Dead letters
       - { alert: OutboxHasDeadEvents, expr: "max by (target) (outbox_held_events{reason='dead'}) > 0" }
       - { alert: DeadLettersWait, expr: "max(outbox_dead_letters) > 0" }

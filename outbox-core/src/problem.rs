@@ -321,7 +321,9 @@ impl Problem {
                 format!("the relay of target `{target}` cannot publish")
             }
             Self::NoRelay { target, .. } => {
-                format!("no relay is active for target `{target}`, so its events are not published")
+                format!(
+                    "no relay is the leader for target `{target}`, so its events are not published"
+                )
             }
             Self::ScheduleStalled { schedule, .. } => {
                 format!("schedule `{schedule}` does not continue")

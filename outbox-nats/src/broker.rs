@@ -158,7 +158,7 @@ impl PublishingBroker for JetStream {
             Err(error) if error.kind == BrokerErrorKind::Configuration => {
                 return Err(BrokerError::from(&*error));
             }
-            // The broker is away; the client goes on trying.
+            // The broker is unavailable; the client goes on trying.
             Err(_) => {}
         }
         Ok(JetStreamPublisher::new(

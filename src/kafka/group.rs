@@ -174,7 +174,7 @@ impl Group {
         let (kind, advice) = match error.rdkafka_error_code() {
             Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) => (
                 BrokerErrorKind::Configuration,
-                "; grant the rights for the group and its topics",
+                "; grant the permissions for the group and its topics",
             ),
             Some(Code::NonEmptyGroup) => (
                 BrokerErrorKind::Configuration,

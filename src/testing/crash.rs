@@ -140,7 +140,7 @@ pub async fn crash_everywhere(scenario: &impl Scenario) -> Result<usize, CrashEr
         call: call.to_string(),
     };
     let walked = walk(scenario, &test, &folder).await;
-    // What stays in the folder for temporary files does no harm.
+    // Temporary files that stay do no harm.
     let _ = fs::remove_dir_all(&folder);
     let (places, failures) = walked.map_err(failed)?;
     if failures.is_empty() {

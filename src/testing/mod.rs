@@ -1,4 +1,4 @@
-//! Tests of your own service: without waiting, with faults, and with a crash at each step.
+//! Tests of your service: without waiting, with faults, and with a crash at each step.
 //!
 //! Enable the feature `testing` in your `dev-dependencies`. A [`Test`] works with each database that outbox supports. With
 //! SQLite it needs no server. [`crash_everywhere`] always uses SQLite.
@@ -237,7 +237,7 @@ impl Test {
         faults.reorder.store(on, Ordering::Relaxed);
     }
 
-    /// Takes the broker away. Events then wait in the outbox.
+    /// Disconnects the broker. Events then wait in the outbox.
     pub fn disconnect_broker(&self, on: bool) {
         let faults = self.bus.store().faults();
         faults.disconnected.store(on, Ordering::Relaxed);

@@ -114,7 +114,7 @@ on_every_database! {
         await_problems("a relay", &bus, &nobody, &["broker", "relay-error", "no-relay"]).await;
         clock.advance(Duration::from_secs(120));
         let overview = bus.admin().overview().await;
-        let late = overview.problems.iter().find(|it| it.summary().contains("no relay is active for target `partner`"));
+        let late = overview.problems.iter().find(|it| it.summary().contains("no relay is the leader for target `partner`"));
         let since = late.unwrap().since().unwrap();
         let waits = since.elapsed().unwrap();
         assert!(waits > Duration::from_secs(100) && waits < Duration::from_secs(240), "{waits:?}");

@@ -280,7 +280,7 @@ on_every_database! {
         consumer.stop().await;
     }
 
-    /// The overview names the active relay, and how fast it is.
+    /// The overview names the leader, and how fast it is.
     async fn the_active_relay_is_named(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();

@@ -16,12 +16,12 @@ const STOP: Duration = Duration::from_secs(20);
 
 /// A script, and which orders the handler was given together.
 #[derive(Clone)]
-struct Desk {
+struct Recorder {
     script: Script,
     batches: Arc<Mutex<Vec<Vec<i64>>>>,
 }
 
-impl Desk {
+impl Recorder {
     fn new(script: Script) -> Self {
         Self {
             script,
@@ -39,14 +39,14 @@ impl Desk {
 async fn ship_together(
     orders: Vec<Envelope<OrderPlaced>>,
     tx: &DatabaseTransaction,
-    desk: State<Desk>,
+    recorder: State<Recorder>,
     cx: Context,
 ) -> Result<(), HandlerError> {
     let numbers: Vec<i64> = orders.iter().map(|order| order.payload.number).collect();
-    desk.batches.lock().unwrap().push(numbers.clone());
+    recorder.batches.lock().unwrap().push(numbers.clone());
     let acts: Vec<Act> = numbers
         .iter()
-        .map(|number| desk.script.start(*number))
+        .map(|number| recorder.script.start(*number))
         .collect();
     for order in &orders {
         let number = order.payload.number;
@@ -78,8 +78,8 @@ fn shipping_together() -> Consumer {
         .linger(Duration::from_millis(200))
 }
 
-fn consume(shop: &Shop, desk: &Desk, consumer: Consumer) -> Running {
-    shop.consumer_with(desk, consumer, STOP)
+fn consume(shop: &Shop, recorder: &Recorder, consumer: Consumer) -> Running {
+    shop.consumer_with(recorder, consumer, STOP)
 }
 
 /// A shop with so many orders in the stream.
@@ -107,17 +107,17 @@ on_every_database! {
     /// was published for it.
     async fn a_batch_shares_a_transaction(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 230).await;
-        let desk = Desk::new(Script::always_ship());
-        let consumer = consume(&shop, &desk, shipping_together());
+        let recorder = Recorder::new(Script::always_ship());
+        let consumer = consume(&shop, &recorder, shipping_together());
         shop.await_effects(1..=230).await;
         shop.await_empty("outbox_event").await;
         consumer.stop().await;
         relay.stop().await;
         assert_eq!(shop.count("outbox_inbox").await, 230);
-        let batches = desk.batches();
+        let batches = recorder.batches();
         assert!(batches.iter().all(|batch| batch.len() <= 50 && batch.is_sorted()), "{batches:?}");
         assert!(batches.len() < 20, "they are together: {batches:?}");
-        assert!((1..=230).all(|number| desk.script.starts(number) == 1));
+        assert!((1..=230).all(|number| recorder.script.starts(number) == 1));
         let stream = shop.stream().await;
         let header = |message: &outbox_tests::StoredMessage, name| message.header(name).unwrap().to_owned();
         let orders: BTreeMap<i64, String> = stream
@@ -141,15 +141,15 @@ on_every_database! {
     /// A new durable delivers all again. What was handled is left out of its batches.
     async fn duplicates_are_left_out_of_a_batch(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 30).await;
-        let desk = Desk::new(Script::always_ship());
-        let consumer = consume(&shop, &desk, shipping_together());
+        let recorder = Recorder::new(Script::always_ship());
+        let consumer = consume(&shop, &recorder, shipping_together());
         shop.await_effects(1..=30).await;
         consumer.stop().await;
         place(&shop, 31..=45).await;
         let jetstream = shop.nats.nats().jetstream().await;
         jetstream.get_stream("SHOP").await.unwrap().delete_consumer("shop_shipping").await.unwrap();
-        let before = desk.batches().len();
-        let consumer = consume(&shop, &desk, shipping_together().batch_size(200));
+        let before = recorder.batches().len();
+        let consumer = consume(&shop, &recorder, shipping_together().batch_size(200));
         shop.await_effects(1..=45).await;
         let info = async || jetstream.get_stream("SHOP").await.unwrap().consumer_info("shop_shipping").await.unwrap();
         eventually("all is settled", DEADLINE, async || {
@@ -159,7 +159,7 @@ on_every_database! {
         .await;
         consumer.stop().await;
         relay.stop().await;
-        assert_eq!(desk.batches()[before..].concat(), (31..=45).collect::<Vec<_>>());
+        assert_eq!(recorder.batches()[before..].concat(), (31..=45).collect::<Vec<_>>());
         assert_eq!(shop.count("outbox_inbox").await, 45);
     }
 
@@ -167,10 +167,10 @@ on_every_database! {
     async fn a_batch_waits_for_its_size_or_its_time(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();
-        let desk = Desk::new(Script::always_ship());
+        let recorder = Recorder::new(Script::always_ship());
         // Longer than the deadline of what is awaited below.
         let patient = shipping_together().batch_size(3).ack_wait(4 * 2 * DEADLINE).linger(2 * DEADLINE);
-        let consumer = consume(&shop, &desk, patient);
+        let consumer = consume(&shop, &recorder, patient);
         shop.order(1).await;
         let jetstream = shop.nats.nats().jetstream().await;
         eventually("the first is collected before the others are there", DEADLINE, async || {
@@ -183,8 +183,8 @@ on_every_database! {
         }
         shop.await_effects(1..=3).await;
         consumer.stop().await;
-        assert_eq!(desk.batches(), [[1, 2, 3]]);
-        let consumer = consume(&shop, &desk, shipping_together().batch_size(1000).linger(Duration::from_millis(100)));
+        assert_eq!(recorder.batches(), [[1, 2, 3]]);
+        let consumer = consume(&shop, &recorder, shipping_together().batch_size(1000).linger(Duration::from_millis(100)));
         shop.order(4).await;
         shop.await_effects(1..=4).await;
         consumer.stop().await;
@@ -195,9 +195,9 @@ on_every_database! {
     /// without a start.
     async fn a_stop_hands_back_what_was_collected(db: TestDatabase) {
         let (shop, relay) = with_orders(db, 10).await;
-        let desk = Desk::new(Script::always_ship());
+        let recorder = Recorder::new(Script::always_ship());
         let patient = || shipping_together().ack_wait(4 * 2 * DEADLINE).linger(2 * DEADLINE);
-        let consumer = consume(&shop, &desk, patient());
+        let consumer = consume(&shop, &recorder, patient());
         let jetstream = shop.nats.nats().jetstream().await;
         eventually("they are collected", DEADLINE, async || {
             let info = jetstream.get_stream("SHOP").await.ok()?.consumer_info("shop_shipping").await.ok()?;
@@ -205,12 +205,12 @@ on_every_database! {
         })
         .await;
         consumer.stop().await;
-        assert!(desk.batches().is_empty());
-        let consumer = consume(&shop, &desk, shipping_together());
+        assert!(recorder.batches().is_empty());
+        let consumer = consume(&shop, &recorder, shipping_together());
         shop.await_effects(1..=10).await;
         consumer.stop().await;
         relay.stop().await;
-        assert!((1..=10).all(|number| desk.script.starts(number) == 1));
+        assert!((1..=10).all(|number| recorder.script.starts(number) == 1));
         assert!(shop.dead_letters().await.is_empty());
     }
 
@@ -224,14 +224,14 @@ async fn messages_do_not_wait_behind_a_busy_process() {
     let relay = shop.relay();
     // Nothing is delivered again before the deadline of what is awaited below.
     let one_batch = || shipping_together().concurrency(1).ack_wait(4 * DEADLINE);
-    let busy = Desk::new(Script::new(|_, _| Act::Hang));
+    let busy = Recorder::new(Script::new(|_, _| Act::Hang));
     let first = shop.consumer_with(&busy, one_batch(), Duration::from_secs(1));
     shop.order(1).await;
     eventually("a process that is busy", DEADLINE, async || {
         busy.batches() == [[1]]
     })
     .await;
-    let idle = Desk::new(Script::always_ship());
+    let idle = Recorder::new(Script::always_ship());
     let second = consume(&shop, &idle, one_batch());
     place(&shop, 2..=20).await;
     shop.await_effects(2..=20).await;

@@ -219,7 +219,7 @@ on_every_database! {
         for letter in &dead {
             assert_eq!((letter.reason.as_str(), letter.attempts), ("undecodable", 1), "{letter:?}");
         }
-        // Headers that end the connection of whoever reads them.
+        // Headers that end the connection of each reader.
         let headers = b"NATS/1.0\r\nce-id: \xff\xfe\r\n\r\n";
         publish_raw(shop.nats.nats().url(), "shop.orders.placed", headers, b"raw").await;
         shop.order(100).await;
@@ -364,7 +364,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// Whatever a message does, it ends in the dead letters with its reason and history, and the
+    /// Each failing message ends in the dead letters with its reason and history, and the
     /// others are handled.
     async fn a_message_that_cannot_be_handled_ends_in_the_dead_letters(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -611,7 +611,7 @@ async fn copies_are_no_news_in_the_log() {
     }
 }
 
-/// Whatever others write into a message, a record of the log stays one line without control characters
+/// With any content of a message, a record of the log stays one line without control characters
 /// and of a limited length, payloads stay out of it, and so it is in a listing of dead letters.
 #[tokio::test]
 async fn what_others_write_forges_no_log_line() {
@@ -804,7 +804,7 @@ async fn the_next_message_comes_while_one_is_committed_and_begins_after() {
     let other = Script::always_ship();
     let second = shop.consumer(&other, one_by_one());
     eventually(
-        "another process begins with what was handed back",
+        "another process begins with the returned messages",
         DEADLINE,
         async || other.starts(2) == 1,
     )

@@ -39,7 +39,7 @@ async fn ship_all(
                 let _ = tx.execute_unprepared("SELECT nothing FROM nowhere").await;
             }
             sea_orm::DbBackend::Sqlite => return Err("the disk is full".into()),
-            // What a deadlock does.
+            // A deadlock has the same effect.
             _ => {
                 tx.execute_unprepared("ROLLBACK").await?;
             }

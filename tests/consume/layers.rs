@@ -138,7 +138,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// Being turned away by an overloaded layer is no attempt; a layer that is slow to start or
+    /// A refusal by an overloaded layer is no attempt; a layer that is slow to start or
     /// fails before it takes a message loses none.
     async fn a_layer_that_is_not_ready_spends_no_attempt(db: TestDatabase) {
         let shop = Shop::open(db).await;

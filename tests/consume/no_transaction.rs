@@ -107,7 +107,7 @@ on_every_database! {
         let copy = jetstream.publish_with_headers(original.subject, headers, original.payload);
         copy.await.unwrap().await.unwrap();
         let (one, two) = (start(&shop, &mailer), start(&shop, &mailer));
-        eventually("the copy was handed back", Duration::from_secs(60), async || {
+        eventually("the copy was returned", Duration::from_secs(60), async || {
             let stream = jetstream.get_stream("SHOP").await.unwrap();
             let consumer = stream.get_consumer::<async_nats::jetstream::consumer::pull::Config>("shop_mail").await;
             let Ok(mut consumer) = consumer else { return false };

@@ -128,7 +128,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// An acknowledgement is lost, and the process is away for longer than the inbox remembers.
+    /// An acknowledgement is lost, and the process is down for longer than the inbox remembers.
     async fn the_inbox_remembers_what_is_not_settled(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay();

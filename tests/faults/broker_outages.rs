@@ -134,7 +134,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// Three relays, of which the active one is lost again and again.
+    /// Three relays, of which the leader is lost again and again.
     async fn three_relays_publish_every_event_in_order(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let mut relays = vec![shop.relay(), shop.relay(), shop.relay()];
@@ -142,7 +142,7 @@ on_every_database! {
             for number in 1..=20 {
                 shop.order_for(round * 20 + number, Some("one")).await;
             }
-            // Whichever it is: after three rounds each was the active one or stood by.
+            // Whichever it is: after three rounds each was the leader or a standby.
             relays.remove(0).abort().await;
             relays.push(shop.relay());
         }

@@ -40,7 +40,7 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
     let ahead = node(0, "+3600s");
     let (server, _) = world.nats.as_ref().expect("it has NATS");
     let jetstream = server.nats().jetstream().await;
-    eventually("the first is the active relay", LONG, async || {
+    eventually("the first is the leader", LONG, async || {
         let stream = jetstream.get_stream("SHOP").await.ok()?;
         (stream.cached_info().state.messages > 0).then_some(())
     })
@@ -51,7 +51,7 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
     behind.line_with(PLACED, LONG).await;
     let findings = world.come_to_rest(true).await;
     assert!(findings.violations.is_empty(), "{findings}");
-    // It comes back, even more ahead, while the other is active.
+    // It comes back, even more ahead, while the other is the leader.
     let ahead = node(0, "+7200s");
     ahead.line_with(PLACED, LONG).await;
     let findings = world.come_to_rest(true).await;

@@ -112,7 +112,7 @@ on_every_database! {
         }
         shop.await_effects(1..=20).await;
         shop.await_empty("outbox_event").await;
-        // What a backup of an earlier moment holds: rows that wait, and lower numbers to come.
+        // An earlier backup has rows that wait, and a sequence with a lower value.
         let held_back = shop.db.connection.begin().await.unwrap();
         shop.order_in(&held_back, 21, None).await;
         run(&held_back, "CREATE TABLE backup AS SELECT * FROM outbox_event").await;
@@ -130,7 +130,7 @@ on_every_database! {
         shop.await_empty("outbox_event").await;
         run(&shop.db.connection, again).await;
         kill_all_others(&shop.db.connect(1).await).await;
-        // More than there were, at once: whoever looks at the sequence sees it beyond where it was.
+        // More than there were, at once: the sequence is already beyond its old value.
         eventually("orders on a fresh connection", DEADLINE, async || {
             let tx = shop.db.connection.begin().await.map_err(|error| error.to_string())?;
             for number in 22..=60 {

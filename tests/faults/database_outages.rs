@@ -1,4 +1,4 @@
-//! The database goes away, freezes, or cuts connections; the relay's host freezes.
+//! The database stops, freezes, or cuts connections; the relay's host freezes.
 
 use std::time::Duration;
 
@@ -243,7 +243,7 @@ on_servers! {
         relay.stop().await;
     }
 
-    /// The active relay's host freezes beyond its lease, another takes over, and the first
+    /// The leader's host freezes beyond its lease, another takes over, and the first
     /// one thaws.
     async fn a_relay_that_froze_beyond_its_lease_harms_nothing(kind: Database) {
         let (_server, db) = Server::start(kind).await;

@@ -169,7 +169,7 @@ async fn poison(db: TestDatabase, poison: i64, max_crashes: u32, expected: Range
 }
 
 /// A process freezes in the middle of a handler, beyond the ack wait, and its message is delivered
-/// to another. Whoever commits first, there is one effect, and nothing is settled that was not
+/// to another. In either order of the commits, there is one effect, and nothing is settled that was not
 /// committed. Not on SQLite, where a frozen writer stops everybody.
 async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
@@ -288,7 +288,7 @@ async fn waiting(shop: &Shop) -> i64 {
             "SELECT COUNT(*) AS number FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
         }
         _ => {
-            // Not `innodb_trx`, which shows an old state to whoever looks more often than ten times a second.
+            // Not `innodb_trx`, which shows an old state to a client that asks more than ten times per second.
             "SELECT COUNT(*) AS number FROM information_schema.processlist \
              WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info LIKE 'INSERT INTO%'"
         }

@@ -27,7 +27,7 @@
 //! shell `cargo test --workspace --all-features part_of_name`.
 //!
 //! Nothing outlives the test process: every server and child works below one directory, and a
-//! guard process kills whatever works there and removes it, even after a SIGKILL of the tests.
+//! guard process kills each process that works there and removes it, even after a SIGKILL of the tests.
 //! The directory is in memory where there is room, or where
 //! [`OUTBOX_TEST_DATA_DIR`](DATA_DIR) says.
 

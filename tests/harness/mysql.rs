@@ -179,7 +179,7 @@ fn base_args(kind: Database, data: &Path) -> Vec<String> {
     let mut args = vec![
         "--no-defaults".to_owned(),
         format!("--datadir={}", data.display()),
-        // A starting server deletes the temporary tables that it finds, of whatever server.
+        // A starting server deletes the temporary tables that it finds, even those of other servers.
         format!("--tmpdir={}", dir.display()),
     ];
     let specific: &[&str] = match kind {

@@ -36,7 +36,7 @@ pub const DATA_DIR: &str = "OUTBOX_TEST_DATA_DIR";
 /// The directory below which everything of this process lives.
 struct Root {
     path: PathBuf,
-    /// The kernel closes its standard input when this process ends, in whatever way.
+    /// The kernel closes its standard input when this process ends, even by a signal.
     _guard: Child,
 }
 

@@ -253,7 +253,7 @@ fn the_signature_tells_batches_and_transactions() {
     assert_eq!(signature::<takes_named>(), (true, false));
     assert_eq!(signature::<configured>(), (false, false));
     assert_eq!(signature::<call>(), (false, true));
-    // What borrows may borrow the transaction.
+    // An argument with a lifetime may borrow the transaction.
     assert_eq!(signature::<create_shipment>(), (false, true));
 }
 

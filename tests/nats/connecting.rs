@@ -24,7 +24,7 @@ async fn refused(url: &str) -> BrokerError {
     error
 }
 
-/// It may be away for the moment, so connecting goes on. The reason is there at once.
+/// It may be unavailable for the moment, so connecting goes on. The reason is there at once.
 #[tokio::test]
 async fn a_wrong_address_is_said_at_once() {
     let closed = format!("nats://127.0.0.1:{}", free_port());
@@ -66,7 +66,7 @@ async fn a_wrong_password_is_said_and_never_shown() {
         .expect("connect");
 }
 
-/// Whatever goes wrong, and however much is logged.
+/// This holds for every error and at every log level.
 #[tokio::test]
 async fn no_secret_is_logged_even_at_the_finest_level() {
     let users = r#"authorization { users: [ { user: "app", password: "hunter2-right" } ] }"#;
@@ -166,7 +166,7 @@ async fn an_account_without_jetstream_is_said() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_away_is_waited_for() {
+async fn a_server_that_is_unavailable_is_waited_for() {
     let server = NatsServer::start().await;
     server.kill();
     let broker = shop()

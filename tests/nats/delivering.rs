@@ -1,4 +1,4 @@
-//! Delivering: subscriptions outlive whatever happens to server, link and durable.
+//! Delivering: subscriptions survive faults of the server, the network and the durable.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ async fn idle(subscription: &mut JetStreamSubscription) {
     assert!(pulled.is_err());
 }
 
-/// Publishes past whatever is broken and waits for the delivery.
+/// Publishes on a working connection, and waits for the delivery.
 async fn resumes(server: &NatsServer, subscription: &mut JetStreamSubscription, what: &str) {
     let direct = shop().connect(server.nats().url()).await.expect("connect");
     let publisher = publisher(&direct).await;
@@ -95,7 +95,7 @@ async fn delivery_resumes_when_a_link_goes_silent() {
             .expect("subscribe");
         idle(&mut subscription).await;
         proxy.drop_direction(direction);
-        // What the server sends now on an old request is lost until the ack wait; so let it expire.
+        // A message for an old pull request would be lost until the ack wait. So the request must expire first.
         tokio::time::sleep(Duration::from_secs(9)).await;
         let watching = async {
             // The link is silent until we have noticed; only then does the network come back.
@@ -390,16 +390,16 @@ async fn silence_about_a_request_is_noticed() {
 /// Messages that the server sends while it is being told that nobody listens any more arrive, and do
 /// not lie there until the ack wait.
 #[tokio::test]
-async fn what_is_under_way_at_the_end_is_not_lost() {
+async fn what_is_in_flight_at_the_end_is_not_lost() {
     tokio::join!(
-        ends_while_messages_are_under_way(NatsServer::start().await),
-        ends_while_messages_are_under_way(
+        ends_while_messages_are_in_flight(NatsServer::start().await),
+        ends_while_messages_are_in_flight(
             NatsServer::start_with(NatsConfig::default().oldest()).await
         ),
     );
 }
 
-async fn ends_while_messages_are_under_way(server: NatsServer) {
+async fn ends_while_messages_are_in_flight(server: NatsServer) {
     let proxy = Proxy::start(server.nats().url()).await;
     proxy.delay(Duration::from_millis(60));
     let far = shop()
@@ -408,7 +408,7 @@ async fn ends_while_messages_are_under_way(server: NatsServer) {
         .expect("connect");
     let near = shop().connect(server.nats().url()).await.expect("connect");
     let publisher = publisher(&near).await;
-    // What else the connection does makes it forget what it has unsubscribed from.
+    // Other traffic makes the connection forget its ended subscriptions.
     let others = far.clone();
     let others = tokio::spawn(async move {
         loop {

@@ -58,7 +58,7 @@ async fn a_consumer_follows_its_subject_to_another_stream() {
         publish(&publisher, "shop.a", "old").await;
         let retried = pull(&mut subscription, SOON).await;
         let delay = Duration::from_secs(12);
-        retried.handle.nak(delay).await.expect("handed back");
+        retried.handle.nak(delay).await.expect("nak");
         move_subjects(&jetstream).await;
         publish(&publisher, "shop.a", "new").await;
         let seen = handle_until(&broker, &spec, &mut subscription, &["new"]).await;
@@ -246,7 +246,7 @@ async fn a_stream_that_copies_another_can_be_named() {
     }
 }
 
-/// With `subject_delete_marker_ttl` the server stores a message of its own where the last one of a subject has
+/// With `subject_delete_marker_ttl` the server stores a marker where the last one of a subject has
 /// aged out (from 2.11 on).
 #[tokio::test]
 async fn delete_markers_are_no_messages() {

@@ -83,7 +83,7 @@ async fn a_durable_that_is_made_again_goes_on_where_the_old_one_stood() {
         for _ in 0..2 {
             let failed = pull_one(&mut subscription, SOON).await;
             let hour = Duration::from_secs(3_600);
-            failed.handle.nak(hour).await.expect("handed back");
+            failed.handle.nak(hour).await.expect("nak");
         }
         subscription.pending().await.expect("pending");
         delete_durable(&server, "c").await;
@@ -197,7 +197,7 @@ async fn ahead(server: &NatsServer, retention: RetentionPolicy, new: &[&str]) {
     publish(&before, "shop.a", "retried").await;
     let retried = pull_one(&mut subscription, SOON).await;
     let hour = Duration::from_secs(3_600);
-    retried.handle.nak(hour).await.expect("handed back");
+    retried.handle.nak(hour).await.expect("nak");
     server.save();
     for text in ["3", "4", "5"] {
         handle_one(&mut subscription, text).await;
@@ -277,7 +277,7 @@ async fn a_new_process_notices_a_durable_ahead_of_its_stream() {
     assert_eq!(text(&pull_one(&mut subscription, SOON).await), "new");
 }
 
-/// Replayed dead letters have a durable of their own, in a stream that loses its end as well.
+/// Replayed dead letters have a separate durable, in a stream that loses its end as well.
 #[tokio::test]
 async fn a_replay_reaches_a_durable_that_is_gone_or_ahead() {
     for server in servers().await {

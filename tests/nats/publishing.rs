@@ -211,20 +211,20 @@ async fn a_foreign_answer_is_no_confirmation() {
     );
 }
 
-/// When the server dies, what is under way ends at once, and nothing waits for a time-out.
+/// When the server dies, what is in flight ends at once, and nothing waits for a time-out.
 #[tokio::test]
-async fn a_dying_server_ends_what_is_under_way() {
+async fn a_dying_server_ends_what_is_in_flight() {
     let server = NatsServer::start().await;
     let broker = shop().connect(server.nats().url()).await.expect("connect");
     let publisher = publisher(&broker).await;
     publish(&publisher, "shop.a", "a").await;
     server.freeze();
-    let under_way: Vec<_> = (0..200)
+    let in_flight: Vec<_> = (0..200)
         .map(|_| tokio::spawn(publisher.publish(message("shop.a", "b"))))
         .collect();
     tokio::time::sleep(Duration::from_millis(200)).await;
     server.kill();
-    for result in join_all(under_way).await {
+    for result in join_all(in_flight).await {
         let failure = result.expect("no panic").expect_err("the server is dead");
         assert_eq!(failure.kind(), FailureKind::Disconnected, "{failure}");
     }
@@ -280,12 +280,12 @@ async fn nothing_is_sent_late() {
     publish(&publisher, "shop.a", "a").await;
     proxy.pause();
     let large = "x".repeat(500_000);
-    let under_way: Vec<_> = (0..200)
+    let in_flight: Vec<_> = (0..200)
         .map(|_| tokio::spawn(publisher.publish(message("shop.a", &large))))
         .collect();
     tokio::time::sleep(Duration::from_millis(300)).await;
     proxy.cut().await;
-    for result in join_all(under_way).await {
+    for result in join_all(in_flight).await {
         let failure = result.expect("no panic").expect_err("the link is cut");
         assert_eq!(failure.kind(), FailureKind::Disconnected, "{failure}");
     }
@@ -324,13 +324,13 @@ async fn nothing_queued_survives_a_reconnect() {
     publish(&publisher, "shop.a", "a").await;
     proxy.pause();
     let large = "x".repeat(500_000);
-    let under_way: Vec<_> = (0..200)
+    let in_flight: Vec<_> = (0..200)
         .map(|_| tokio::spawn(publisher.publish(message("shop.a", &large))))
         .collect();
     tokio::time::sleep(Duration::from_millis(300)).await;
     proxy.reset().await;
     proxy.restore().await;
-    for result in join_all(under_way).await {
+    for result in join_all(in_flight).await {
         let failure = result.expect("no panic").expect_err("the link was cut");
         assert_eq!(failure.kind(), FailureKind::Disconnected, "{failure}");
     }

@@ -276,7 +276,7 @@ async fn a_durable_that_would_strand_messages_is_put_right() {
     );
     assert!(config.backoff.is_empty());
     assert_eq!(config.ack_wait, Duration::from_secs(30));
-    // What strands nothing is left to the operator.
+    // A setting that strands no message keeps the operator's value.
     assert_eq!(config.max_ack_pending, 500);
     assert_eq!(config.description.as_deref(), Some("made by hand"));
     drop(
@@ -297,11 +297,7 @@ async fn a_message_beyond_a_former_limit_is_not_forgotten() {
     publish(&publisher(&broker).await, "shop.a", "a").await;
     for _ in 0..3 {
         let delivered = pull_one(&mut subscription, SOON).await;
-        delivered
-            .handle
-            .nak(Duration::ZERO)
-            .await
-            .expect("handed back");
+        delivered.handle.nak(Duration::ZERO).await.expect("nak");
     }
     drop(subscription);
     let mut subscription = broker
@@ -618,7 +614,7 @@ async fn many_may_start_at_once() {
     futures_util::future::join_all((0..8).map(|_| start())).await;
 }
 
-/// Whatever the server adds to the settings or writes in another way: what the code has created agrees with
+/// The server adds settings, and writes some differently. Still, what the code has created agrees with
 /// the code, and is not changed at the next start.
 #[tokio::test]
 async fn a_stream_agrees_with_the_code_that_created_it() {

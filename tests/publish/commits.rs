@@ -173,7 +173,7 @@ on_every_database! {
         savepoint.commit().await.unwrap();
         tx.commit().await.unwrap();
 
-        // What a savepoint has committed is rolled back with the rest.
+        // A released savepoint is rolled back with its transaction.
         let tx = db.begin().await.unwrap();
         shop.order_in(&tx, 8, None).await;
         let savepoint = tx.begin().await.unwrap();

@@ -9,7 +9,7 @@ use sea_orm::ConnectionTrait;
 
 use crate::support::shop::{DEADLINE, Shop, relay};
 
-/// Makes the relay refuse an order's row until [`mend`] repairs it: its subject is not allowed.
+/// Makes the relay refuse an order's row until [`repair`] repairs it: its subject is not allowed.
 async fn spoil(shop: &Shop, sequence: i64) {
     let sql = format!(
         "UPDATE outbox_event SET subject = 'shop.orders.*' WHERE seq = (SELECT s FROM (SELECT MIN(seq) + {sequence} AS s FROM outbox_event) AS m)"
@@ -17,7 +17,7 @@ async fn spoil(shop: &Shop, sequence: i64) {
     shop.db.connection.execute_unprepared(&sql).await.unwrap();
 }
 
-async fn mend(shop: &Shop) {
+async fn repair(shop: &Shop) {
     shop.db
         .connection
         .execute_unprepared("UPDATE outbox_held SET subject = 'shop.orders.placed'")
@@ -115,7 +115,7 @@ on_every_database! {
         shop.await_published([1, 3, 4, 5]).await;
         assert_eq!(of(&shop, 1, 5).await, [1, 3, 4, 5]);
         let dead = shop.await_dead_letters(1).await;
-        mend(&shop).await;
+        repair(&shop).await;
         assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_published([1, 2, 3, 4, 5]).await;
         relay.stop().await;
@@ -138,7 +138,7 @@ on_every_database! {
         shop.order_for(7, Some("k")).await;
         let relay = shop.relay_with(self::relay().on_dead_event(DeadKeyPolicy::Block));
         eventually("the late follower blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 4).await;
-        mend(&shop).await;
+        repair(&shop).await;
         assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
         shop.await_published([1, 2, 3, 4, 5, 6, 7]).await;
         let order: Vec<i64> = of(&shop, 1, 7).await.into_iter().filter(|number| *number != 6).collect();

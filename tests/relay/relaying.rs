@@ -45,8 +45,8 @@ on_every_database! {
         }
     }
 
-    /// The broker is away when the events are written, and comes back.
-    async fn events_wait_for_a_broker_that_is_away(db: TestDatabase) {
+    /// The broker is unavailable when the events are written, and comes back.
+    async fn events_wait_for_a_broker_that_is_unavailable(db: TestDatabase) {
         let shop = Shop::open(db).await;
         // A failure that is counted makes its row dead at once.
         let relay = shop.relay_with(relay().max_attempts(1));
@@ -87,7 +87,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// Two relays stand side by side; one is active, the other takes over when it goes.
+    /// Of two relays, one is the leader. The standby takes over when the leader stops.
     async fn one_relay_is_active_and_the_other_takes_over(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let first = shop.relay();
@@ -408,7 +408,7 @@ on_every_database! {
     }
 
     /// One batch without a runtime: all answers awaited and settled, counts returned; refused while
-    /// another relay is active.
+    /// another relay is the leader.
     async fn a_batch_is_dispatched_without_a_runtime(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = Relay::new(shop.bus.clone(), shop.broker.clone()).with_options(RelayOptions::default().read_batch_size(50));
@@ -423,9 +423,9 @@ on_every_database! {
         assert_eq!(shop.count("outbox_event").await, 10);
         assert_eq!(shop.stream().await.len(), 49);
         let active = shop.relay();
-        eventually("another active relay", DEADLINE, async || shop.count("outbox_event").await == 0).await;
+        eventually("another leader", DEADLINE, async || shop.count("outbox_event").await == 0).await;
         let refused = relay.dispatch_batch().await.unwrap_err();
-        assert!(matches!(refused, DispatchError::NotActive { .. }), "{refused}");
+        assert!(matches!(refused, DispatchError::NotLeader { .. }), "{refused}");
         active.stop().await;
         assert_eq!(relay.dispatch_batch().await.unwrap().published, 0);
     }
@@ -598,7 +598,7 @@ on_servers! {
         let options = relay().lease_duration(10 * DEADLINE).read_batch_size(BATCH as u32).max_buffered_rows(10 * BATCH as usize);
         let runtime = Bus::new("shop", db.clone()).runtime().broker(shop.broker.clone()).relay(options);
         let running = tokio::spawn(run_until(runtime, stop.clone()));
-        // Whoever counted the table's rows would read what is dead, too.
+        // A count of the table's rows would also read the deleted ones.
         shop.await_messages(ROWS).await;
         stop.cancel();
         running.await.unwrap().unwrap();
@@ -675,11 +675,11 @@ async fn the_relay_learns_of_other_processes_events_sqlite() {
     learn_of_others_events(Database::Sqlite).await;
 }
 
-/// The active relay learns at once of events that other processes commit, although it looks for itself only each minute.
+/// The leader learns at once of events that other processes commit, although it looks for itself only each minute.
 async fn learn_of_others_events(database: Database) {
     let shop = Shop::open(database.fresh().await).await;
     let relay = shop.relay_with(relay().idle_poll(Duration::from_secs(60)));
-    eventually("an active relay", DEADLINE, async || {
+    eventually("a leader", DEADLINE, async || {
         let report = relay.health.report();
         report
             .relay

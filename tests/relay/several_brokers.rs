@@ -86,35 +86,35 @@ async fn a_route_that_leads_nowhere_is_refused() {
 }
 
 on_every_database! {
-    /// A broker that is away delays no other, and gets its events when it is back, also after its route was removed.
+    /// A broker that is unavailable delays no other, and gets its events when it is back, also after its route was removed.
     async fn an_event_goes_to_several_brokers(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let (partner, away) = (NatsServer::start().await, NatsServer::start().await);
-        let (to_partner, to_away) = (connect(&partner).await, connect(&away).await);
+        let (partner, backup) = (NatsServer::start().await, NatsServer::start().await);
+        let (to_partner, to_backup) = (connect(&partner).await, connect(&backup).await);
         let analytics = NatsServer::start().await;
-        away.kill();
+        backup.kill();
         let store = SeaOrm::builder(shop.db.connection.clone())
             .target("partner")
             .target("analytics")
-            .target("away")
+            .target("backup")
             .build()
             .unwrap();
         store.migrate().await.unwrap();
-        let targets = ["default", "partner", "analytics", "away"];
+        let targets = ["default", "partner", "analytics", "backup"];
         let bus = Bus::builder("shop", store.clone()).route("shop.orders.*", targets).build();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
         let runtime = runtime.target("partner", to_partner).target("analytics", connect(&analytics).await);
-        let running = Running::start(runtime.target("away", to_away.clone()));
+        let running = Running::start(runtime.target("backup", to_backup.clone()));
         place(&shop, &bus, 1..=ORDERS).await;
         let in_shop = await_orders("the shop's broker", ORDERS, async || shop.stream().await).await;
         let of_partner = async || read_stream(&partner.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the partner's broker", ORDERS, of_partner).await, in_shop);
         let of_analytics = async || read_stream(&analytics.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the analytics broker", ORDERS, of_analytics).await, in_shop);
-        assert_eq!(shop.count("outbox_event_away").await + shop.count("outbox_held WHERE target = 'away'").await, ORDERS);
-        eventually("health names the broker that is away", DEADLINE, async || {
+        assert_eq!(shop.count("outbox_event_backup").await + shop.count("outbox_held WHERE target = 'backup'").await, ORDERS);
+        eventually("health names the broker that is unavailable", DEADLINE, async || {
             let problems = sentences(&running.health.report());
-            let told = matches!(&problems[..], [problem] if problem.contains("`away`"));
+            let told = matches!(&problems[..], [problem] if problem.contains("`backup`"));
             if told { Ok(()) } else { Err(format!("{problems:?}")) }
         })
         .await;
@@ -123,13 +123,13 @@ on_every_database! {
         // Without its route, it still gets what waits, and nothing new.
         let bus = Bus::builder("shop", store).route("shop.orders.*", ["default"]).build();
         let runtime = bus.runtime().broker(shop.broker.clone()).relay(relay());
-        let running = Running::start(runtime.target("away", to_away));
+        let running = Running::start(runtime.target("backup", to_backup));
         place(&shop, &bus, ORDERS + 1..=ORDERS + 5).await;
         await_orders("the shop's broker", ORDERS + 5, async || shop.stream().await).await;
-        away.restart().await;
-        let of_away = async || read_stream(&away.nats().jetstream().await, "SHOP").await;
-        assert_eq!(await_orders("the broker that was away", ORDERS, of_away).await, in_shop);
-        shop.await_empty("outbox_event_away").await;
+        backup.restart().await;
+        let of_backup = async || read_stream(&backup.nats().jetstream().await, "SHOP").await;
+        assert_eq!(await_orders("the broker that was unavailable", ORDERS, of_backup).await, in_shop);
+        shop.await_empty("outbox_event_backup").await;
         running.stop().await;
     }
 }

@@ -48,7 +48,7 @@ on_every_database! {
         assert!(!health.report().live, "not started");
         let stop = tokio_util::sync::CancellationToken::new();
         let running = tokio::spawn(run_until(runtime, stop.clone()));
-        eventually("an active relay", DEADLINE, async || {
+        eventually("a leader", DEADLINE, async || {
             let report = health.report();
             let active = report.relay.as_ref().is_some_and(|relay| relay.state == RelayState::Leader);
             if active && report.problems.is_empty() { Ok(()) } else { Err(format!("{report:?}")) }
@@ -80,7 +80,7 @@ on_every_database! {
         assert!(!health.report().live);
     }
 
-    /// A relay that has given its lease up says so before another one can be active.
+    /// A relay that has given its lease up says so before another one can be the leader.
     async fn a_relay_that_stands_back_does_not_say_that_it_is_active(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let options = crate::support::shop::relay().lease_duration(Duration::from_secs(2));
@@ -88,7 +88,7 @@ on_every_database! {
         let health = runtime.health();
         let stop = tokio_util::sync::CancellationToken::new();
         let running = tokio::spawn(run_until(runtime, stop.clone()));
-        eventually("an active relay", DEADLINE, async || {
+        eventually("a leader", DEADLINE, async || {
             health.report().relay.is_some_and(|relay| relay.state == RelayState::Leader)
         })
         .await;
@@ -110,7 +110,7 @@ on_every_database! {
     async fn a_large_backlog_stays_visible(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let relay = shop.relay_with(crate::support::shop::relay().lease_duration(Duration::from_secs(60)));
-        eventually("an active relay", DEADLINE, async || {
+        eventually("a leader", DEADLINE, async || {
             relay.health.report().relay.is_some_and(|relay| relay.state == RelayState::Leader)
         })
         .await;
@@ -348,7 +348,7 @@ async fn the_documented_metrics_tell_what_happened() {
             5.0,
         ),
         (r#"outbox_publish_lag_seconds{target="default"}"#, 5.0),
-        (r#"outbox_relay_active{target="default"}"#, 1.0),
+        (r#"outbox_relay_leader{target="default"}"#, 1.0),
         (r#"outbox_pending_events{target="default"}"#, 0.0),
         (
             r#"outbox_oldest_pending_age_seconds{target="default"}"#,
@@ -362,7 +362,7 @@ async fn the_documented_metrics_tell_what_happened() {
     eventually("all metrics", DEADLINE, async || metrics.are(&expected)).await;
     the_monitoring_files_know(&metrics);
     running.stop().await;
-    let over = [(r#"outbox_relay_active{target="default"}"#, 0.0)];
+    let over = [(r#"outbox_relay_leader{target="default"}"#, 0.0)];
     metrics.are(&over).unwrap();
 }
 
@@ -450,7 +450,7 @@ async fn the_metrics_tell_how_many_rows_are_held_and_why() {
     relay.stop().await;
 }
 
-/// A consumer tells that it is paused for as long as its database is away, and no longer.
+/// A consumer tells that it is paused for as long as its database is unavailable, and no longer.
 async fn the_metrics_tell_that_a_consumer_is_paused(kind: Database) {
     let metrics = Metrics::default();
     let _guard = metrics::set_default_local_recorder(&metrics);

@@ -103,7 +103,7 @@ async fn a_dropped_runtime_says_so() {
     assert!(log.lines()[0].contains("`Running` was dropped"), "{log:?}");
 }
 
-/// A stop ends in its time, whatever does not: handlers, the database, the broker.
+/// A stop ends in time, even if a handler, the database or the broker hangs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_ends_in_its_time_whatever_hangs() {
     let server = Postgres::start().await;
@@ -135,7 +135,7 @@ async fn a_stop_ends_in_its_time_whatever_hangs() {
     assert!(took < Duration::from_millis(3700), "{took:?}");
 }
 
-/// An idle consumer stops at once while its broker is away, also while it asks for its backlog.
+/// An idle consumer stops at once while its broker is unavailable, also while it asks for its backlog.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_during_a_broker_outage_ends_at_once() {
     let shop = Shop::open(Database::Postgres.fresh().await).await;

@@ -76,7 +76,7 @@ async fn a_second_database_is_refused_until_it_takes_over() {
     let running = new.start(handlers![confirm]).await;
     assert_refused(&old, &first, &second).await;
     new.place(10..20).await;
-    // Its inbox is empty, so only the durable's position keeps the first ten away.
+    // Its inbox is empty, so only the durable's position keeps the first ten from being handled again.
     new.await_mails(10..20).await;
     stop([running]).await;
     assert_eq!(count(&new.db, "mails").await, 10);

@@ -142,7 +142,7 @@ on_every_database! {
         assert_eq!(store.classify(&error), Some(StoreErrorKind::Busy), "{error:?}");
     }
 
-    /// Whatever a handler wraps an error in, its kind decides whether an attempt is spent.
+    /// Even if a handler wraps an error, its kind decides whether an attempt is spent.
     async fn a_wrapper_does_not_hide_what_kind_of_error_it_is(db: TestDatabase) {
         let store = store(&db).await;
         run(&db.connection, "CREATE TABLE things (id INTEGER PRIMARY KEY, n INTEGER)").await;

@@ -175,7 +175,7 @@ on_every_database! {
     }
 
     /// On a pool of one, the next borrower would find itself in the cancelled transaction, and a
-    /// statement that should be committed by itself would not be.
+    /// statement that should commit separately would not be.
     async fn a_cancelled_begin_never_poisons_the_pool(db: TestDatabase) {
         store_and_table(&db).await;
         let one = db.connect(1).await;

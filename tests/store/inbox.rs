@@ -404,7 +404,7 @@ on_every_database! {
             steps += 1;
             assert!(steps < 30, "{pruned:?}");
         }
-        // What became too old since then is found from there on.
+        // The next run finds the rows that have become too old since then.
         clock.advance(MINUTE);
         pruned.complete = false;
         while !pruned.complete {

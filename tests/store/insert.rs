@@ -192,7 +192,7 @@ on_every_database! {
         store.rollback(tx).await.expect("roll back");
     }
 
-    /// Whatever the character set of the database and however lenient the session.
+    /// This holds with each character set of the database, and in a lenient session.
     async fn text_is_kept_whatever_the_defaults_are(db: TestDatabase) {
         if db.kind.speaks_mysql() {
             run(&db.connection, "ALTER DATABASE CHARACTER SET latin1").await;

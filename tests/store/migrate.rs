@@ -301,7 +301,7 @@ on_every_database! {
                 run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON *.* TO {name}")).await;
                 db.url.replacen("root@", &format!("{name}@"), 1)
             }
-            Database::Sqlite => return, // It has no rights.
+            Database::Sqlite => return, // It has no permissions.
         };
         assert_ne!(restricted, db.url);
         let restricted = sea_orm::Database::connect(restricted).await.expect("connect");
@@ -309,7 +309,7 @@ on_every_database! {
         use_all(&migrated(SeaOrm::new(restricted)).await).await;
     }
 
-    async fn missing_rights_and_wrong_clocks_are_named(db: TestDatabase) {
+    async fn missing_permissions_and_wrong_clocks_are_named(db: TestDatabase) {
         let clock = outbox::store::ManualClock::default();
         let build = |connection: &sea_orm::DatabaseConnection| {
             let builder = SeaOrm::builder(connection.clone()).clock(outbox::store::Clock::Manual(clock.clone()));
@@ -318,7 +318,7 @@ on_every_database! {
         let warnings = async |store: SeaOrm| {
             let mut warnings = store.server().await.expect("the server").warnings;
             warnings.retain(|hazard| hazard.contains("clock"));
-            warnings.extend(store.check_permissions().await.expect("the rights"));
+            warnings.extend(store.check_permissions().await.expect("the permissions"));
             warnings
         };
         migrated(build(&db.connection)).await;
@@ -332,7 +332,7 @@ on_every_database! {
         let (create, tables, own) = match db.kind {
             Database::Postgres => (format!("CREATE ROLE {name} LOGIN"), "ALL TABLES IN SCHEMA public", "postgres@"),
             Database::MariaDb | Database::MySql => (format!("CREATE USER {name}"), "*.*", "root@"),
-            Database::Sqlite => return, // It has no rights.
+            Database::Sqlite => return, // It has no permissions.
         };
         run(&db.connection, &create).await;
         run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE ON {tables} TO {name}")).await;

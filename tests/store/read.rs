@@ -119,7 +119,7 @@ on_every_database! {
         assert!(read_ids(&store).await.is_empty());
     }
 
-    /// A lower number that commits after a higher one is found, whatever was read before.
+    /// A lower number that commits after a higher one is found, after any earlier reads.
     async fn late_commits_are_found(db: TestDatabase) {
         if db.kind == Database::Sqlite {
             return; // One transaction writes at a time.

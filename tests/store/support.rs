@@ -52,13 +52,13 @@ pub trait ById {
         ids: &[Uuid],
     ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError>;
     async fn is_recorded(&self, consumer: &str, id: Uuid) -> Result<bool, StoreError>;
-    /// Records a start of its own.
+    /// Records a new start.
     async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError>;
     /// One step of pruning for consumer `a`, from the beginning. Returns how many rows it has deleted.
     async fn prune_some(&self, age: Duration, limit: u32) -> Result<u64, StoreError>;
 }
 
-/// Records messages in a transaction of their own, and commits it.
+/// Records messages in a new transaction, and commits it.
 pub async fn record_all(store: &SeaOrm, consumer: &str, keys: &[MessageKey]) -> Vec<Recorded> {
     let writer = InboxWriter::new(consumer);
     let (tx, recorded) = store.begin_recorded(&writer, keys).await.expect("begin");

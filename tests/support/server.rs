@@ -73,7 +73,7 @@ impl Server {
     }
 }
 
-/// Ends a session of the database; one that has ended by itself meanwhile is as good.
+/// Ends a session of the database; it may have ended meanwhile.
 pub(crate) async fn end_session(db: &DatabaseConnection, id: i64) {
     const UNKNOWN_THREAD: &str = "1094";
     let sql = match db.get_database_backend() {

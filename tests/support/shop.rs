@@ -190,7 +190,7 @@ impl Running {
         }
     }
 
-    /// Waits until the consumers have found out that their database is away.
+    /// Waits until the consumers have found out that their database is unavailable.
     pub(crate) async fn await_pause(&self) {
         eventually("the consumers pause", DEADLINE, async || {
             let report = self.health.report();

@@ -98,7 +98,7 @@ async fn live(State(health): State<Health>) -> StatusCode {
     status(health.report().live)
 }
 
-/// For a readiness probe: if this fails, send no requests. A service stays ready while the broker is away.
+/// For a readiness probe: if this fails, send no requests. A service stays ready while the broker is unavailable.
 async fn ready(State(health): State<Health>) -> (StatusCode, Json<Vec<String>>) {
     let report = health.report();
     let problems = report.problems.iter().map(ToString::to_string).collect();

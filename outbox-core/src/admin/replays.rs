@@ -272,7 +272,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
             canary.retain(|message| message.position <= replay.position());
             let missing = replay.canary - canary.len() as u32;
             if missing == 0 || is_at_end {
-                judge_canary(replay, &canary);
+                evaluate_canary(replay, &canary);
                 return Ok(());
             }
             room = room.min(missing);
@@ -364,7 +364,7 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
 }
 
 /// Ends the canary or stops the replay, unless a result is still to come.
-fn judge_canary(replay: &mut Replay, canary: &[ReplayedMessage]) {
+fn evaluate_canary(replay: &mut Replay, canary: &[ReplayedMessage]) {
     let failure = canary.iter().find_map(|message| match &message.outcome {
         ReplayOutcome::Failed(error) => Some(format!("{} failed again: {error}", message.id)),
         _ => None,

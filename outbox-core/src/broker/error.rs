@@ -20,7 +20,7 @@ pub struct BrokerError {
 pub enum BrokerErrorKind {
     /// The broker cannot be reached or does not answer. Trying again can help.
     Unavailable,
-    /// A stream, a consumer or a right is missing or has wrong settings, or the server is too old.
+    /// A stream, a consumer or a permission is missing or has wrong settings, or the server is too old.
     Configuration,
     /// The broker refused this message, for example because it is too large. Trying again does not help.
     Refused,

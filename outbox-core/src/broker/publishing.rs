@@ -16,7 +16,7 @@ pub trait PublishingBroker: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the configuration is wrong; a broker that is away is no error.
+    /// [`BrokerError`] if the configuration is wrong; an unavailable broker is no error.
     fn publisher(&self) -> impl Future<Output = Result<Self::Publisher, BrokerError>> + Send;
 
     /// Identifies the broker, so that services with different brokers for one outbox are refused. Does not ask the server.

@@ -50,7 +50,7 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or a right is missing.
+    /// The broker is unavailable, or a permission is missing.
     fn declare(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send;
 
     /// Starts to read a [declared](Self::declare) consumer.
@@ -60,7 +60,7 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or a right is missing.
+    /// The broker is unavailable, or a permission is missing.
     fn open(
         &self,
         spec: &SourceSpec,
@@ -70,7 +70,7 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or a right is missing.
+    /// The broker is unavailable, or a permission is missing.
     fn backlog(
         &self,
         spec: &SourceSpec,
@@ -81,7 +81,7 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or a right is missing.
+    /// The broker is unavailable, or a permission is missing.
     fn unbind(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send {
         let _ = spec;
         async { Ok(()) }

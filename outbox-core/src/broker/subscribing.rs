@@ -391,7 +391,7 @@ pub trait Subscription: Send + 'static {
         async { Ok(Vec::new()) }
     }
 
-    /// Stops asking for messages and returns those that have already arrived, to be handed back. A later
+    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A later
     /// [`pull`](Self::pull) asks again.
     fn close(&mut self) -> impl Future<Output = Vec<Delivered<Self::Handle>>> + Send;
 

@@ -18,7 +18,7 @@ pub(crate) struct Signal {
     wakes: AtomicU64,
     touches: AtomicU64,
     /// Whether the relay of this process is the leader.
-    active: AtomicBool,
+    is_leader: AtomicBool,
 }
 
 /// The signals so far. The relay compares them with those that it has seen.
@@ -30,23 +30,23 @@ pub(crate) struct Seen {
 
 impl Signal {
     /// Something was committed in this process. Returns whether other processes have to know, since none of this one's
-    /// relays is active.
+    /// relays is the leader.
     #[must_use]
     pub(crate) fn committed(&self) -> bool {
         self.wake();
-        !self.active.load(Ordering::Relaxed)
+        !self.is_leader.load(Ordering::Relaxed)
     }
 
     /// The relay of this process is the leader until the result is dropped.
-    pub(crate) fn active(self: &Arc<Self>) -> impl Drop + Send + use<> {
-        struct Active(Arc<Signal>);
-        impl Drop for Active {
+    pub(crate) fn lead(self: &Arc<Self>) -> impl Drop + Send + use<> {
+        struct Leading(Arc<Signal>);
+        impl Drop for Leading {
             fn drop(&mut self) {
-                self.0.active.store(false, Ordering::Relaxed);
+                self.0.is_leader.store(false, Ordering::Relaxed);
             }
         }
-        self.active.store(true, Ordering::Relaxed);
-        Active(Arc::clone(self))
+        self.is_leader.store(true, Ordering::Relaxed);
+        Leading(Arc::clone(self))
     }
 
     /// Something was committed.

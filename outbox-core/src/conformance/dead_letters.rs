@@ -50,7 +50,7 @@ fn letter<H>(consumer: &str, delivered: &Delivered<H>) -> DeadLetter {
         message: delivered.message.clone(),
         reason: DeadReason::OutOfAttempts,
         error: "the card was declined".to_owned(),
-        first_error: Some("the bank was away".to_owned()),
+        first_error: Some("the bank was unavailable".to_owned()),
         attempts: 5,
         deliveries: delivered.deliveries,
         replays: delivered.replay.unwrap_or_default(),
@@ -244,7 +244,7 @@ pub async fn a_replay_can_die_again<B: Broker>(setup: Setup<B>) {
     nothing(&mut replays, MOMENT).await;
 }
 
-/// A replay that is handed back comes again.
+/// A replay that gets a negative acknowledgement comes again.
 pub async fn a_replay_is_redelivered_like_any_message<B: Broker>(setup: Setup<B>) {
     let consumer = unique("c");
     setup.give_up(&consumer, "poison").await;
@@ -252,7 +252,7 @@ pub async fn a_replay_is_redelivered_like_any_message<B: Broker>(setup: Setup<B>
     assert!(setup.broker.replay(number).await.expect("replayed"));
     let mut replays = setup.replays(&consumer).await;
     let first = one(&mut replays).await;
-    first.handle.nak(Duration::ZERO).await.expect("handed back");
+    first.handle.nak(Duration::ZERO).await.expect("nak");
     let second = one(&mut replays).await;
     assert_eq!((second.deliveries, second.replay), (2, Some(1)));
     assert_eq!(first.message, second.message);

@@ -118,8 +118,8 @@ pub async fn a_dropped_receive_loses_nothing<B: SourceBroker>(setup: Setup<B>) {
     let receiving = async {
         let (mut seen, mut last) = (Vec::new(), Instant::now());
         while seen.last() != Some(&99) && last.elapsed() < TAKEOVER {
-            let patience = Duration::from_micros(fastrand::u64(1..2_000));
-            if let Ok(messages) = timeout(patience, source.receive(5)).await {
+            let limit = Duration::from_micros(fastrand::u64(1..2_000));
+            if let Ok(messages) = timeout(limit, source.receive(5)).await {
                 seen.extend(messages.expect("messages").iter().map(number));
                 last = Instant::now();
             }

@@ -95,14 +95,14 @@ pub async fn progress_extends_the_ack_wait<B: PublishingBroker + SubscribingBrok
     nothing(&mut subscription, ACK_WAIT + MOMENT).await;
 }
 
-/// A message that is handed back returns at once, or after the delay and not before.
+/// A message that gets a negative acknowledgement returns at once, or after the delay and not before.
 pub async fn a_message_is_handed_back_with_its_delay<B: PublishingBroker + SubscribingBroker>(
     setup: Setup<B>,
 ) {
     let mut subscription = setup.subscribe(&unique("c")).await;
     setup.publish(&["a"]).await;
     let first = one(&mut subscription).await;
-    first.handle.nak(Duration::ZERO).await.expect("handed back");
+    first.handle.nak(Duration::ZERO).await.expect("nak");
     let at_once = Instant::now();
     let second = one(&mut subscription).await;
     assert!(at_once.elapsed() < ACK_WAIT / 2);
@@ -110,7 +110,7 @@ pub async fn a_message_is_handed_back_with_its_delay<B: PublishingBroker + Subsc
 
     // A delay may be longer than the ack wait.
     let delay = ACK_WAIT + Duration::from_secs(1);
-    second.handle.nak(delay).await.expect("handed back");
+    second.handle.nak(delay).await.expect("nak");
     nothing(&mut subscription, delay - MOMENT).await;
     assert_eq!(one(&mut subscription).await.deliveries, 3);
 }
@@ -122,10 +122,7 @@ pub async fn a_delayed_message_blocks_nothing<B: PublishingBroker + SubscribingB
     let mut subscription = setup.subscribe(&unique("c")).await;
     setup.publish(&["bad", "good"]).await;
     let bad = one(&mut subscription).await;
-    bad.handle
-        .nak(Duration::from_secs(60))
-        .await
-        .expect("handed back");
+    bad.handle.nak(Duration::from_secs(60)).await.expect("nak");
     assert_eq!(text(&one(&mut subscription).await), "good");
 }
 
@@ -195,8 +192,8 @@ pub async fn a_dropped_pull_loses_nothing<B: PublishingBroker + SubscribingBroke
     let mut settling = Vec::new();
     let mut last_delivery = Instant::now();
     while seen.len() < texts.len() && last_delivery.elapsed() < SOON {
-        let patience = Duration::from_micros(fastrand::u64(1..2_000));
-        if let Ok(pulled) = tokio::time::timeout(patience, subscription.pull(5)).await {
+        let limit = Duration::from_micros(fastrand::u64(1..2_000));
+        if let Ok(pulled) = tokio::time::timeout(limit, subscription.pull(5)).await {
             for delivered in pulled.expect("a delivery") {
                 assert_eq!(delivered.deliveries, 1, "{} came again", text(&delivered));
                 seen.insert(text(&delivered).to_owned());
@@ -292,11 +289,7 @@ pub async fn closing_hands_back<B: PublishingBroker + SubscribingBroker>(setup: 
         .await;
     let back = first.close().await;
     for delivered in &back {
-        delivered
-            .handle
-            .nak(Duration::ZERO)
-            .await
-            .expect("handed back");
+        delivered.handle.nak(Duration::ZERO).await.expect("nak");
     }
     let mut second = setup.subscribe_without_expiry(&name).await;
     let mut seen = BTreeSet::new();

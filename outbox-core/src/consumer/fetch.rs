@@ -201,7 +201,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
 /// Why a fetcher stopped pulling.
 enum Ended {
     Stopped,
-    /// The database is away, or an operator has paused the consumer.
+    /// The database is unavailable, or an operator has paused the consumer.
     Paused,
 }
 

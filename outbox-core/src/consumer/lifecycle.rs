@@ -44,7 +44,7 @@ pub(crate) struct Group {
 impl Group {
     /// Opens all subscriptions and starts pulling.
     ///
-    /// A configuration that is wrong is an error; a broker that is away is waited for.
+    /// A configuration that is wrong is an error; the consumer waits for an unavailable broker.
     pub(crate) async fn start<S: InboxStore, B: DeadLetterBroker>(
         bus: &Bus<S>,
         process: Uuid,

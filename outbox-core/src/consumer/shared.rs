@@ -70,7 +70,7 @@ impl<S: Store, B> Shared<S, B> {
         self.database.works() && self.status.get().store_error.is_none()
     }
 
-    /// Whether it must not pull: the database is away, or an operator has paused the consumer.
+    /// Whether it must not pull: the database is unavailable, or an operator has paused the consumer.
     pub(super) fn is_paused(&self) -> bool {
         self.needs_database() && !self.database.works() || self.pauses.of(&self.part).is_some()
     }

@@ -48,8 +48,8 @@ struct Circuit {
     queue: VecDeque<i64>,
     /// Those that timed out. They are tried last, as one of them may be the cause.
     late: VecDeque<i64>,
-    /// Rows that try it now.
-    trials: Vec<i64>,
+    /// The rows that test the half-open circuit now.
+    canaries: Vec<i64>,
     /// How many may do so at the same time.
     allowed: usize,
     /// Its rows wait in the held table.
@@ -62,17 +62,17 @@ impl Circuit {
     }
 
     fn is_empty(&self) -> bool {
-        self.waiting() + self.trials.len() == 0
+        self.waiting() + self.canaries.len() == 0
     }
 
-    fn takes_a_trial(&self) -> bool {
-        self.trials.len() < self.allowed && self.waiting() > 0
+    fn takes_a_canary(&self) -> bool {
+        self.canaries.len() < self.allowed && self.waiting() > 0
     }
 
-    fn end_trial(&mut self, seq: i64) -> bool {
-        let before = self.trials.len();
-        self.trials.retain(|trial| *trial != seq);
-        self.trials.len() < before
+    fn end_canary(&mut self, seq: i64) -> bool {
+        let before = self.canaries.len();
+        self.canaries.retain(|canary| *canary != seq);
+        self.canaries.len() < before
     }
 }
 
@@ -140,23 +140,26 @@ impl Circuits {
     }
 
     /// A row that is to try a circuit.
-    pub(super) fn next_trial(&mut self, now: Instant) -> Option<i64> {
+    pub(super) fn next_canary(&mut self, now: Instant) -> Option<i64> {
         let mut half_open = self
             .open
             .values_mut()
             .filter(|circuit| circuit.until <= now);
-        let circuit = half_open.find(|circuit| circuit.takes_a_trial())?;
+        let circuit = half_open.find(|circuit| circuit.takes_a_canary())?;
         let seq = circuit
             .queue
             .pop_front()
             .or_else(|| circuit.late.pop_front())?;
-        circuit.trials.push(seq);
+        circuit.canaries.push(seq);
         Some(seq)
     }
 
     /// When a row may try a circuit next.
-    pub(super) fn next_trial_at(&self) -> Option<Instant> {
-        let waiting = self.open.values().filter(|circuit| circuit.takes_a_trial());
+    pub(super) fn next_canary_at(&self) -> Option<Instant> {
+        let waiting = self
+            .open
+            .values()
+            .filter(|circuit| circuit.takes_a_canary());
         waiting.map(|circuit| circuit.until).min()
     }
 
@@ -214,7 +217,7 @@ impl Circuits {
             }
         }
         let circuit = self.open.get_mut(subject)?;
-        circuit.end_trial(seq);
+        circuit.end_canary(seq);
         circuit.allowed += 1;
         circuit.rounds = 0;
         let done = circuit.is_unroutable || circuit.allowed > TRUSTED || circuit.is_empty();
@@ -224,7 +227,7 @@ impl Circuits {
     /// A row has left without an answer. Returns the rows that waited if no row is left to try the circuit.
     pub(super) fn left(&mut self, subject: &str, seq: i64, now: Instant) -> Option<VecDeque<i64>> {
         let circuit = self.open.get_mut(subject)?;
-        circuit.end_trial(seq);
+        circuit.end_canary(seq);
         circuit
             .is_empty()
             .then(|| self.close(subject, now))
@@ -268,12 +271,12 @@ impl Circuits {
                 silent_since: None,
                 queue: VecDeque::new(),
                 late: VecDeque::new(),
-                trials: Vec::new(),
+                canaries: Vec::new(),
                 allowed: 1,
                 is_unroutable: false,
             });
         // Rows that were sent together fail together, and count as one failure.
-        if circuit.end_trial(seq) || circuit.rounds == 0 {
+        if circuit.end_canary(seq) || circuit.rounds == 0 {
             circuit.rounds = circuit.rounds.saturating_add(1);
             circuit.until = now + PAUSE.delay(circuit.rounds);
             reason.clone_into(&mut circuit.reason);

@@ -46,8 +46,10 @@ pub struct Dispatched {
 #[non_exhaustive]
 pub enum DispatchError {
     /// Another relay holds the lease.
-    #[error("another relay is active for target `{target}`; it publishes, or its lease runs out")]
-    NotActive {
+    #[error(
+        "another relay is the leader for target `{target}`: it publishes the events, or its lease will expire"
+    )]
+    NotLeader {
         /// The target.
         target: String,
     },
@@ -59,7 +61,7 @@ pub enum DispatchError {
     },
     /// The broker is out of reach; nothing was lost.
     #[error("the broker of target `{target}` cannot be reached; the rows wait")]
-    BrokerAway {
+    BrokerUnavailable {
         /// The target.
         target: String,
     },
@@ -133,13 +135,13 @@ impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
     ///
     /// # Errors
     ///
-    /// [`DispatchError::NotActive`] if another relay is active. [`DispatchError`] has the other cases.
+    /// [`DispatchError::NotLeader`] if another relay is the leader. [`DispatchError`] has the other cases.
     pub async fn dispatch_batch(&self) -> Result<Dispatched, DispatchError> {
         dispatch_batch(self).await
     }
 }
 
-/// How an active time ended.
+/// How a relay's time as the leader ended.
 enum Next {
     /// Asked to stop; whether the lease was given up.
     Stop(bool),
@@ -189,7 +191,7 @@ pub(super) async fn run<S: RelayStore, B: PublishingBroker>(
                         relay.status.update(|status| status.problem = None);
                         relay.options.standby_poll
                     }
-                    Some((lease, _)) => match active(relay, lease, stop).await {
+                    Some((lease, _)) => match lead(relay, lease, stop).await {
                         Next::Stop(gone) => {
                             released = gone;
                             break;
@@ -308,7 +310,7 @@ async fn open<S: RelayStore, B: PublishingBroker>(
 }
 
 /// Works while the lease lasts.
-async fn active<S: RelayStore, B: PublishingBroker>(
+async fn lead<S: RelayStore, B: PublishingBroker>(
     relay: &Relay<S, B>,
     lease: Lease,
     stop: &CancellationToken,
@@ -341,9 +343,9 @@ async fn active<S: RelayStore, B: PublishingBroker>(
         status.problem = None;
     });
     telemetry::relay_leader(&lease.target, true);
-    tracing::info!(target_name = %lease.target, "the relay is active");
+    tracing::info!(target_name = %lease.target, "the relay is the leader");
     let signal = relay.bus.signal();
-    let _active = signal.active();
+    let _leading = signal.lead();
     let mut publisher = Some(publisher);
     let mut rebuilds = 0_u32;
     while let Some(shared) = publisher.clone() {
@@ -355,14 +357,14 @@ async fn active<S: RelayStore, B: PublishingBroker>(
             never = store.listen(|| signal.wake()) => match never {},
         };
         let undeleted = engine.into_undeleted();
-        if matches!(end, End::LeaseLost | End::BrokerAway) {
+        if matches!(end, End::LeaseLost | End::BrokerUnavailable) {
             // Before anything else: what it still has queued must not outlive the lease.
             publisher = None;
         }
         match end {
             End::Stopped | End::Rebuild | End::EventsLost => {}
             End::LeaseLost => step_down(relay, &lease, None),
-            End::BrokerAway => step_down(relay, &lease, Some(BROKER_AWAY)),
+            End::BrokerUnavailable => step_down(relay, &lease, Some(BROKER_AWAY)),
         }
         let settled = timeout(LAST_STATEMENTS, undeleted.delete()).await.is_ok();
         tracing::debug!(target_name = %lease.target, ?end, settled, "the relay's engine ended");
@@ -380,7 +382,7 @@ async fn active<S: RelayStore, B: PublishingBroker>(
                     Next::Standby
                 };
             }
-            End::BrokerAway => {
+            End::BrokerUnavailable => {
                 tracing::warn!(target_name = %lease.target, "the relay cannot reach its broker and lets another host try");
                 release(store, &lease).await;
                 return Next::YieldToOthers;
@@ -477,7 +479,7 @@ pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
         .await
         .map_err(|error| store_error(Some(error)))?
     else {
-        return Err(DispatchError::NotActive { target });
+        return Err(DispatchError::NotLeader { target });
     };
     let publisher = match open(relay).await {
         Ok(publisher) => Arc::new(publisher),
@@ -494,7 +496,7 @@ pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
     let end = if reachable {
         engine.run(&CancellationToken::new()).await
     } else {
-        End::BrokerAway
+        End::BrokerUnavailable
     };
     let tally = engine.tally();
     engine.into_undeleted().delete().await;
@@ -506,7 +508,9 @@ pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
             dead: tally.dead,
         }),
         End::LeaseLost => Err(DispatchError::LeaseLost { target }),
-        End::BrokerAway | End::EventsLost => Err(DispatchError::BrokerAway { target }),
+        End::BrokerUnavailable | End::EventsLost => {
+            Err(DispatchError::BrokerUnavailable { target })
+        }
         End::Rebuild => Err(store_error(None)),
     }
 }

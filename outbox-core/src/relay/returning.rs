@@ -50,10 +50,10 @@ pub(super) struct Returning {
     /// Rows that are to come back before the next read.
     chosen: Vec<HeldHead>,
     /// Rows are coming back. A search could still find them in the held table.
-    under_way: bool,
+    in_flight: bool,
     due_at: Instant,
     keys: Vec<Arc<str>>,
-    /// Where the walk under way goes on, and when it began.
+    /// Where the current walk continues, and when it began.
     walk: Option<(HeldFrom, Instant)>,
     /// When the next walk begins; `None` during one after which none is wanted yet.
     walk_at: Option<Instant>,
@@ -69,7 +69,7 @@ impl Returning {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             chosen: Vec::new(),
-            under_way: false,
+            in_flight: false,
             due_at: now,
             keys: Vec::new(),
             walk: None,
@@ -208,7 +208,7 @@ impl Returning {
                 }
                 return;
             }
-            // What it leaves behind is looked for when the rows that it has chosen are through.
+            // The key's other rows are searched for after the chosen rows are published.
             Search::Key(_) => return,
             Search::Walk(place) => place,
         };
@@ -232,7 +232,7 @@ impl Returning {
                     Held::Nothing => WALK_EVERY_IF_EMPTY,
                     Held::Rows | Held::Keys => (took * WALK_SHARE).clamp(WALK_EVERY, LONGEST_PAUSE),
                 };
-                // What became free behind the walk is looked for by the next one, which begins at once.
+                // The next walk begins at once, and finds the rows that became free behind this one.
                 self.walk_at.get_or_insert(now + pause);
                 self.walk = None;
                 self.held = self.seen;
@@ -242,7 +242,7 @@ impl Returning {
 
     /// When the next row is due, as the database says; looked at again after `every` at the latest.
     pub(super) fn next_due(&mut self, due_in: Option<Duration>, every: Duration, now: Instant) {
-        // What is due and stays, since its stream takes nothing, is no reason to look again at once.
+        // A due row stays while its circuit is open. That is no reason to search again at once.
         let due_in = due_in.map_or(
             every,
             |due| if due.is_zero() { every } else { due.min(every) },
@@ -251,18 +251,18 @@ impl Returning {
     }
 
     pub(super) fn take_chosen(&mut self) -> Vec<HeldHead> {
-        self.under_way = !self.chosen.is_empty();
+        self.in_flight = !self.chosen.is_empty();
         std::mem::take(&mut self.chosen)
     }
 
     /// The chosen rows are back in the outbox.
     pub(super) const fn arrived(&mut self) {
-        self.under_way = false;
+        self.in_flight = false;
     }
 
     /// Whether a search could find what is not chosen already.
     pub(super) const fn may_search(&self) -> bool {
-        self.chosen.is_empty() && !self.under_way
+        self.chosen.is_empty() && !self.in_flight
     }
 
     pub(super) const fn has_chosen(&self) -> bool {

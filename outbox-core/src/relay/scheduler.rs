@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// When memory is full, so many rows stay to try each circuit with; if that is not enough, fewer.
-const TRIALS: [usize; 3] = [64, 8, 1];
+const CANARIES: [usize; 3] = [64, 8, 1];
 /// And so many rows of each key.
 const KEY_QUEUE: usize = 64;
 /// How long a row is held at which the connection ended.
@@ -253,7 +253,7 @@ impl Scheduler {
 
     /// The next row to send, if one may go now.
     pub(super) fn next(&mut self, now: Instant) -> Option<i64> {
-        if let Some(seq) = self.circuits.next_trial(now) {
+        if let Some(seq) = self.circuits.next_canary(now) {
             return Some(seq);
         }
         while let Some(seq) = self.ready.pop_front() {
@@ -270,7 +270,9 @@ impl Scheduler {
             }
             self.probes.push(seq, &row.data.subject, row.returned);
         }
-        self.circuits.next_trial(now).or_else(|| self.probes.next())
+        self.circuits
+            .next_canary(now)
+            .or_else(|| self.probes.next())
     }
 
     /// A row that is to be published.
@@ -554,7 +556,7 @@ impl Scheduler {
         for seq in self.probes.take_all_but(quarter / 4, quarter) {
             self.hold_until_walk(seq, None);
         }
-        for few in TRIALS {
+        for few in CANARIES {
             for seq in self.circuits.take_all_but(few) {
                 self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
             }

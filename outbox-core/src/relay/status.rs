@@ -18,7 +18,7 @@ const SUBJECTS: usize = 100;
 pub struct RelayStatus {
     /// The current state.
     pub state: RelayState,
-    /// Whether the relay is connected to its broker. `false` while it is not active.
+    /// Whether the relay is connected to its broker. `false` while it is not the leader.
     pub broker_connected: bool,
     /// Why the last publish has lost the broker. `None` after the broker has confirmed an event.
     pub broker_error: Option<String>,

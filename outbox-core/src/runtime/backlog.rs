@@ -12,7 +12,7 @@ use crate::{
 };
 
 const EVERY: Duration = Duration::from_secs(5);
-/// A process whose relay is active measures at each tick, the others at each sixth, since there can be many of them.
+/// The process of the leader measures at each tick, the others at each sixth, since there can be many of them.
 const OTHERS: u32 = 6;
 /// Behind an old snapshot, the query can pass over deleted rows: without a leader, or above an event that is stuck.
 /// It then runs less often, and takes a twentieth of the time.

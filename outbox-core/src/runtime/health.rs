@@ -81,7 +81,7 @@ pub struct HealthReport {
     pub targets: BTreeMap<String, RelayStatus>,
     /// The consumers.
     pub consumers: Vec<ConsumerStatus>,
-    /// The events that wait in the outbox, as last counted. The process with the active relay counts every few seconds,
+    /// The events that wait in the outbox, as last counted. The process of the leader counts every few seconds,
     /// the others every half minute. During a database outage, this is the last known value.
     pub backlog: Option<Backlog>,
     /// How long ago [`backlog`](Self::backlog) was counted.

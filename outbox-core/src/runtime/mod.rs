@@ -150,7 +150,7 @@ pub enum RuntimeError {
     /// The tables are missing or have another version, or a setting is wrong.
     #[error("the runtime cannot use its database")]
     Store(#[from] StoreError),
-    /// A stream, a durable consumer or a right is missing, has wrong settings, or belongs to another database.
+    /// A stream, a durable consumer or a permission is missing, has wrong settings, or belongs to another database.
     #[error("the runtime cannot use its broker")]
     Broker(#[from] BrokerError),
     /// The runtime's task ended unexpectedly. This is a bug in outbox.

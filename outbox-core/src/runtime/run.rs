@@ -95,7 +95,7 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
                 return Err(RuntimeError::TargetTwice(other.bus.target().to_owned()));
             }
         }
-        // Waiting for a database or broker that is away is living, too.
+        // A runtime that waits for its database or broker is alive.
         self.health.running(true);
         let shutdown = &signals.stop;
         let store = self.bus.store();

@@ -46,7 +46,7 @@ impl<S: Store, B> Runtime<S, B> {
     ///
     /// # Errors
     ///
-    /// [`RuntimeError`] if a table, a stream or a right is missing, or if a consumer or a setting is not valid. Its
+    /// [`RuntimeError`] if a table, a stream or a permission is missing, or if a consumer or a setting is not valid. Its
     /// [sources](std::error::Error::source) say what to do.
     ///
     /// # Cancel safety

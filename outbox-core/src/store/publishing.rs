@@ -124,7 +124,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// There was none within a few seconds.
     fn ping(&self) -> impl Future<Output = Result<u64, StoreError>> + Send;
 
-    /// A number that changes when the database was found to have been away: a connection that no
+    /// A number that changes when the database was found to have been unavailable: a connection that no
     /// handler touches had to be made anew. Zero before the first [`ping`](Self::ping), and always
     /// where the store has no such connection. Asks nobody.
     fn epoch(&self) -> u64 {

@@ -32,9 +32,9 @@ pub(crate) fn publish_lag(target: &str, lag: Duration) {
 }
 
 /// Whether this process has the relay's lease.
-pub(crate) fn relay_leader(target: &str, active: bool) {
+pub(crate) fn relay_leader(target: &str, is_leader: bool) {
     #[cfg(feature = "metrics")]
-    metrics::gauge!("outbox_relay_active", "target" => target.to_owned()).set(if active {
+    metrics::gauge!("outbox_relay_leader", "target" => target.to_owned()).set(if is_leader {
         1.0
     } else {
         0.0
@@ -115,7 +115,7 @@ pub(crate) fn dead_letter_count(count: u64) {
     metrics::gauge!("outbox_dead_letters").set(count as f64);
 }
 
-/// Whether a consumer has stopped pulling because its database is away.
+/// Whether a consumer has stopped pulling because its database is unavailable.
 pub(crate) fn consumer_paused(consumer: &str, paused: bool) {
     #[cfg(feature = "metrics")]
     metrics::gauge!("outbox_consumer_paused", "consumer" => consumer.to_owned()).set(if paused {

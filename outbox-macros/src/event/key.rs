@@ -28,7 +28,7 @@ pub(crate) fn method(
         if !key.is_method() {
             return text;
         }
-        // What the method returns does not outlive the expression.
+        // The method's result does not outlive the expression.
         quote_spanned! {span=>
             #private::Option::map(#text, |key| #private::Cow::Owned(#private::Cow::into_owned(key)))
         }

@@ -27,7 +27,7 @@ const LOG_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]
 pub(super) enum State {
-    /// The first attempt, or the first after a loss, is under way.
+    /// The first attempt, or the first after a loss, is running.
     Connecting,
     Up(Arc<Connection>),
     /// The last attempt failed.

@@ -22,7 +22,7 @@ use tokio::{sync::Mutex, task::JoinSet, time::timeout};
 pub(crate) use self::reader::Reader;
 use self::{
     new_streams::NewStreams,
-    problems::{About, Problems},
+    problems::{Problems, Scope},
     pulls::{Deliveries, Pulls, Stream},
     watch::Watch,
 };
@@ -94,7 +94,7 @@ impl JetStreamSubscription {
         for (part, error) in failed.iter().zip(&errors) {
             problems.set(
                 &consumer,
-                About::Stream(part.stream.clone()),
+                Scope::Stream(part.stream.clone()),
                 Some(chain(error)),
             );
         }
@@ -298,7 +298,7 @@ async fn sum(
         let durable = &query.durable;
         problems.set(
             &durable.consumer,
-            About::Stream(durable.stream.clone()),
+            Scope::Stream(durable.stream.clone()),
             error,
         );
     }

@@ -6,24 +6,24 @@ use parking_lot::Mutex;
 
 /// The topic of a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum About {
+pub(super) enum Scope {
     /// Subjects that no stream carries.
     Subjects,
     Stream(String),
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Problems(Arc<Mutex<BTreeMap<About, String>>>);
+pub(super) struct Problems(Arc<Mutex<BTreeMap<Scope, String>>>);
 
 impl Problems {
     /// Sets or ends a problem. A new one is logged.
-    pub(super) fn set(&self, consumer: &str, about: About, error: Option<String>) {
+    pub(super) fn set(&self, consumer: &str, scope: Scope, error: Option<String>) {
         let mut problems = self.0.lock();
         let Some(error) = error else {
-            problems.remove(&about);
+            problems.remove(&scope);
             return;
         };
-        if problems.insert(about, error.clone()).is_none() {
+        if problems.insert(scope, error.clone()).is_none() {
             tracing::warn!(consumer, error, "the consumer cannot read all its streams");
         }
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     plan::Plan,
-    problems::{About, Problems},
+    problems::{Problems, Scope},
     reader::{Part, Reader},
 };
 use crate::{
@@ -69,7 +69,7 @@ impl Watch {
         } = &self.reader;
         let missing = self.plan.carriers.missing.first();
         let error = missing.map(|subject| no_stream(&provision.streams, subject).to_string());
-        self.problems.set(&spec.name, About::Subjects, error);
+        self.problems.set(&spec.name, Scope::Subjects, error);
     }
 
     async fn locate(&mut self) {
@@ -116,7 +116,7 @@ impl Watch {
             let text = error.as_ref().map(|error| chain(error));
             self.problems.set(
                 &self.reader.spec.name,
-                About::Stream(part.stream.clone()),
+                Scope::Stream(part.stream.clone()),
                 text,
             );
             match error {

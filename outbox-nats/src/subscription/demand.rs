@@ -69,9 +69,9 @@ impl Demand {
         self.outstanding
     }
 
-    /// The most messages that may be under way: those asked for, and of each request a heartbeat
+    /// The most messages that may be in flight: those asked for, and of each request a heartbeat
     /// and its end.
-    pub(super) fn most_under_way(&self) -> u64 {
+    pub(super) fn most_in_flight(&self) -> u64 {
         let most = self.outstanding + 2 * self.requests.len() + 1;
         u64::try_from(most).unwrap_or(u64::MAX)
     }

@@ -183,11 +183,11 @@ impl Inbox {
         self.connection.refused(&format!("{}*", self.prefix))
     }
 
-    /// Ends the subscription. What is under way still arrives, and then [`Arrival::Over`].
+    /// Ends the subscription. Messages in flight still arrive, and then [`Arrival::Over`].
     ///
     /// async-nats' own drain forgets a subscription with the next thing that it does after telling the
     /// server, and drops what the server had sent by then. So both are told to end it after a number
-    /// of messages that is beyond all that may be under way, and what is missing to that number is
+    /// of messages that is beyond all that may be in flight, and what is missing to that number is
     /// filled up with refusals: a pull request that cannot be read is answered with a status. Server
     /// and client count the same messages, so nothing is sent that is not received.
     pub(super) async fn end(&mut self, subject: &Subject) -> Result<(), CallError> {
@@ -195,7 +195,7 @@ impl Inbox {
             let ended = self.subscriber.unsubscribe().await;
             return ended.map_err(|_| CallError::Disconnected);
         }
-        let more = self.demand.most_under_way();
+        let more = self.demand.most_in_flight();
         let ended = self.subscriber.unsubscribe_after(self.read + more).await;
         ended.map_err(|_| CallError::Disconnected)?;
         for _ in 0..more {

@@ -2,7 +2,7 @@
 //!
 //! When a handler fails because its connection broke, a fresh connection may work again already: a
 //! server that restarted, a failover, a cut network. A connection that was open before and was not
-//! touched by the handler tells the difference. If it broke as well, the database was away; if it
+//! touched by the handler tells the difference. If it broke as well, the database was unavailable; if it
 //! lives, the handler broke its own.
 
 use std::{
@@ -71,7 +71,7 @@ impl Listener {
 }
 
 impl Monitor {
-    /// How often it had to connect: a number that has changed tells that the database was away.
+    /// How often it had to connect: a number that has changed tells that the database was unavailable.
     pub(crate) fn epoch(&self) -> u64 {
         self.connects.load(Ordering::Acquire)
     }

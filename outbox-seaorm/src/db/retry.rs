@@ -1,4 +1,4 @@
-//! Statements that are transactions of their own, run again if they failed for a reason that passes.
+//! Repeats a statement outside a transaction after a transient error.
 
 use std::time::Duration;
 

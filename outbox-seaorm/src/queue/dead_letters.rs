@@ -139,7 +139,7 @@ pub(super) async fn with(
         (MessageQuery::Id(id), _) => ("message_id = ?", (*id).into()),
         (_, header) => {
             let (name, value) = header.unwrap_or_default();
-            // What LIKE reads as a wildcard finds too much at most.
+            // A wildcard in the value can only find too many rows, never too few.
             let line = format!("%{name}: {}\n%", value.replace('\\', "_"));
             ("headers LIKE ?", line.into())
         }

@@ -54,7 +54,7 @@ impl Queue {
     }
 
     async fn settle(&self, seqs: &[i64], chains: Vec<i64>) -> Result<(), StoreError> {
-        // What is lost when the database crashes is delivered again, and the inbox knows it.
+        // If a crash of the database loses this commit, the messages are redelivered, and the inbox finds the duplicates.
         let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
         if !chains.is_empty() {
             head::lock(&tx, &self.name).await?;

@@ -75,7 +75,7 @@ async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
     scene.fail(OffsetCommit, &[denied]);
     let error = source.ack().await.unwrap_err().to_string();
     assert!(
-        error.contains(&spec.name) && error.contains("rights"),
+        error.contains(&spec.name) && error.contains("permissions"),
         "{error}"
     );
     source.close().await;

@@ -29,9 +29,9 @@ async fn wrong_credentials_give_a_clear_error_without_the_secret() {
         let shown = format!("{} {error:?}", chain(&error));
         assert!(shown.contains(advice) && !shown.contains(SECRET), "{shown}");
     }
-    let away = format!("amqp://guest:{SECRET}@127.0.0.1:{}", free_port());
-    let away = RabbitMq::connect(away).await.unwrap();
-    let shown = format!("{away:?} {:?} {:?}", away.publisher().await, log.lines());
+    let down = format!("amqp://guest:{SECRET}@127.0.0.1:{}", free_port());
+    let down = RabbitMq::connect(down).await.unwrap();
+    let shown = format!("{down:?} {:?} {:?}", down.publisher().await, log.lines());
     assert!(
         shown.contains("trying again") && !shown.contains(SECRET),
         "{shown}"
@@ -51,13 +51,13 @@ async fn a_strict_server_with_tls_refuses_only_what_it_must() {
          ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true"
     );
     let server = Box::pin(RabbitMqServer::start_with(&settings)).await;
-    // The rights that the guide names, and one subject that is not allowed.
-    let rights = format!(
+    // The permissions that the guide names, and one subject that is not allowed.
+    let permissions = format!(
         "rabbit_auth_backend_internal:set_permissions(<<\"shop\">>, <<\"/\">>, {0}, {0}, {0}, <<\"test\">>), \
          rabbit_auth_backend_internal:set_topic_permissions(<<\"shop\">>, <<\"/\">>, <<\"events\">>, <<\"^shop\">>, <<\".*\">>, <<\"test\">>).",
         r#"<<"^events($|[.]shop[.])">>"#
     );
-    server.control(&["eval", &rights]).await;
+    server.control(&["eval", &permissions]).await;
 
     let url = format!("amqps://shop:{SECRET}@localhost:{port}");
     let trusting = RabbitMq::builder().root_certificates(&ca);

@@ -29,7 +29,7 @@ async fn tables_with_other_names_are_found(kind: Database) {
     order(&bus.with_target("analytics"), 1..2).await;
 
     let cli = Cli::new(&db.url);
-    cli.says("check", 3, "no relay is active for target `analytics`")
+    cli.says("check", 3, "no relay is the leader for target `analytics`")
         .await;
     cli.says("migrate", 0, "--prefix shop_`").await;
     cli.says("migrate --prefix shpo_", 1, "--separate").await;

@@ -60,7 +60,7 @@ on_both_brokers!(
     deploys::one_replica_has_a_stale_secret,
     deploys::a_rollback_meets_newer_events,
     deploys::all_workers_are_scaled_to_zero,
-    operations::the_rights_on_the_inbox_are_revoked,
+    operations::the_permissions_on_the_inbox_are_revoked,
     operations::the_password_is_rotated,
     operations::a_firewall_drops_the_packets_to_the_broker,
     operations::a_clean_up_deletes_the_subscription,

@@ -1,10 +1,10 @@
-//! Incidents that a change of rights, of the network or of the broker causes.
+//! Incidents that a change of permissions, of the network or of the broker causes.
 
 use sea_orm::ConnectionTrait;
 
 use super::scene::{Broker, Course, Scene, execute};
 
-pub(super) async fn the_rights_on_the_inbox_are_revoked(broker: Broker) {
+pub(super) async fn the_permissions_on_the_inbox_are_revoked(broker: Broker) {
     let mut scene = Scene::open(broker).await;
     let revoke = format!("REVOKE ALL ON outbox_inbox FROM {}", scene.role);
     execute(&scene.db.connection, &revoke).await;
@@ -33,7 +33,7 @@ pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {
         Broker::Nats => ["broker", "nats"],
         Broker::Database => ["database", "instance"],
     };
-    let away = [
+    let down = [
         "reach",
         "connect",
         "timed out",
@@ -42,7 +42,7 @@ pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {
         "silent",
         "not reported",
     ];
-    scene.expect(&[&peer, &away]).await;
+    scene.expect(&[&peer, &down]).await;
 }
 
 pub(super) async fn a_clean_up_deletes_the_subscription(broker: Broker) {

@@ -159,7 +159,7 @@ impl std::fmt::Debug for Storm<'_> {
 
 impl<'a> Storm<'a> {
     /// Starts a node for each slot; `restart_database` kills the database's server and starts it
-    /// again, if it may be broken. Each round of one world has faults of its own.
+    /// again, if it may be broken. Each round of one world has other faults.
     ///
     /// # Panics
     ///
@@ -503,7 +503,7 @@ async fn hold_snapshot(db: &TestDatabase, moment: Duration) {
         let level = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
         let _ = tx.execute_unprepared(level).await;
     }
-    let _ = insert_for(&tx, "mended", "", 0).await;
+    let _ = insert_for(&tx, "repaired", "", 0).await;
     sleep(moment).await;
     let _ = tx.rollback().await;
 }

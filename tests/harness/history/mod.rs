@@ -1,5 +1,5 @@
 //! Histories: a shop with every way to publish and every way for a handler to fail, and what must be
-//! true of it when all is quiet, whatever broke meanwhile.
+//! true of it when all is quiet, after any faults.
 //!
 //! A world has one service with short time-outs, or three services with the default settings.
 //!

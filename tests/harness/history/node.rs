@@ -349,7 +349,7 @@ async fn until_done<T>(
     None
 }
 
-/// Mends the shop once messages are dead and replays them, and lets the stream of the reports take
+/// Repairs the shop once messages are dead and replays them, and lets the stream of the reports take
 /// them once they wait for that.
 async fn operate(
     operator: &Operator<'_, impl Broker>,

@@ -78,7 +78,7 @@ impl<B: Broker> Operator<'_, B> {
             Action::List => {}
             Action::Replay => {
                 for rejected in &planned {
-                    self.mend(rejected).await?;
+                    self.repair(rejected).await?;
                 }
                 for letter in dead {
                     admin.replay(letter.id).await?;
@@ -102,8 +102,8 @@ impl<B: Broker> Operator<'_, B> {
     }
 
     /// The handlers of this service accept the order from now on.
-    async fn mend(&self, rejected: &Rejected) -> Result<(), BoxError> {
-        Ok(insert_for(self.db, "mended", self.service.name(), rejected.number).await?)
+    async fn repair(&self, rejected: &Rejected) -> Result<(), BoxError> {
+        Ok(insert_for(self.db, "repaired", self.service.name(), rejected.number).await?)
     }
 
     /// Records that the message must never have an effect, unless a copy has had one before the discard.
@@ -113,7 +113,7 @@ impl<B: Broker> Operator<'_, B> {
             insert_for(self.db, &format!("discarded_{table}"), service, number).await?;
         }
         // So a copy that reaches the handler leaves an effect, which the check finds.
-        self.mend(rejected).await
+        self.repair(rejected).await
     }
 }
 

@@ -12,7 +12,7 @@ pub enum Publishing {
     Direct,
     /// A unit of work.
     OwnTransaction,
-    /// A unit of work inside which a savepoint with an event of its own is undone.
+    /// A unit of work inside which a savepoint with another event is rolled back.
     OwnTransactionWithUndoneSavepoint,
     /// In the caller's transaction, with a nested one that publishes and is rolled back.
     UndoneSavepoint,
@@ -35,7 +35,7 @@ pub enum Handling {
     Fail(u32),
     /// Fails once, after its effect.
     FailAfterTheEffect,
-    /// Rejects it until an operator mends it: it goes to the dead letters and is replayed.
+    /// Rejects it until an operator repairs it: it goes to the dead letters and is replayed.
     Reject,
     /// Panics at the first attempt.
     Panic,

@@ -60,7 +60,7 @@ pub(super) struct ReportMade {
 /// Creates the shop's own tables.
 pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> {
     let of_services = OF_PLACED.into_iter().chain(OF_SHIPPED);
-    let of_services = of_services.chain(["mended", "discarded_effects", "discarded_steps"]);
+    let of_services = of_services.chain(["repaired", "discarded_effects", "discarded_steps"]);
     let of_services = of_services.map(|table| {
         let more = match table {
             "steps" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
@@ -148,7 +148,7 @@ async fn misbehave(
         Handling::Fail(times) if cx.attempt() <= times => {
             return Err(HandlerError::retry("the carrier is closed"));
         }
-        Handling::Reject if !has(tx, "mended", &service(cx), order.number).await? => {
+        Handling::Reject if !has(tx, "repaired", &service(cx), order.number).await? => {
             return Err(HandlerError::reject("the carrier never goes there"));
         }
         Handling::Panic if first => panic!("the carrier has lost its head"),

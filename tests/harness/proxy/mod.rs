@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use self::relay::{accept, bind};
 use crate::free_port;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A way through the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +161,7 @@ impl Proxy {
 
     async fn reach(&self, reached: impl FnMut(&Status) -> bool) {
         let mut status = self.status.clone();
-        let reached = tokio::time::timeout(PATIENCE, status.wait_for(reached)).await;
+        let reached = tokio::time::timeout(TIMEOUT, status.wait_for(reached)).await;
         reached
             .expect("the proxy obeys in time")
             .expect("the proxy runs");

@@ -94,7 +94,7 @@ async fn kill_each_service(shop: &mut Shop) {
     shop.kill("ordering").await;
     shop.kill("web-2").await;
 
-    // The payment API stays away for three more seconds.
+    // The payment API stays unavailable for three more seconds.
     shop.kill("provider").await;
     shop.await_change("ordering", order::Entity, |orders| orders.len())
         .await;

@@ -2,7 +2,7 @@
 //!
 //! This file has the loop and the sending. `statements` starts statements, `results` takes their results.
 //!
-//! Statements run in tasks of their own; publishes are futures of this task, bounded by a window. No transaction is open
+//! Statements run in separate tasks; publishes are futures of this task, bounded by a window. No transaction is open
 //! and no row locked while the broker is called.
 //!
 //! Deletions overlap everything. Reads and moves take turns: a read asks whether lower rows of its keys are held, and
@@ -38,7 +38,7 @@ use super::{
     resend,
     returning::Returning,
     scheduler::{Scheduler, Tally},
-    skip::Past,
+    skip::Skipped,
     status::SharedStatus,
 };
 use crate::{
@@ -64,7 +64,7 @@ pub(super) enum End {
     /// The lease ran out or was taken over.
     LeaseLost,
     /// The broker was out of reach for longer than a lease.
-    BrokerAway,
+    BrokerUnavailable,
     /// The outcome of a statement is unknown: memory is to be rebuilt from the tables.
     Rebuild,
     /// A stream has lost events. The next engine returns them to the outbox.
@@ -92,7 +92,7 @@ pub(super) enum Mode {
 
 type Answer = (i64, Result<PublishAck, PublishFailure>);
 
-/// Which statements are under way.
+/// The statements that are running.
 #[derive(Debug, Default)]
 struct Busy {
     read_or_move: bool,
@@ -110,7 +110,7 @@ pub(super) struct Engine<S: RelayStore, P: Publisher> {
     lease_until: Instant,
     scheduler: Scheduler,
     returning: Returning,
-    skip: Past,
+    skip: Skipped,
     poll: Poll,
     mode: Mode,
     busy: Busy,
@@ -158,7 +158,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                 lease.length / 3,
             )),
             lease,
-            skip: Past::default(),
+            skip: Skipped::default(),
             mode,
             busy: Busy::default(),
             tasks: JoinSet::new(),
@@ -218,8 +218,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             if now >= self.publish_until() {
                 return End::LeaseLost;
             }
-            if self.broker_away(now) {
-                return End::BrokerAway;
+            if self.broker_is_unavailable(now) {
+                return End::BrokerUnavailable;
             }
             if now >= self.slowly_until {
                 self.allowed = usize::MAX;
@@ -310,9 +310,9 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         self.lease_until - self.lease.length / 5
     }
 
-    /// Whether the broker has been away for longer than a lease, so that another host, which may
+    /// Whether the broker has been unavailable for longer than a lease, so that another host, which may
     /// reach it, gets its turn.
-    fn broker_away(&mut self, now: Instant) -> bool {
+    fn broker_is_unavailable(&mut self, now: Instant) -> bool {
         match self.broker_down_since {
             Some(since) if self.connected() && now - since >= BROKER_POLL => {
                 self.broker_down_since = None;
@@ -448,8 +448,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
         if self.broker_down_since.is_some() {
             at(now + BROKER_POLL);
-        } else if let Some(trial) = self.scheduler.circuits.next_trial_at() {
-            at(trial);
+        } else if let Some(canary) = self.scheduler.circuits.next_canary_at() {
+            at(canary);
         }
         if let Some(retry) = self.store_retry_at {
             at(retry);

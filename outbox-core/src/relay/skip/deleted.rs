@@ -15,12 +15,12 @@ const KEPT: usize = 4_096;
 ///
 /// Runs are never joined over a gap: a transaction that is still open may have its numbers.
 #[derive(Debug, Default)]
-pub(super) struct Gone {
+pub(super) struct DeletedRanges {
     /// The last number of each run by its first one.
     runs: BTreeMap<i64, i64>,
 }
 
-impl Gone {
+impl DeletedRanges {
     pub(super) fn add(&mut self, seqs: impl IntoIterator<Item = i64>) {
         let mut seqs: Vec<_> = seqs.into_iter().collect();
         seqs.sort_unstable();
@@ -85,48 +85,48 @@ const fn length(&(first, last): &(i64, i64)) -> i64 {
 mod tests {
     use super::*;
 
-    fn of(runs: &[(i64, i64)]) -> Gone {
-        let mut gone = Gone::default();
+    fn of(runs: &[(i64, i64)]) -> DeletedRanges {
+        let mut deleted = DeletedRanges::default();
         for &(first, last) in runs {
-            gone.add(first..=last);
+            deleted.add(first..=last);
         }
-        gone
+        deleted
     }
 
     #[test]
     fn runs_grow_together_and_gaps_stay() {
-        let gone = of(&[(1, 500), (1_001, 2_000), (501, 900), (2_002, 3_500)]);
+        let deleted = of(&[(1, 500), (1_001, 2_000), (501, 900), (2_002, 3_500)]);
         assert_eq!(
-            gone.longest(),
+            deleted.longest(),
             [(1_001, 2_000), (2_002, 3_500)],
             "the others are short"
         );
-        let mut gone = of(&[(1, 500), (1_001, 2_000), (501, 1_000), (2_002, 3_500)]);
-        assert_eq!(gone.longest(), [(1, 2_000), (2_002, 3_500)]);
-        assert!(gone.contains(1) && gone.contains(2_000) && gone.contains(2_002));
-        assert!(!gone.contains(0) && !gone.contains(2_001) && !gone.contains(3_501));
-        gone.add([2_001, 2_001, 1_500]);
-        assert_eq!(gone.longest(), [(1, 3_500)]);
-        gone.forget_to(3_499);
-        assert_eq!(gone.longest(), [(1, 3_500)]);
-        gone.forget_to(3_500);
-        assert!(gone.longest().is_empty());
+        let mut deleted = of(&[(1, 500), (1_001, 2_000), (501, 1_000), (2_002, 3_500)]);
+        assert_eq!(deleted.longest(), [(1, 2_000), (2_002, 3_500)]);
+        assert!(deleted.contains(1) && deleted.contains(2_000) && deleted.contains(2_002));
+        assert!(!deleted.contains(0) && !deleted.contains(2_001) && !deleted.contains(3_501));
+        deleted.add([2_001, 2_001, 1_500]);
+        assert_eq!(deleted.longest(), [(1, 3_500)]);
+        deleted.forget_to(3_499);
+        assert_eq!(deleted.longest(), [(1, 3_500)]);
+        deleted.forget_to(3_500);
+        assert!(deleted.longest().is_empty());
     }
 
     #[test]
     fn many_gaps_cost_little_memory_and_the_longest_runs_are_told() {
-        let mut gone = of(&[(1, 5_000), (6_000, 6_999)]);
+        let mut deleted = of(&[(1, 5_000), (6_000, 6_999)]);
         for number in 0..20_000 {
             let first = 10_000 + number * 10;
-            gone.add(first..first + 9);
-            assert!(gone.runs.len() <= KEPT);
+            deleted.add(first..first + 9);
+            assert!(deleted.runs.len() <= KEPT);
         }
-        assert_eq!(gone.longest(), [(1, 5_000), (6_000, 6_999)]);
+        assert_eq!(deleted.longest(), [(1, 5_000), (6_000, 6_999)]);
         for number in 0..TOLD as i64 {
             let first = 1_000_000 + number * 10_000;
-            gone.add(first..first + 2_000);
+            deleted.add(first..first + 2_000);
         }
-        let told = gone.longest();
+        let told = deleted.longest();
         assert_eq!(told.len(), TOLD);
         assert!(told.contains(&(1, 5_000)) && !told.contains(&(6_000, 6_999)));
     }

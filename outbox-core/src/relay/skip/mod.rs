@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use self::{deleted::Gone, low_watermark::LowWatermark};
+use self::{deleted::DeletedRanges, low_watermark::LowWatermark};
 use crate::store::{OutboxRow, SeqRuns, WatermarkProbe};
 
 /// How often a read checks that skipped numbers have no rows.
@@ -24,9 +24,9 @@ const FULL_READ_SHARE: u32 = 1_000;
 /// that. Such a sequence starts at the lowest number, or passes the highest skipped ones. So checks read both ends. Only
 /// a full read finds a row that was inserted between them.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct Skipped {
     low_watermark: LowWatermark,
-    gone: Gone,
+    deleted: DeletedRanges,
     /// Numbers at or below the low watermark that came back from the held table and were not read yet.
     returned: BTreeSet<i64>,
     /// When the next check and the next full read are due.
@@ -71,7 +71,7 @@ pub(super) struct Began {
     proves: Option<i64>,
 }
 
-impl Past {
+impl Skipped {
     /// The extent of a read that begins now, with these rows in memory.
     pub(super) fn look(&self, in_memory: SeqRuns, now: Instant) -> Look {
         let is_due = |at: Option<Instant>| at.is_none_or(|at| at <= now);
@@ -93,7 +93,7 @@ impl Past {
             };
         }
         let mut low_watermark = self.low_watermark.get();
-        let mut exclude = self.gone.longest();
+        let mut exclude = self.deleted.longest();
         if let Some(first) = self.returned.first() {
             // Of what lies below the low watermark, only these.
             let (mut low, high) = (first - 1, low_watermark);
@@ -138,7 +138,7 @@ impl Past {
     pub(super) fn read(&mut self, began: Began, rows: &[OutboxRow], now: Instant) {
         let is_skipped = |seq| {
             let is_below = seq <= self.low_watermark.get() && !self.returned.contains(&seq);
-            is_below || self.gone.contains(seq)
+            is_below || self.deleted.contains(seq)
         };
         if rows.iter().any(|row| is_skipped(row.seq)) {
             self.reset();
@@ -161,13 +161,13 @@ impl Past {
         }
         self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
         self.returned.retain(|seq| *seq > complete_to);
-        self.gone.forget_to(self.low_watermark.get());
+        self.deleted.forget_to(self.low_watermark.get());
     }
 
     /// These rows were deleted, each of them.
     pub(super) fn deleted(&mut self, seqs: impl IntoIterator<Item = i64>) {
         let note = |seq: &i64| self.highest = self.highest.max(*seq);
-        self.gone.add(seqs.into_iter().inspect(note));
+        self.deleted.add(seqs.into_iter().inspect(note));
     }
 
     /// The last step of proving a low watermark that has not passed.
@@ -231,116 +231,123 @@ mod tests {
     }
 
     /// The extent of a read that begins now.
-    fn looks(past: &Past, now: Instant) -> (i64, Vec<(i64, i64)>) {
-        let look = past.look(SeqRuns::of([7_000]), now);
+    fn looks(skipped: &Skipped, now: Instant) -> (i64, Vec<(i64, i64)>) {
+        let look = skipped.look(SeqRuns::of([7_000]), now);
         (look.low_watermark, look.exclude.as_slice().to_vec())
     }
 
-    fn read(past: &mut Past, rows: &[i64], began: Instant, now: Instant) {
-        let look = past.look(SeqRuns::default(), began);
+    fn read(skipped: &mut Skipped, rows: &[i64], began: Instant, now: Instant) {
+        let look = skipped.look(SeqRuns::default(), began);
         let rows: Vec<_> = rows.iter().map(|&seq| row(seq)).collect();
-        past.read(look.began, &rows, now);
+        skipped.read(look.began, &rows, now);
     }
 
     #[tokio::test(start_paused = true)]
     async fn reads_pass_over_what_is_done() {
-        let (start, mut past) = (Instant::now(), Past::default());
-        read(&mut past, &[1], start, start);
-        assert_eq!(looks(&past, start), (0, vec![(7_000, 7_000)]));
-        past.deleted(2_001..=6_999);
-        assert_eq!(looks(&past, start), (0, vec![(2_001, 7_000)]), "in one run");
-        past.probed(probe(5_000, true));
-        read(&mut past, &[2_000], start, start);
-        assert_eq!(looks(&past, start), (2_000, vec![(2_001, 7_000)]));
-        read(&mut past, &[], start, start);
-        assert_eq!(looks(&past, start), (5_000, vec![(2_001, 7_000)]));
-        past.probed(probe(8_000, true));
-        read(&mut past, &[], start, start);
-        assert_eq!(looks(&past, start), (8_000, vec![(7_000, 7_000)]));
+        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        read(&mut skipped, &[1], start, start);
+        assert_eq!(looks(&skipped, start), (0, vec![(7_000, 7_000)]));
+        skipped.deleted(2_001..=6_999);
+        assert_eq!(
+            looks(&skipped, start),
+            (0, vec![(2_001, 7_000)]),
+            "in one run"
+        );
+        skipped.probed(probe(5_000, true));
+        read(&mut skipped, &[2_000], start, start);
+        assert_eq!(looks(&skipped, start), (2_000, vec![(2_001, 7_000)]));
+        read(&mut skipped, &[], start, start);
+        assert_eq!(looks(&skipped, start), (5_000, vec![(2_001, 7_000)]));
+        skipped.probed(probe(8_000, true));
+        read(&mut skipped, &[], start, start);
+        assert_eq!(looks(&skipped, start), (8_000, vec![(7_000, 7_000)]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_full_reads_give_way_to_checks_of_both_ends() {
-        let (start, mut past) = (Instant::now(), Past::default());
-        past.probed(probe(5_000, true));
-        past.deleted(2_001..=6_999);
+        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        skipped.probed(probe(5_000, true));
+        skipped.deleted(2_001..=6_999);
         let everything = (0, vec![(7_000, 7_000)]);
-        assert_eq!(looks(&past, start), everything);
-        read(&mut past, &[1_500], start, start);
+        assert_eq!(looks(&skipped, start), everything);
+        read(&mut skipped, &[1_500], start, start);
         let later = start + CHECK_EVERY;
         let before = later - Duration::from_millis(1);
-        assert_eq!(looks(&past, before), (1_500, vec![(2_001, 7_000)]));
-        assert_eq!(looks(&past, later), everything);
+        assert_eq!(looks(&skipped, before), (1_500, vec![(2_001, 7_000)]));
+        assert_eq!(looks(&skipped, later), everything);
 
         let slow = later + Duration::from_secs(2);
-        read(&mut past, &[1_800], later, slow);
+        read(&mut skipped, &[1_800], later, slow);
         let ends = (0, vec![(1_001, 1_800), (2_001, 5_999), (7_000, 7_000)]);
-        assert_eq!(looks(&past, slow + Duration::from_secs(1_999)), ends);
-        assert_eq!(looks(&past, slow + Duration::from_secs(2_000)), everything);
+        assert_eq!(looks(&skipped, slow + Duration::from_secs(1_999)), ends);
+        assert_eq!(
+            looks(&skipped, slow + Duration::from_secs(2_000)),
+            everything
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_first_number_is_in_memory_or_after_the_last_read() {
-        let (start, mut past) = (Instant::now(), Past::default());
+        let (start, mut skipped) = (Instant::now(), Skipped::default());
         let none = SeqRuns::default();
-        assert_eq!(past.first_seq(&none), 1);
-        read(&mut past, &[8, 9], start, start);
-        assert_eq!(past.first_seq(&SeqRuns::of([8, 9])), 8);
-        read(&mut past, &[3], start, start);
-        assert_eq!(past.first_seq(&none), 4, "a transaction committed late");
-        read(&mut past, &[], start, start);
-        assert_eq!(past.first_seq(&none), 10);
+        assert_eq!(skipped.first_seq(&none), 1);
+        read(&mut skipped, &[8, 9], start, start);
+        assert_eq!(skipped.first_seq(&SeqRuns::of([8, 9])), 8);
+        read(&mut skipped, &[3], start, start);
+        assert_eq!(skipped.first_seq(&none), 4, "a transaction committed late");
+        read(&mut skipped, &[], start, start);
+        assert_eq!(skipped.first_seq(&none), 10);
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_new_events_there_is_nothing_to_prove() {
-        let (start, mut past) = (Instant::now(), Past::default());
-        assert!(past.wants_proof());
-        past.probed(probe(0, true));
-        read(&mut past, &[], start, start);
-        assert!(!past.wants_proof(), "of a new outbox either");
-        read(&mut past, &[1, 2], start, start);
-        assert!(past.wants_proof());
-        past.probed(probe(2, true));
-        read(&mut past, &[3], start, start);
-        read(&mut past, &[], start, start);
-        assert!(past.wants_proof(), "the last event came later");
-        past.probed(probe(3, true));
-        read(&mut past, &[], start, start);
-        assert!(!past.wants_proof());
-        read(&mut past, &[1], start, start);
-        assert!(past.wants_proof(), "the sequence may have gone back");
+        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        assert!(skipped.wants_proof());
+        skipped.probed(probe(0, true));
+        read(&mut skipped, &[], start, start);
+        assert!(!skipped.wants_proof(), "of a new outbox either");
+        read(&mut skipped, &[1, 2], start, start);
+        assert!(skipped.wants_proof());
+        skipped.probed(probe(2, true));
+        read(&mut skipped, &[3], start, start);
+        read(&mut skipped, &[], start, start);
+        assert!(skipped.wants_proof(), "the last event came later");
+        skipped.probed(probe(3, true));
+        read(&mut skipped, &[], start, start);
+        assert!(!skipped.wants_proof());
+        read(&mut skipped, &[1], start, start);
+        assert!(skipped.wants_proof(), "the sequence may have gone back");
     }
 
     #[tokio::test(start_paused = true)]
     async fn numbers_that_come_again_end_all_of_it() {
-        let (start, mut past) = (Instant::now(), Past::default());
+        let (start, mut skipped) = (Instant::now(), Skipped::default());
         let everything = (0, vec![(7_000, 7_000)]);
-        let fill = |past: &mut Past| {
-            past.probed(probe(5_000, true));
-            read(past, &[], start, start);
-            past.deleted(5_001..=6_000);
+        let fill = |skipped: &mut Skipped| {
+            skipped.probed(probe(5_000, true));
+            read(skipped, &[], start, start);
+            skipped.deleted(5_001..=6_000);
             assert_eq!(
-                looks(past, start),
+                looks(skipped, start),
                 (5_000, vec![(5_001, 6_000), (7_000, 7_000)])
             );
         };
-        fill(&mut past);
-        past.probed(probe(4_999, false));
-        assert_eq!(looks(&past, start), everything, "the sequence went back");
-        fill(&mut past);
-        read(&mut past, &[5_500], start, start);
+        fill(&mut skipped);
+        skipped.probed(probe(4_999, false));
+        assert_eq!(looks(&skipped, start), everything, "the sequence went back");
+        fill(&mut skipped);
+        read(&mut skipped, &[5_500], start, start);
         assert_eq!(
-            looks(&past, start),
+            looks(&skipped, start),
             everything,
             "a number was handed out again"
         );
-        fill(&mut past);
-        let began = past.look(SeqRuns::default(), start).began;
-        past.reset();
-        past.read(began, &[], start);
+        fill(&mut skipped);
+        let began = skipped.look(SeqRuns::default(), start).began;
+        skipped.reset();
+        skipped.read(began, &[], start);
         assert_eq!(
-            looks(&past, start),
+            looks(&skipped, start),
             everything,
             "an old read proves nothing"
         );

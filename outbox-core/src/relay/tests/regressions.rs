@@ -82,7 +82,7 @@ struct Inner {
     outbox: Mutex<BTreeMap<i64, OutboxRow>>,
     held: Mutex<BTreeMap<i64, HeldRow>>,
     /// Every statement fails.
-    away: AtomicBool,
+    down: AtomicBool,
     /// The next deletion fails.
     undeletable: AtomicBool,
     /// Taking the lease is not answered.
@@ -122,7 +122,7 @@ impl Fake {
 
     fn ask(&self) -> Result<(), StoreError> {
         self.0.asked.fetch_add(1, Ordering::SeqCst);
-        if self.0.away.load(Ordering::SeqCst) {
+        if self.0.down.load(Ordering::SeqCst) {
             let cause = "connection refused";
             return Err(StoreError::new(StoreErrorKind::Unavailable, "ask", cause));
         }
@@ -390,7 +390,7 @@ const FATAL: u128 = 2_000_000;
 struct Pub {
     open: Arc<AtomicBool>,
     delay: Duration,
-    away: bool,
+    down: bool,
     /// How many connections have ended.
     ended: watch::Sender<u64>,
     sent: Arc<Mutex<Vec<Uuid>>>,
@@ -442,7 +442,7 @@ impl Publisher for Pub {
         }
     }
     fn connection(&self) -> Option<u64> {
-        (!self.away).then(|| *self.ended.borrow())
+        (!self.down).then(|| *self.ended.borrow())
     }
 }
 #[derive(Clone)]
@@ -550,7 +550,7 @@ async fn the_low_watermark_follows_the_reads_of_a_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scan_that_is_under_way_when_a_stream_comes_back_strands_nothing() {
+async fn a_scan_that_is_in_flight_when_a_stream_comes_back_strands_nothing() {
     let store = Fake::default();
     for s in 1..=100 {
         store
@@ -660,11 +660,11 @@ async fn a_failing_row_of_a_batch_sends_no_other_again() {
     assert_eq!((tally.failed, tally.dead), (6, 2));
 }
 
-/// Memory does not grow with what waits while the broker is away, or answers nobody.
+/// Memory does not grow with what waits while the broker is unavailable, or answers nobody.
 #[tokio::test(start_paused = true)]
 async fn a_backlog_of_a_gigabyte_is_not_read_ahead() {
     let body = Bytes::from(vec![0; 20_000]);
-    for away in [true, false] {
+    for down in [true, false] {
         let store = Fake::default();
         for seq in 1..=50_000 {
             let mut large = row(seq, None, "good", 0);
@@ -673,7 +673,7 @@ async fn a_backlog_of_a_gigabyte_is_not_read_ahead() {
         }
         let publisher = Pub {
             delay: Duration::from_secs(60),
-            away,
+            down,
             ..Pub::default()
         };
         let options = RelayOptions::default();
@@ -681,14 +681,17 @@ async fn a_backlog_of_a_gigabyte_is_not_read_ahead() {
         let stop = CancellationToken::new();
         let _ = tokio::time::timeout(Duration::from_secs(50), engine.run(&stop)).await;
         let read = store.0.read.load(Ordering::SeqCst) >> 20;
-        assert!(read <= 40, "{read} MiB in memory, broker away: {away}");
+        assert!(
+            read <= 40,
+            "{read} MiB in memory, broker unavailable: {down}"
+        );
     }
 }
 
 /// Many more keys are due than are taken up at a time, and nothing gets on.
 #[tokio::test(start_paused = true)]
 async fn held_rows_that_cannot_go_are_not_read_in_a_loop() {
-    for away in [true, false] {
+    for down in [true, false] {
         let store = Fake::default();
         for seq in 0..1_000 {
             let key = format!("k{seq}");
@@ -696,7 +699,7 @@ async fn held_rows_that_cannot_go_are_not_read_in_a_loop() {
         }
         let publisher = Pub {
             delay: Duration::from_secs(60),
-            away,
+            down,
             ..Pub::default()
         };
         let mut engine = engine(
@@ -708,7 +711,10 @@ async fn held_rows_that_cannot_go_are_not_read_in_a_loop() {
         let stop = CancellationToken::new();
         let _ = tokio::time::timeout(Duration::from_secs(8), engine.run(&stop)).await;
         let scans = store.0.scans.load(Ordering::SeqCst);
-        assert!(scans <= 50, "{scans} scans in 8 s, broker away: {away}");
+        assert!(
+            scans <= 50,
+            "{scans} scans in 8 s, broker unavailable: {down}"
+        );
     }
 }
 
@@ -739,7 +745,7 @@ impl tracing::Subscriber for Warnings {
 
 /// Ten minutes without a database: neither a loop of statements nor a flood of lines, and an end to it.
 #[tokio::test(start_paused = true)]
-async fn a_database_that_is_away_is_asked_ever_less_often() {
+async fn a_database_that_is_unavailable_is_asked_ever_less_often() {
     // With a single subscriber, `tracing` asks the thread that reaches a log line first whether the line is wanted, and
     // keeps that answer for all threads. That thread may run another test.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
@@ -757,7 +763,7 @@ async fn a_database_that_is_away_is_asked_ever_less_often() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(left(), 0);
 
-    store.0.away.store(true, Ordering::SeqCst);
+    store.0.down.store(true, Ordering::SeqCst);
     let before = store.0.asked.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(600)).await;
     let asked = store.0.asked.load(Ordering::SeqCst) - before;
@@ -768,10 +774,10 @@ async fn a_database_that_is_away_is_asked_ever_less_often() {
     );
     assert!((2..=30).contains(&logged), "{logged} lines in ten minutes");
 
-    store.0.away.store(false, Ordering::SeqCst);
+    store.0.down.store(false, Ordering::SeqCst);
     store.insert(row(2, None, "good", 10));
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(left(), 0, "it goes on by itself");
+    assert_eq!(left(), 0, "it continues");
     stop.cancel();
     assert!(running.await.unwrap());
 }
@@ -808,16 +814,16 @@ async fn a_move_that_fails_holds_up_no_other_row() {
 async fn a_new_engine_does_not_report_the_outage_of_the_one_before() {
     let status = SharedStatus::default();
     let (store, stop) = (Fake::default(), CancellationToken::new());
-    for away in [true, false] {
+    for down in [true, false] {
         let publisher = Pub {
-            away,
+            down,
             ..Pub::default()
         };
         let mut e = engine(&store, publisher, RelayOptions::default(), status.clone());
         let _ = tokio::time::timeout(Duration::from_secs(1), e.run(&stop)).await;
         let now = status.get();
-        assert_eq!(now.broker_connected, !away);
-        assert!(away || now.broker_error.is_none());
+        assert_eq!(now.broker_connected, !down);
+        assert!(down || now.broker_error.is_none());
         status.update(|status| status.broker_error = Some("reset".to_owned()));
     }
 }
@@ -1107,9 +1113,9 @@ async fn the_relay_reads_again_what_it_may_lack() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let before = reads();
         assert!(before[0] && !before[1..].contains(&true), "{before:?}");
-        store.0.away.store(true, Ordering::SeqCst);
+        store.0.down.store(true, Ordering::SeqCst);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        store.0.away.store(false, Ordering::SeqCst);
+        store.0.down.store(false, Ordering::SeqCst);
         tokio::time::sleep(Duration::from_secs(10)).await;
         let after = reads();
         assert!(after[0] && !after[1..].contains(&true), "{after:?}");

@@ -19,7 +19,7 @@ use super::super::{
     RelayOptions,
     returning::{Returning, Search},
     scheduler::{Move, Scheduler},
-    skip::{Began, Past},
+    skip::{Began, Skipped},
 };
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
@@ -175,7 +175,7 @@ struct Relay {
     lease: u32,
     scheduler: Scheduler,
     returning: Returning,
-    past: Past,
+    past: Skipped,
     table: bool,
     searching: bool,
     window: Vec<i64>,
@@ -556,7 +556,7 @@ impl Relay {
             lease,
             scheduler: Scheduler::new(options),
             returning: Returning::new(now),
-            past: Past::default(),
+            past: Skipped::default(),
             table: false,
             searching: false,
             window: Vec::new(),

@@ -42,7 +42,7 @@ const TYPES: Types = Types {
     // Binary, as the text collations that both MySQL and MariaDB have ignore blanks at the end.
     key: "VARBINARY(255)",
     headers: "MEDIUMTEXT",
-    // InnoDB keeps long payloads on pages of their own, and would read those for their size.
+    // InnoDB keeps long payloads on separate pages, and would read those for their size.
     payload: "LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED",
     table: TABLE,
