@@ -87,7 +87,7 @@ pub(crate) fn to_nats(headers: Headers) -> Result<HeaderMap, String> {
 }
 
 /// Whether a name may stand more than once: it does, or there are too many to compare.
-pub(crate) fn may_repeat(headers: &Headers) -> bool {
+fn may_repeat(headers: &Headers) -> bool {
     const MANY: usize = 32;
     headers.len() > MANY
         || headers
@@ -107,7 +107,7 @@ pub(crate) fn append(
     Ok(())
 }
 
-pub(crate) fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String> {
+fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String> {
     if name.is_empty() {
         return Err(refuse(&name, "its name is empty"));
     }
@@ -121,7 +121,7 @@ pub(crate) fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String
     }
 }
 
-pub(crate) fn checked_value(name: &str, value: Cow<'static, str>) -> Result<HeaderValue, String> {
+fn checked_value(name: &str, value: Cow<'static, str>) -> Result<HeaderValue, String> {
     if value.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
         return Err(refuse(name, "its value has a line break"));
     }

@@ -91,7 +91,7 @@ on_every_database! {
         }
     }
 
-    /// A quick consumer has hundreds of messages claimed. No handler has seen them, so their next delivery is the first one.
+    /// A quick consumer has many messages claimed. No handler has seen them, so their next delivery is the first one.
     async fn closing_returns_prefetched_messages_without_counting_a_delivery(db: TestDatabase) {
         const MESSAGES: usize = 1000;
         let broker = store(&db).await.broker();

@@ -391,8 +391,8 @@ pub trait Subscription: Send + 'static {
         async { Ok(Vec::new()) }
     }
 
-    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A later
-    /// [`pull`](Self::pull) asks again.
+    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A broker
+    /// can also redeliver them itself, and return none. A later [`pull`](Self::pull) asks again.
     fn close(&mut self) -> impl Future<Output = Vec<Delivered<Self::Handle>>> + Send;
 
     /// How many messages wait for this consumer, and how many are delivered and unsettled. The future

@@ -1,8 +1,10 @@
-//! Who waits for which reply on one connection.
+//! The reply multiplexer: passes each reply of a connection to its request.
 //!
 //! All requests of a connection share one inbox subscription; the last token of the reply subject
 //! says whose reply it is. An entry lives until its reply, its time-out, the end of the connection,
 //! a refusal of its subject, or the drop of its [`PendingRequest`], whichever comes first.
+//!
+//! With the requests of async-nats, the relay is a tenth slower. See `docs/profiles.md` in the repository.
 
 use std::{
     fmt,

@@ -1,12 +1,11 @@
 //! Publishing, with a confirmation for each message.
 
 mod failure;
-mod header_cache;
 mod lost;
 
 use std::{borrow::Cow, fmt, future::Future, sync::Arc, time::Duration};
 
-use async_nats::{HeaderMap, Subject};
+use async_nats::{HeaderMap, Subject, header::NATS_MESSAGE_ID};
 use bytes::Bytes;
 use outbox_core::{
     broker::{
@@ -18,15 +17,13 @@ use outbox_core::{
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use self::{
-    failure::{disconnected, failed, refused},
-    header_cache::HeaderCache,
-};
+use self::failure::{disconnected, failed, refused};
 use crate::{
     api::{Api, Refusal},
     connection::{CallError, Reply},
     namespace::{self, Namespace},
     provision::Provision,
+    wire,
 };
 
 /// Publishes over a separate connection, which closes when the publisher is dropped.
@@ -42,7 +39,6 @@ pub struct JetStreamPublisher {
     namespace: Namespace,
     ack_timeout: Duration,
     names: Arc<Names>,
-    cache: HeaderCache,
 }
 
 /// The confirmation as the server writes it.
@@ -70,7 +66,6 @@ impl JetStreamPublisher {
             namespace,
             ack_timeout,
             names: Arc::default(),
-            cache: HeaderCache::default(),
         }
     }
 }
@@ -85,7 +80,7 @@ impl Publisher for JetStreamPublisher {
         let names = self.names.clone();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
-        let prepared = prepare(message, &self.cache, &self.namespace);
+        let prepared = prepare(message, &self.namespace);
         async move {
             let Prepared {
                 subject,
@@ -149,25 +144,34 @@ struct Prepared {
     payload: Bytes,
 }
 
-/// Checks what the server or the client would stumble over, and makes the headers.
-fn prepare(
-    mut message: WireMessage,
-    cache: &HeaderCache,
-    namespace: &Namespace,
-) -> Result<Prepared, PublishFailure> {
+/// Refuses a subject or a header that would end the connection, and converts the headers.
+fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<Prepared, PublishFailure> {
     let reject = |why: String| PublishFailure::new(FailureKind::Rejected, why);
     subject::validate(&message.subject).map_err(|error| reject(error.to_string()))?;
     if let Some(name) = namespace.get() {
         message.subject = namespace.subject(&message.subject);
         message.headers.append(namespace::HEADER, name.to_owned());
     }
-    let headers = cache
-        .fill(message.headers, message.id)
+    let deduplication_id = deduplication_id(&message);
+    let mut headers = wire::to_nats(message.headers)
         .map_err(|why| reject(format!("subject `{}`: {why}", message.subject)))?;
+    if let Some(id) = deduplication_id {
+        headers.insert(NATS_MESSAGE_ID, id);
+    }
     Ok(Prepared {
         subject: message.subject.into(),
         headers,
         payload: message.payload,
+    })
+}
+
+/// A stream drops a second message with the same `Nats-Msg-Id`. So the value also contains source and type: two services
+/// may use the same id, and so may two events of an order.
+fn deduplication_id(message: &WireMessage) -> Option<String> {
+    let (id, headers) = (message.id?, &message.headers);
+    Some(match (headers.get("ce-source"), headers.get("ce-type")) {
+        (Some(source), Some(event_type)) => format!("{source}/{event_type}/{id}"),
+        _ => id.to_string(),
     })
 }
 
@@ -262,7 +266,7 @@ mod tests {
                 ..WireMessage::default()
             };
             message.headers.append(name, value);
-            prepare(message, &HeaderCache::default(), &Namespace::default()).map(drop)
+            prepare(message, &Namespace::default()).map(drop)
         };
         assert!(message("a.b", "x", "y").is_ok());
         for (subject, name, value) in [

@@ -16,8 +16,8 @@ use super::{stored::Taken, tail_state::Tail};
 
 /// More messages are fetched than were asked for if the last ones were handled within this time.
 const QUICKLY: Duration = Duration::from_secs(1);
-/// How many are fetched then at most. A fetch takes about ten round trips, so this limits the speed behind a network delay.
-const AHEAD: usize = 256;
+/// How many are fetched then at most.
+const AHEAD: usize = 100;
 
 /// The subscriptions of this process.
 #[derive(Debug, Default)]
