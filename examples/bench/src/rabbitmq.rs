@@ -41,6 +41,10 @@ const HANDLED: usize = 20_000;
 
 pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     let server = Server::start().await?;
+    let version = server.process.control(&["version"]).await;
+    report
+        .servers
+        .insert(format!("RabbitMQ {}", version.trim()));
     // First, because the allocator keeps the memory of the other measurements.
     backlog(world, &server, plan, report).await?;
     for keys in [0, 1000] {
