@@ -16,7 +16,7 @@ use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    support::server::{Server, end_session, on_servers},
+    support::server::{Server, end_session, kill_all_others, on_servers},
     support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, numbers, run_until, shipping},
 };
 
@@ -35,24 +35,6 @@ async fn connection_id(db: &impl ConnectionTrait) -> i64 {
     let statement = sea_orm::Statement::from_string(db.get_database_backend(), sql);
     let row = db.query_one_raw(statement).await.unwrap().unwrap();
     row.try_get("", "number").unwrap()
-}
-
-/// Ends every connection to the database but the caller's.
-pub(crate) async fn kill_all_others(db: &DatabaseConnection) {
-    let sql = match db.get_database_backend() {
-        sea_orm::DbBackend::Postgres => {
-            "SELECT pid::bigint AS number FROM pg_stat_activity \
-             WHERE datname = current_database() AND pid <> pg_backend_pid()"
-        }
-        sea_orm::DbBackend::MySql => {
-            "SELECT CAST(id AS SIGNED) AS number FROM information_schema.processlist \
-             WHERE db = DATABASE() AND id <> CONNECTION_ID()"
-        }
-        _ => return,
-    };
-    for connection in numbers(db, sql).await {
-        end_session(db, connection).await;
-    }
 }
 
 /// How often the consumer's messages have been delivered.

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::{
-    faults::database_faults::kill_all_others,
+    support::server::kill_all_others,
     support::shop::{DEADLINE, Script, Shop, numbers, run_until, shipping},
 };
 

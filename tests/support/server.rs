@@ -3,6 +3,8 @@
 use outbox_tests::{Database, MySql, MySqlConfig, Postgres, PostgresConfig, TestDatabase};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DbBackend};
 
+use super::shop::numbers;
+
 /// A database server to break.
 pub(crate) enum Server {
     Postgres(Postgres),
@@ -96,3 +98,21 @@ macro_rules! on_servers {
 }
 
 pub(crate) use on_servers;
+
+/// Ends every connection to the database but the caller's.
+pub(crate) async fn kill_all_others(db: &DatabaseConnection) {
+    let sql = match db.get_database_backend() {
+        DbBackend::Postgres => {
+            "SELECT pid::bigint AS number FROM pg_stat_activity \
+             WHERE datname = current_database() AND pid <> pg_backend_pid()"
+        }
+        DbBackend::MySql => {
+            "SELECT CAST(id AS SIGNED) AS number FROM information_schema.processlist \
+             WHERE db = DATABASE() AND id <> CONNECTION_ID()"
+        }
+        _ => return,
+    };
+    for connection in numbers(db, sql).await {
+        end_session(db, connection).await;
+    }
+}

@@ -135,6 +135,11 @@ async fn with<B: Broker>(
         let copied = format!("origin_seq + {{there}}, {others}");
         multiply(world, "outbox_dead_letter", &columns, &copied, rows / 10).await?;
     }
+    // As autovacuum would have done within a minute.
+    world
+        .db
+        .execute_unprepared("ANALYZE outbox_dead_letter")
+        .await?;
     world.vacuum().await?;
     let access = Access::from_fn(|_| {
         Some(Operator {

@@ -119,7 +119,7 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         ] {
             let name = format!("after {messages} messages: {what}");
             add(
-                "idle after a backlog",
+                "idle, right after a backlog",
                 name,
                 "MiB",
                 memory(leader.id, field)?,

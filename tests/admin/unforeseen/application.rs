@@ -5,10 +5,8 @@ use std::{sync::Arc, time::Duration};
 use sea_orm::TransactionTrait;
 use tokio::sync::Notify;
 
-use super::{
-    super::shop::OrderPlaced,
-    scene::{Broker, CONSUMER, Course, Fault, PACE, POOL_SIZE, Scene, execute, order},
-};
+use super::scene::{Broker, CONSUMER, Course, Fault, PACE, POOL_SIZE, Scene, execute, order};
+use crate::support::shop::OrderPlaced;
 
 pub(super) async fn the_application_leaks_its_pool(broker: Broker) {
     let mut scene = Scene::open(broker).await;

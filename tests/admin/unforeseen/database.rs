@@ -5,10 +5,8 @@ use std::time::Duration;
 use outbox_tests::connect;
 use sea_orm::TransactionTrait;
 
-use super::{
-    super::shop::Shop,
-    scene::{Broker, CONSUMER, Fault, Scene, execute},
-};
+use super::scene::{Broker, CONSUMER, Fault, Scene, execute};
+use crate::support::shop::Shop;
 
 const LOCK: &[&str] = &["lock", "blocked"];
 

@@ -13,10 +13,8 @@ use outbox_tests::eventually;
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    super::shop::{DEADLINE, OrderPlaced},
-    scene::{Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment},
-};
+use super::scene::{Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment};
+use crate::support::shop::{DEADLINE, OrderPlaced};
 
 pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
     #[derive(Serialize, Deserialize, IntegrationEvent)]

@@ -3,10 +3,8 @@
 use outbox::{HandlerError, State, handler, handlers};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
-use super::{
-    super::shop::OrderPlaced,
-    scene::{App, Broker, CONSUMER, Course, Scene, execute, order, record_shipment},
-};
+use super::scene::{App, Broker, CONSUMER, Course, Scene, execute, order, record_shipment};
+use crate::support::shop::OrderPlaced;
 
 /// The handler returns `Ok`, but PostgreSQL has aborted its transaction.
 pub(super) async fn an_ignored_error_aborts_the_transaction(broker: Broker) {
