@@ -196,11 +196,12 @@ fn main() -> Outcome {
     if let Some(path) = &plan.json {
         std::fs::write(path, report.json()?)?;
     }
-    if let Some(path) = &plan.plot {
-        std::fs::write(path, plot::draw(&report))?;
-    }
     if let Some(path) = &plan.page {
         std::fs::write(path, page::fill(&std::fs::read_to_string(path)?, &report)?)?;
+    }
+    // After the page, which says whether the repository has changed files.
+    if let Some(path) = &plan.plot {
+        std::fs::write(path, plot::draw(&report))?;
     }
     Ok(())
 }

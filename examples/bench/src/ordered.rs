@@ -31,6 +31,8 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
             )
         };
         let (mut ordered, mut plain) = (vec![], vec![]);
+        // A new ordered consumer would get the messages of the broker in the database first.
+        world.empty("outbox_stream_message").await?;
         fill(world, rows, shape).await?;
         for _ in 0..plan.few_rounds() {
             ordered.push(in_jetstream(world, consumer().ordered(), rows).await?);
@@ -38,7 +40,6 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
         }
         report.add(figure("JetStream").of(ordered).against("unordered", &plain));
         let (mut ordered, mut plain) = (vec![], vec![]);
-        world.empty("outbox_stream_message").await?;
         fill_log(world, rows, shape).await?;
         for _ in 0..plan.few_rounds() {
             ordered.push(in_database(world, consumer().ordered(), rows).await?);
