@@ -91,29 +91,6 @@ on_every_database! {
         }
     }
 
-    /// A quick consumer has many messages claimed. No handler has seen them, so their next delivery is the first one.
-    async fn closing_returns_prefetched_messages_without_counting_a_delivery(db: TestDatabase) {
-        const MESSAGES: usize = 1000;
-        let broker = store(&db).await.broker();
-        let spec = ConsumerSpec { ack_wait: Duration::from_hours(1), ..spec("c".to_owned()) };
-        let mut first = broker.subscribe(&spec).await.expect("subscribe");
-        let publisher = broker.publisher().await.expect("a publisher");
-        join_all((0..MESSAGES).map(|_| publisher.publish(message()))).await;
-        let mut taken = 0;
-        while number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_claim").await < taken as i64 + 10 {
-            taken += timeout(MINUTE, first.pull(1)).await.expect("a message").expect("pull").len();
-        }
-        for delivered in first.close().await {
-            delivered.handle.nak(Duration::ZERO).await.expect("nak");
-        }
-        let mut second = broker.subscribe(&spec).await.expect("subscribe");
-        while taken < MESSAGES {
-            let pulled = timeout(MINUTE, second.pull(100)).await.expect("a message").expect("pull");
-            assert!(pulled.iter().all(|delivered| delivered.deliveries == 1));
-            taken += pulled.len();
-        }
-    }
-
     async fn old_messages_are_deleted_while_nothing_is_published(db: TestDatabase) {
         let store = store(&db).await;
         store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");

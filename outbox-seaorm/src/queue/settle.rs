@@ -194,12 +194,19 @@ impl Queue {
             return;
         }
         let queue = self.clone();
-        tokio::spawn(async move { queue.return_now(&seqs).await });
+        tokio::spawn(async move {
+            match queue.return_now(&seqs).await {
+                Ok(()) => queue.notify(),
+                Err(error) => {
+                    tracing::debug!(queue = %queue.name, %error, "messages are delivered again after the ack wait");
+                }
+            }
+        });
     }
 
     /// Gives messages back, and does not count their delivery. If the statement runs twice because a connection was lost, the
     /// second time changes nothing.
-    pub(super) async fn return_now(&self, seqs: &[i64]) {
+    async fn return_now(&self, seqs: &[i64]) -> Result<(), StoreError> {
         let (these, values) = self.these(seqs);
         let sql = format!(
             "UPDATE {} SET due_at = {now}, deliveries = deliveries - 1 WHERE {these} AND due_at > {now}",
@@ -207,12 +214,7 @@ impl Queue {
             now = self.store.now(),
         );
         let statement = self.store.sql(&sql, values);
-        match self.store.execute(POSTPONE, statement).await {
-            Ok(_) => self.notify(),
-            Err(error) => {
-                tracing::debug!(queue = %self.name, %error, "messages are delivered again after the ack wait")
-            }
-        }
+        self.store.execute(POSTPONE, statement).await.map(drop)
     }
 
     /// Delivers messages again after `delay`.

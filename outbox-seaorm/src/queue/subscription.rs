@@ -285,13 +285,7 @@ impl Subscription for QueueSubscription {
         if self.fetching.is_some() {
             let _ = timeout(Duration::from_secs(1), finished(&mut self.fetching)).await;
         }
-        // One statement for all. The caller would return each message separately.
-        let rest = self.ready.close();
-        let seqs: Vec<_> = rest.iter().map(|(seq, ..)| *seq).collect();
-        if !seqs.is_empty() {
-            self.queue.return_now(&seqs).await;
-        }
-        Vec::new()
+        self.deliver(self.ready.close())
     }
 
     fn pending(
