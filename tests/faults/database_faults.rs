@@ -7,10 +7,7 @@ use outbox::{
 };
 use outbox_tests::{Database, TestDatabase, connect, eventually, on_every_database, test_on};
 use outbox_tests::{Operate, sentences};
-use sea_orm::{
-    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, Statement,
-    TransactionTrait,
-};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, Statement, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;

@@ -338,7 +338,7 @@ on_every_database! {
         run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE ON {tables} TO {name}")).await;
         let url = db.url.replacen(own, &format!("{name}@"), 1);
         let restricted = sea_orm::Database::connect(url).await.expect("connect");
-        let [found] = &warnings(build(&restricted)).await[..] else { panic!("one missing right") };
+        let [found] = &warnings(build(&restricted)).await[..] else { panic!("one missing permission") };
         assert!(found.contains("no right to DELETE in `outbox_event`, `outbox_held`, "), "{found}");
     }
 

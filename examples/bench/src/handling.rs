@@ -172,7 +172,10 @@ pub(crate) async fn in_database_of(
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
-    fill_queue(world, &consumer, messages).await?;
+    // More than are measured, as in JetStream. A consumer fetches fewer messages at once from a short queue.
+    let waiting =
+        usize::try_from(world.count("outbox_stream_message").await?)?.min(messages + 2000);
+    fill_queue(world, &consumer, waiting).await?;
     handle(world, bus.runtime(), consumer, messages).await
 }
 

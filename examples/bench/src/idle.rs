@@ -23,7 +23,8 @@ use crate::{
 pub(crate) const SERVE: &str = "--serve";
 /// The start's statements and the first round of each background task are not counted.
 const WARM_UP: Duration = Duration::from_secs(10);
-const MEASURED: Duration = Duration::from_secs(30);
+/// The slowest background tasks run once per minute.
+const MEASURED: Duration = Duration::from_mins(1);
 
 /// Runs a relay and a consumer until the process is killed.
 pub(crate) async fn serve(database: &str, nats: Option<&str>) -> Outcome {

@@ -24,11 +24,15 @@ struct Load {
     /// Orders per second.
     rate: u32,
     seconds: u32,
+    /// The orders wait until the relay receives events by logical replication.
+    needs_replication: bool,
 }
 
+const REPLICATION: &str = "with logical replication";
 const STEADY: Load = Load {
     rate: 200,
     seconds: 5,
+    needs_replication: false,
 };
 
 /// When the handler of each order has started, and when its effect was written.
@@ -83,12 +87,19 @@ async fn between_processes(world: &World, report: &mut Report) -> Outcome {
     ];
     if world.database == Database::Postgres {
         let receiving = replication::receiving(world).await?;
-        readers.push(("with logical replication", receiving));
+        readers.push((REPLICATION, receiving));
     }
     for (name, reader) in readers {
-        for (rate, seconds) in [(1, 12), (1000, 4)] {
+        for (rate, seconds) in [(1, 20), (200, 5)] {
             let figure = Figure::new(world.name(), "latency between processes", name, "ms");
-            let (buses, load) = ((&world.bus, &reader), Load { rate, seconds });
+            let (buses, load) = (
+                (&world.bus, &reader),
+                Load {
+                    rate,
+                    seconds,
+                    needs_replication: name == REPLICATION,
+                },
+            );
             through(world, report, figure, buses, world.broker.clone(), load).await?;
         }
     }
@@ -115,9 +126,14 @@ async fn through<B: Broker>(
         .start()
         .await?;
     let mut committed = Vec::new();
-    let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
+    if load.needs_replication {
+        replication::open(world).await?;
+    }
+    let mut next = tokio::time::Instant::now();
     for number in 0..u64::from(orders) {
-        ticks.tick().await;
+        // Random gaps. Regular ones would meet the relay's polls always in the same phase.
+        next += Duration::from_secs_f64((0.5 + fastrand::f64()) / f64::from(rate));
+        tokio::time::sleep_until(next).await;
         let tx = writer.begin().await?;
         writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
         tx.commit().await?;

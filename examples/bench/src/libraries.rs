@@ -37,7 +37,7 @@ async fn autocommit(
 enum Contender {
     /// outbox with its default pool.
     Ours(fn() -> Consumer),
-    /// outbox with a connection per handler.
+    /// outbox with a connection per handler, and its four other connections.
     LargePool(fn() -> Consumer),
     /// The library's name in the program of the peers.
     Peer(&'static str),
@@ -161,7 +161,7 @@ async fn compare(
             let (handled, rate) = match *contender {
                 Ours(consumer) => ours(world, consumer(), setup, None).await?,
                 LargePool(consumer) => {
-                    ours(world, consumer(), setup, Some(setup.concurrency)).await?
+                    ours(world, consumer(), setup, Some(setup.concurrency + 4)).await?
                 }
                 Peer(name) => peer(world, program, name, setup).await?,
                 Bare(limit) => {

@@ -1,4 +1,4 @@
-//! The statements of a handler without a queue and without a runtime. A consumer cannot be faster than these.
+//! The statements of a handler without a queue and without a runtime. They show the limit of a consumer.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ pub(crate) async fn receiving(world: &World) -> Outcome<Bus> {
 }
 
 /// Waits until the relay has a stream and has caught up.
-async fn open(world: &World) -> Outcome {
+pub(crate) async fn open(world: &World) -> Outcome {
     while !world
         .exists("SELECT 1 FROM pg_replication_slots WHERE active AND temporary")
         .await?

@@ -43,7 +43,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`BrokerErrorKind::Configuration`] names what is wrong: no stream carries a subject, a
-    /// setting differs, a right is missing. [`Unavailable`](BrokerErrorKind::Unavailable) may pass.
+    /// setting differs, a permission is missing. [`Unavailable`](BrokerErrorKind::Unavailable) may pass.
     /// After [`PositionLost`](BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
     /// [history](ConsumerSpec::history).
     fn subscribe(
@@ -231,7 +231,7 @@ pub trait SubscribingBroker: Clone + Send + Sync + 'static {
     }
 
     /// Checks whether the broker's user can publish to the subjects in `publishes`, and read those in `reads`, each with the name of
-    /// its consumer. Each missing right is a sentence. Nothing is stored or delivered. The default is an empty list.
+    /// its consumer. Each missing permission is a sentence. Nothing is stored or delivered. The default is an empty list.
     ///
     /// # Errors
     ///
@@ -381,7 +381,7 @@ pub trait Subscription: Send + 'static {
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or the right to read the stream is missing.
+    /// The broker is unavailable, or the permission to read the stream is missing.
     fn backfill(
         &mut self,
         max: usize,
@@ -391,8 +391,8 @@ pub trait Subscription: Send + 'static {
         async { Ok(Vec::new()) }
     }
 
-    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A broker
-    /// can also redeliver them itself, and return none. A later [`pull`](Self::pull) asks again.
+    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A later
+    /// [`pull`](Self::pull) asks again.
     fn close(&mut self) -> impl Future<Output = Vec<Delivered<Self::Handle>>> + Send;
 
     /// How many messages wait for this consumer, and how many are delivered and unsettled. The future

@@ -44,7 +44,7 @@ use crate::{
 /// returns the context of another message.
 pub struct Context {
     inner: Arc<Inner>,
-    /// Keeps the transaction that `begin` has returned. A cisolated starts without it, so that the inbox can commit while
+    /// Keeps the transaction that `begin` has returned. A clone starts without it, so that the inbox can commit while
     /// clones exist.
     borrowed: OnceLock<Arc<TransactionSlot>>,
 }

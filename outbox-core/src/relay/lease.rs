@@ -27,7 +27,7 @@ const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration
 const LAST_STATEMENTS: Duration = Duration::from_secs(3);
 /// A database that is silent for so long is a problem.
 const SILENCE: Duration = Duration::from_secs(5);
-const BROKER_AWAY: &str = "the relay cannot reach its broker; events wait in the outbox";
+const BROKER_UNAVAILABLE: &str = "the relay cannot reach its broker; events wait in the outbox";
 
 /// The result of [`Relay::dispatch_batch`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -364,7 +364,7 @@ async fn lead<S: RelayStore, B: PublishingBroker>(
         match end {
             End::Stopped | End::Rebuild | End::EventsLost => {}
             End::LeaseLost => step_down(relay, &lease, None),
-            End::BrokerUnavailable => step_down(relay, &lease, Some(BROKER_AWAY)),
+            End::BrokerUnavailable => step_down(relay, &lease, Some(BROKER_UNAVAILABLE)),
         }
         let settled = timeout(LAST_STATEMENTS, undeleted.delete()).await.is_ok();
         tracing::debug!(target_name = %lease.target, ?end, settled, "the relay's engine ended");

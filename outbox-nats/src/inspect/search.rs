@@ -28,7 +28,7 @@ const MOST: u64 = 20_000;
 const AT_ONCE: usize = 32;
 /// How much the clocks of hosts may differ, and how long an event usually takes to the stream.
 const CLOCKS: Duration = Duration::from_secs(1);
-const UNDER_WAY: Duration = Duration::from_secs(3);
+const IN_FLIGHT: Duration = Duration::from_secs(3);
 
 /// Searches the streams of the namespace, except those of dead letters.
 pub(crate) async fn find(
@@ -61,7 +61,7 @@ async fn search(
     let (first, end) = match created {
         Some(created) => {
             let first = first_since(api, stream, created - CLOCKS, last).await?;
-            let end = first_since(api, stream, created + UNDER_WAY, last).await?;
+            let end = first_since(api, stream, created + IN_FLIGHT, last).await?;
             (first, end.clamp(first + MESSAGES, first + MOST))
         }
         None => (last.saturating_sub(MESSAGES) + 1, last),

@@ -47,6 +47,11 @@ pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
     for page in vec![job; run.messages].chunks(500) {
         awa::insert_many(&pool, page).await?;
     }
+    // As autovacuum would have done for the tables that are in use.
+    let analyze = "DO $$ DECLARE t regclass; BEGIN \
+        FOR t IN SELECT oid FROM pg_class WHERE relnamespace = 'awa'::regnamespace AND relkind = 'r' AND pg_relation_size(oid) > 0 \
+        LOOP EXECUTE format('ANALYZE %s', t); END LOOP; END $$";
+    sqlx_awa::query(analyze).execute(&pool).await?;
 
     let pool = PgPoolOptions::new()
         .max_connections(run.connections())
