@@ -1,6 +1,6 @@
 //! The broker in the database against other libraries with queues in PostgreSQL, nearby and behind a network delay.
 //!
-//! Only equal promises are compared. Each handler inserts one row.
+//! No other library promises more than the mode of outbox that it is compared with. Each handler inserts one row.
 
 use std::{path::Path, time::Duration};
 
