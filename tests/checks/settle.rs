@@ -3,19 +3,28 @@
 use std::time::Duration;
 
 use outbox::{
-    Context, HandlerError, IntegrationEvent, PublishOptions, State, handler, handlers,
-    store::ManualClock, testing::Test,
+    Context, DeadKeyPolicy, HandlerError, IntegrationEvent, PublishOptions, RelayOptions, State,
+    handler, handlers, store::ManualClock, testing::Test,
 };
-use outbox_tests::{TestDatabase, on_every_database};
-use sea_orm::DatabaseTransaction;
+use outbox_tests::{Operate, TestDatabase, on_every_database};
+use sea_orm::{ConnectionTrait, Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 const HOUR: Duration = Duration::from_hours(1);
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.steps")]
 struct Step(u32);
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.entries", key = account)]
+struct Entry {
+    account: u32,
+}
 
 /// The number of each step, and the clock's time at which it was handled.
 #[derive(Clone)]
@@ -38,7 +47,70 @@ async fn count_down(
     Ok(())
 }
 
+/// Publishes as many steps as its step says. Each of those takes a second.
+#[handler(consumer = "steps")]
+async fn fan_out(
+    Step(steps): Step,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    if steps == 0 {
+        sleep(Duration::from_secs(1)).await;
+    }
+    for _ in 0..steps {
+        cx.publish(tx, &Step(0)).await?;
+    }
+    Ok(())
+}
+
+/// `settle` gives up after 30 seconds without progress. Here the backlog is larger than at the start for longer than that.
+#[tokio::test]
+async fn a_backlog_that_grows_and_then_shrinks_is_progress() {
+    let db = Database::connect("sqlite::memory:").await.unwrap();
+    let test = Test::new(db).await.unwrap();
+    let bus = test.bus();
+    let runtime = bus.runtime().consumer(handlers![fan_out].concurrency(1));
+    let running = Box::pin(runtime.start()).await.unwrap();
+    let tx = bus.begin().await.unwrap();
+    // With the delay, `settle` sees the single event first.
+    let later = PublishOptions::new().delay(HOUR);
+    bus.publish_with(&tx, &Step(35), later).await.unwrap();
+    tx.commit().await.unwrap();
+    test.settle().await.unwrap();
+    assert_eq!(test.published::<Step>().await.unwrap().len(), 36);
+    running.stop().await.unwrap();
+}
+
 on_every_database! {
+    /// A dead event has blocked its key and is discarded. The relay does not run then, as if it were very slow.
+    async fn the_clock_stands_still_until_unblocked_events_are_published(db: TestDatabase) {
+        let test = Test::new(db.connection.clone()).await.unwrap();
+        let (bus, began) = (test.bus(), test.clock().now());
+        let tx = bus.begin().await.unwrap();
+        bus.publish(&tx, &Entry { account: 1 }).await.unwrap();
+        tx.execute_unprepared("UPDATE outbox_event SET subject = 'shop.*'").await.unwrap();
+        bus.publish(&tx, &Entry { account: 1 }).await.unwrap();
+        tx.commit().await.unwrap();
+        let runtime = || bus.runtime().relay(RelayOptions::default().on_dead_event(DeadKeyPolicy::Block));
+        let relay = Box::pin(runtime().start()).await.unwrap();
+        test.settle().await.unwrap();
+        relay.stop().await.unwrap();
+        let dead = test.dead_letters().await.unwrap();
+        assert!(bus.admin().discard(dead[0].id).await.unwrap());
+        let tx = bus.begin().await.unwrap();
+        bus.publish_with(&tx, &Step(0), PublishOptions::new().delay(HOUR)).await.unwrap();
+        tx.commit().await.unwrap();
+
+        let early = timeout(Duration::from_secs(1), test.settle()).await;
+        assert!(early.is_err(), "{early:?}");
+        assert_eq!(test.clock().now(), began);
+
+        let relay = Box::pin(runtime().start()).await.unwrap();
+        test.settle().await.unwrap();
+        assert_eq!(test.published::<Entry>().await.unwrap().len(), 1);
+        relay.stop().await.unwrap();
+    }
+
     /// The consumer does not run at first, as if it were very slow.
     async fn the_clock_moves_only_when_all_work_is_done(db: TestDatabase) {
         let test = Test::new(db.connection.clone()).await.unwrap();
