@@ -47,7 +47,7 @@ async fn count_down(
     Ok(())
 }
 
-/// Publishes as many steps as its step says. Each of those takes a second.
+/// `Step(n)` publishes `Step(0)` n times, and `Step(0)` takes a second.
 #[handler(consumer = "steps")]
 async fn fan_out(
     Step(steps): Step,

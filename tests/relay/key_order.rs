@@ -121,7 +121,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// `Park`: the followers of a dead row wait until it is replayed, with its old place.
+    /// `Block`: the followers of a dead row wait until it is replayed, with its old place.
     async fn followers_of_a_dead_row_wait_where_asked(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {
