@@ -221,9 +221,9 @@ impl World {
                 return false;
             }
         }
-        self.is_transferred().await
-            && self.count("outbox_queue_message").await + self.count("outbox_queue_backfill").await
-                == 0
+        // One statement, because a backfill can fill the queue and end between two.
+        let waiting = "(SELECT 1 AS one FROM outbox_queue_backfill UNION ALL SELECT 1 FROM outbox_queue_message) AS waiting";
+        self.is_transferred().await && self.count(waiting).await == 0
     }
 
     /// Whether RabbitMQ or Kafka has passed all messages to the queues in the database.

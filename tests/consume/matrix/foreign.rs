@@ -69,7 +69,10 @@ async fn plain_json_is_retried_replayed_and_handled_once(cell: Cell) {
     });
     let send = async |jobs: &[Job]| {
         for job in jobs {
-            let subject = format!("shop.tenant-{}.imported", job.number % 2);
+            // The subject is the ordering key, and Kafka can reorder records without a key. So the retried job has a separate
+            // subject. Otherwise it could block a job that has to become a dead letter first.
+            let tenant = if job.number == 6 { 2 } else { job.number % 2 };
+            let subject = format!("shop.tenant-{tenant}.imported");
             world
                 .send(&subject, &[], serde_json::to_vec(job).unwrap())
                 .await;
