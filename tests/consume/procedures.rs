@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use outbox::{DeadKeyPolicy, Running};
 use outbox_core::store::LeaseStore;
 use outbox_tests::{Database, eventually, test_on};
+use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
 use super::{
@@ -64,6 +65,34 @@ async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database
 }
 
 test_on!(the_change_from_nats_to_the_database_keeps_the_order: postgres, mariadb, mysql, sqlite);
+
+/// A lock delays the statement that takes the lease until after the stop. The test's clock stands still, so the lease never expires.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_that_stops_while_it_takes_its_lease_releases_it() {
+    let world = on_nats(Database::Postgres).await;
+    world.publish(&of_one_key([1])).await;
+    world.finish(world.start().await, [1], &[]).await;
+    eventually("a free lease", DEADLINE, async || {
+        world.count("outbox_lease WHERE owner IS NULL").await == 1
+    })
+    .await;
+
+    let tx = world.db.connection.begin().await.unwrap();
+    let lock = tx.execute_unprepared("SELECT 1 FROM outbox_lease FOR UPDATE");
+    lock.await.unwrap();
+    let running = world.start().await;
+    let waiting =
+        "pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+    eventually("the statement waits", DEADLINE, async || {
+        world.count(waiting).await == 1
+    })
+    .await;
+    running.stop().await.unwrap();
+    tx.commit().await.unwrap();
+
+    world.publish(&of_one_key([2])).await;
+    world.finish(world.start().await, 1..=2, &[]).await;
+}
 
 /// After a failover of the database, the runbook deletes the durable. The operator can discard before that, or afterwards.
 async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(database: Database) {

@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::OptionFuture};
 use outbox_core::broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryHandle, Subscription};
 
 use super::transfer::Transfer;
@@ -122,10 +122,10 @@ impl<S: Subscription> Subscription for OrderedSubscription<S> {
     }
 
     async fn close(&mut self) -> Deliveries<S> {
-        let mut rest = wrap(self.broker.close().await, Handle::Direct);
-        if let Some(transfer) = &mut self.transfer {
-            transfer.stop().await;
-        }
+        // Together, so that a slow broker does not keep the transfer from releasing its lease.
+        let stopping = OptionFuture::from(self.transfer.as_mut().map(Transfer::stop));
+        let (rest, _) = tokio::join!(self.broker.close(), stopping);
+        let mut rest = wrap(rest, Handle::Direct);
         if let Some(queue) = &mut self.queue {
             rest.extend(wrap(queue.close().await, Handle::Queue));
         }

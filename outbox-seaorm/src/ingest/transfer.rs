@@ -10,7 +10,10 @@ use outbox_core::{
     foreign::{self, KeyFunctions},
     store::{Lease, LeaseStore},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
@@ -101,6 +104,18 @@ impl Transfer {
     }
 }
 
+impl Drop for Transfer {
+    /// If the stop has not waited for a slow database, the worker still releases its lease.
+    fn drop(&mut self) {
+        if self.stop.is_cancelled()
+            && let Some(task) = self.task.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(async { timeout(LEASE, task).await.is_ok() });
+        }
+    }
+}
+
 /// Why a worker is no longer the leader.
 #[derive(PartialEq, Eq)]
 enum End {
@@ -134,13 +149,10 @@ impl Worker {
 
     /// Waits for the lease, and moves messages while it has the lease.
     async fn lead(&mut self, stop: &CancellationToken) -> Result<End, BrokerError> {
-        let Some(lease) = stop
-            .run_until_cancelled(take_lease(&self.store, &self.queue, &self.lease))
-            .await
-        else {
+        let lease = take_lease(&self.store, &self.queue, &self.lease, stop).await;
+        let Some(lease) = lease.map_err(|error| self.failed(error))? else {
             return Ok(End::Interrupted);
         };
-        let lease = lease.map_err(|error| self.failed(error))?;
         let ended = self.transfer(&lease, stop).await;
         self.input.close().await;
         if let Err(error) = self.store.release(&lease).await {
@@ -157,9 +169,10 @@ impl Worker {
         let max = self.input.page_size();
         let error = loop {
             let received = tokio::select! {
+                biased;
+                () = stop.cancelled() => return Ok(End::Interrupted),
                 received = self.input.receive(max) => received?,
                 error = keep_renewing(&self.store, lease) => break error,
-                () = stop.cancelled() => return Ok(End::Interrupted),
             };
             let (mut messages, caught_up) = match received {
                 Received::Messages {
@@ -208,20 +221,30 @@ async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
     }
 }
 
-/// Waits until the queue has its older messages from the database, and until no other process has the lease.
-async fn take_lease(store: &SeaOrm, queue: &str, name: &str) -> Result<Lease, StoreError> {
-    while queue::is_backfilling(store, queue).await? {
-        sleep(STANDBY / 5).await;
+/// Waits until the queue has its older messages from the database, and until no other process has the lease. `None` after a stop.
+///
+/// A stop interrupts only the pauses. A cancelled statement can still take the lease, and no process would release it.
+async fn take_lease(
+    store: &SeaOrm,
+    queue: &str,
+    name: &str,
+    stop: &CancellationToken,
+) -> Result<Option<Lease>, StoreError> {
+    while !stop.is_cancelled() && queue::is_backfilling(store, queue).await? {
+        stop.run_until_cancelled(sleep(STANDBY / 5)).await;
     }
     let (target, owner) = (name.to_owned(), Uuid::new_v4());
-    while !lease::acquire(store, &target, owner, LEASE).await? {
-        sleep(STANDBY).await;
+    while !stop.is_cancelled() {
+        if lease::acquire(store, &target, owner, LEASE).await? {
+            return Ok(Some(Lease {
+                target,
+                owner,
+                length: LEASE,
+                per_minute: 0,
+                first_seq: 0,
+            }));
+        }
+        stop.run_until_cancelled(sleep(STANDBY)).await;
     }
-    Ok(Lease {
-        target,
-        owner,
-        length: LEASE,
-        per_minute: 0,
-        first_seq: 0,
-    })
+    Ok(None)
 }
