@@ -48,6 +48,8 @@ pub(super) struct Part {
     pub(super) since: Option<OffsetDateTime>,
     /// A deploy has added all of `subjects` to the consumer.
     pub(super) is_added: bool,
+    /// The streams of the other parts.
+    pub(super) other_streams: Vec<String>,
 }
 
 impl Reader {
@@ -148,6 +150,7 @@ impl Reader {
             replays: false,
             instance: self.instance,
             since: None,
+            other_streams: Vec::new(),
         })
     }
 
@@ -164,6 +167,7 @@ impl Reader {
         let mut durable = self.durable(&part.stream, &part.subjects, &settings)?;
         durable.filters.extend(part.filters.iter().cloned());
         durable.since = part.since;
+        durable.other_streams.clone_from(&part.other_streams);
         let topology = self.topology();
         let history = if part.is_added {
             History::Empty

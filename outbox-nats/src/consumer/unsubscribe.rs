@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use outbox_core::{broker::BrokerError, subject};
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    subject,
+};
 
 use super::reader::Reader;
 
@@ -16,7 +19,7 @@ impl Reader {
             ..
         } = self;
         let (name, mut durables) = (self.name(), Vec::new());
-        for stream in self.streams().await? {
+        for stream in self.streams_to_change(delivered).await? {
             let settings = match positions.of(&stream, &name).stream_settings() {
                 Some(settings) => settings,
                 None => Arc::new(self.provision.inspect(&stream).await?),
@@ -29,6 +32,7 @@ impl Reader {
             }
             durables.push((durable, settings));
         }
+        let (mut kept, mut unneeded) = (Vec::new(), Vec::new());
         for (durable, settings) in durables {
             let stream = &durable.stream;
             let info = match api.consumer(stream, &name).await {
@@ -37,22 +41,50 @@ impl Reader {
                 Err(error) => return Err(durable.refused(&error, "read the settings of")),
             };
             durable.check_owner(&info, false)?;
-            if durable.remove_extra_filters(api, &info).await? {
-                continue;
+            if !durable.remove_extra_filters(api, &info).await? {
+                let Some(subjects) = self.locate().await?.streams.remove(stream) else {
+                    unneeded.push((durable, info));
+                    continue;
+                };
+                self.durable(stream, &subjects, &settings)?
+                    .replace_filters(api, &info)
+                    .await?;
             }
-            match self.locate().await?.streams.get(stream) {
-                Some(subjects) => {
-                    self.durable(stream, subjects, &settings)?
-                        .replace_filters(api, &info)
-                        .await?
-                }
-                None => {
-                    let deleted = api.delete_consumer(stream, &name).await;
-                    deleted.map_err(|error| durable.refused(&error, "delete"))?;
-                    tracing::info!("{durable} is deleted, because no handler needs its subjects");
-                }
-            }
+            kept.push(durable);
+        }
+        for (durable, info) in unneeded {
+            durable.delete_unneeded(api, &info, &kept).await?;
         }
         Ok(true)
+    }
+
+    /// The streams that this process reads, and the stream of `delivered` if the consumer has a durable there. A message from the
+    /// queue in the database can come from a durable that this process has not found yet.
+    async fn streams_to_change(&self, delivered: &str) -> Result<Vec<String>, BrokerError> {
+        let mut streams = self.streams().await?;
+        let subject = self.scope.namespace.subject(delivered);
+        let mut others = match self.api.streams_of(&subject).await {
+            Ok(carriers) => carriers,
+            Err(error) if error.is_denied() => Vec::new(),
+            Err(error) => return Err(error.while_doing("find the stream of a removed handler")),
+        };
+        others.retain(|stream| !streams.contains(stream));
+        if others.is_empty() {
+            return Ok(streams);
+        }
+        for stream in self.streams_to_search(&self.locate().await?).await? {
+            if !others.contains(&stream) {
+                continue;
+            }
+            let Some(existing) = self.look_into(&stream).await else {
+                let message = format!(
+                    "consumer `{}` cannot unsubscribe, because stream `{stream}` does not answer",
+                    self.spec.name
+                );
+                return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+            };
+            streams.extend(existing.map(|_| stream));
+        }
+        Ok(streams)
     }
 }

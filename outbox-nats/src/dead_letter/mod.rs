@@ -111,6 +111,7 @@ impl DeadLetters {
             widens: false,
             instance: None,
             since: None,
+            other_streams: Vec::new(),
         }
     }
 

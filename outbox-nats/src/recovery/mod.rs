@@ -7,3 +7,4 @@ pub(crate) mod moved;
 pub(crate) mod position;
 mod restart;
 pub(crate) mod transform;
+mod unsubscribed;

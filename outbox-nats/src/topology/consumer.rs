@@ -50,6 +50,8 @@ pub(crate) struct Durable {
     pub(crate) instance: Option<Instance>,
     /// Since when its subjects have been in this stream, if they came from another.
     pub(crate) since: Option<OffsetDateTime>,
+    /// The other streams that its consumer reads.
+    pub(crate) other_streams: Vec<String>,
 }
 
 impl fmt::Display for Durable {
