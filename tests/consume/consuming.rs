@@ -270,7 +270,9 @@ on_every_database! {
             ids
         };
         shop.await_published(1..=20).await;
-        assert_eq!(shop.count("outbox_event").await + shop.count("outbox_held").await, 19, "unconfirmed rows stay");
+        // One statement, because a row can move between two.
+        let rows = "(SELECT 1 AS one FROM outbox_event UNION ALL SELECT 1 FROM outbox_held) AS unconfirmed";
+        assert_eq!(shop.count(rows).await, 19, "unconfirmed rows stay");
         proxy.restore().await;
         shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;

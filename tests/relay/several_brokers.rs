@@ -111,7 +111,9 @@ on_every_database! {
         assert_eq!(await_orders("the partner's broker", ORDERS, of_partner).await, in_shop);
         let of_analytics = async || read_stream(&analytics.nats().jetstream().await, "SHOP").await;
         assert_eq!(await_orders("the analytics broker", ORDERS, of_analytics).await, in_shop);
-        assert_eq!(shop.count("outbox_event_backup").await + shop.count("outbox_held WHERE target = 'backup'").await, ORDERS);
+        // One statement, because a row can move between two.
+        let rows = "(SELECT 1 AS one FROM outbox_event_backup UNION ALL SELECT 1 FROM outbox_held WHERE target = 'backup') AS waiting";
+        assert_eq!(shop.count(rows).await, ORDERS);
         eventually("health names the broker that is unavailable", DEADLINE, async || {
             let problems = sentences(&running.health.report());
             let told = matches!(&problems[..], [problem] if problem.contains("`backup`"));
