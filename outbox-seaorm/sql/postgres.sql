@@ -325,7 +325,7 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_claim" (
 
 SELECT t.queue, t.seq, t.state, t.deliveries, t.due_at, t.chain FROM "outbox_queue_claim" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_queue_claim_due" ON "outbox_queue_claim" (queue, state, due_at);
+CREATE INDEX IF NOT EXISTS "outbox_queue_claim_due" ON "outbox_queue_claim" ((queue || ' ' || state), due_at);
 
 CREATE INDEX IF NOT EXISTS "outbox_queue_claim_chain" ON "outbox_queue_claim" (chain, seq) WHERE chain IS NOT NULL;
 

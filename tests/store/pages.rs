@@ -2,16 +2,22 @@
 //!
 //! SQLite is not tested: its driver has no page counters, and its snapshots keep no deleted rows in the tables.
 
+use std::time::Duration;
+
 use outbox::SeaOrm;
 use outbox_core::{
-    broker::{DeadLetterBroker, DeliveryHandle, SubscribingBroker, Subscription},
+    DeadKeyPolicy,
+    broker::{
+        BrokerError, ConsumerSpec, DeadLetterBroker, DeliveryHandle, SubscribingBroker,
+        Subscription,
+    },
     store::{
         AdminStore, AuditStore, HeldFrom, Lease, LeaseStore, ReadQuery, RelayStore, Store,
         TombstoneStore,
     },
 };
-use outbox_tests::{Database, MySql, Postgres, TestDatabase, test_on};
-use sea_orm::{DatabaseConnection, IsolationLevel, TransactionTrait};
+use outbox_tests::{Database, MySql, MySqlConfig, Postgres, PostgresConfig, TestDatabase, test_on};
+use sea_orm::{DatabaseConnection, DatabaseTransaction, IsolationLevel, TransactionTrait};
 
 use super::support::*;
 use crate::nats::spec;
@@ -30,6 +36,7 @@ async fn fill(db: &TestDatabase, rows: u32) {
     let all = format!("FROM numbers WHERE n <= {rows}");
     let message = "subject, headers, payload, stored_at";
     let stored = format!("'shop.a', '', '', {past}");
+    let with_key = format!("'shop.a', CONCAT('ce-partitionkey: ', n), '', {past}");
     let copy = "origin_stream, origin_seq, replays";
     let event = "message_id, event_type, event_version, subject, headers, payload, occurred_at";
     let occurred = format!("{id}, 'a', 1, 'shop.a', '', '', {past}");
@@ -51,11 +58,11 @@ async fn fill(db: &TestDatabase, rows: u32) {
         format!("INSERT INTO outbox_stream_message (seq, {message}) SELECT n, {stored} {all}"),
         format!(
             "INSERT INTO outbox_queue_message (queue, seq, {message}, {copy}) \
-             SELECT name, last_seq + n, {stored}, 'database', n, 0 FROM numbers, outbox_queue WHERE n <= 2 * {rows}"
+             SELECT name, last_seq + n, {with_key}, 'database', n, 0 FROM numbers, outbox_queue WHERE n <= 2 * {rows}"
         ),
         format!(
-            "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at) \
-             SELECT name, last_seq + n, 'active', 1, {past} FROM numbers, outbox_queue WHERE n <= {rows}"
+            "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at, chain) \
+             SELECT name, last_seq + n, 'active', 1, {past}, n FROM numbers, outbox_queue WHERE n <= {rows}"
         ),
         format!(
             "INSERT INTO outbox_dead_letter (service, consumer, {message}, {copy}, reason, error, attempts, deliveries, dead_at) \
@@ -78,9 +85,14 @@ async fn fill(db: &TestDatabase, rows: u32) {
     ] {
         run(&db.connection, &sql).await;
     }
-    let analyze = match postgres {
-        true => "ANALYZE",
-        false => {
+    update_statistics(db).await;
+}
+
+/// Does what the server otherwise does in the background.
+async fn update_statistics(db: &TestDatabase) {
+    let analyze = match db.kind {
+        Database::Postgres => "VACUUM ANALYZE",
+        _ => {
             "ANALYZE TABLE outbox_event, outbox_held, outbox_stream_message, outbox_queue_message, outbox_queue_claim, \
              outbox_dead_letter, outbox_tombstone, outbox_inbox, outbox_audit_log"
         }
@@ -108,19 +120,69 @@ async fn pages_read(kind: Database, only: &DatabaseConnection) -> i64 {
     number(only, &sql).await
 }
 
+/// The situations after the deletions, in their order. The planner can choose other indexes in each.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Stage {
+    /// The statistics still count the deleted rows.
+    OldStatistics,
+    /// The statistics say that the outbox and the claims are empty.
+    NewStatistics,
+    /// Many claims are due tomorrow.
+    ManyRetries,
+}
+
+impl Stage {
+    async fn enter(self, db: &TestDatabase, rows: u32) {
+        if self == Self::ManyRetries {
+            let sql = format!(
+                "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at) \
+                 SELECT name, last_seq + n, 'active', 1, low_due_at + INTERVAL '1' DAY FROM numbers, outbox_queue WHERE n <= {rows}"
+            );
+            run(&db.connection, &sql).await;
+        }
+        if self != Self::OldStatistics {
+            update_statistics(db).await;
+        }
+    }
+}
+
+/// Opens a snapshot, as a backup does. It keeps all rows that are deleted later.
+async fn open_snapshot(db: &TestDatabase) -> DatabaseTransaction {
+    run(&db.connection, "CREATE TABLE orders (id INT)").await;
+    let repeatable = Some(IsolationLevel::RepeatableRead);
+    let backup = db.connection.begin_with_config(repeatable, None).await;
+    let backup = backup.expect("begin");
+    run(&backup, "SELECT MAX(id) FROM orders").await;
+    backup
+}
+
+/// Takes one message through a heartbeat, a redelivery and its acknowledgement.
+async fn deliver_twice(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), BrokerError> {
+    // A new subscription fetches nothing ahead, so each call runs the same statements.
+    let mut subscription = store.broker().subscribe(spec).await?;
+    let first = subscription.pull(1).await?.remove(0);
+    first.handle.in_progress().await?;
+    first.handle.nak(Duration::ZERO).await?;
+    let mut subscription = store.broker().subscribe(spec).await?;
+    let second = subscription.pull(1).await?.remove(0);
+    assert_eq!(second.deliveries, 2);
+    second.handle.ack().await
+}
+
 /// The pages that each recurring statement reads beside `rows` rows of each kind.
-async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
+async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str, i64)> {
     let only = db.connect(1).await;
     let store = SeaOrm::builder(only.clone()).share_connections();
     let store = migrated(store.build().expect("a store")).await;
     let store = store.for_service("shop");
     let (broker, spec) = (store.broker(), spec("c", &["shop.a"]));
-    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    fill(&db, rows).await;
-    let repeatable = Some(IsolationLevel::RepeatableRead);
-    let backup = db.connection.begin_with_config(repeatable, None).await;
-    let backup = backup.expect("begin");
-    run(&backup, "SELECT MAX(seq) FROM outbox_event").await;
+    let ordered = ConsumerSpec {
+        order: Some(DeadKeyPolicy::Block),
+        ..spec.clone()
+    };
+    // An open subscription would repair the queue while it is half filled.
+    drop(broker.subscribe(&spec).await.expect("subscribe"));
+    fill(db, rows).await;
     let last = number(&only, "SELECT MAX(seq) FROM outbox_event").await;
     for table in [
         "outbox_event",
@@ -129,14 +191,7 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
     ] {
         run(&db.connection, &format!("DELETE FROM {table}")).await;
     }
-    if db.kind.speaks_mysql() {
-        // InnoDB does this some seconds later. Its statistics then say that these tables are empty.
-        run(
-            &db.connection,
-            "ANALYZE TABLE outbox_event, outbox_queue_claim",
-        )
-        .await;
-    }
+    let subscription = broker.subscribe(&spec).await.expect("subscribe");
     let lease = Lease {
         first_seq: last + 1,
         length: 10 * MINUTE,
@@ -148,20 +203,26 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
     };
     let (consumers, keys) = (["c".to_owned()], HeldFrom::Key(String::new()));
 
+    // PostgreSQL can change to a generic plan after five runs.
+    let warm_up = if db.kind == Database::Postgres { 6 } else { 0 };
     let mut pages = Vec::new();
     macro_rules! measure {
-        ($($name:literal: $statement:expr,)+) => {$({
-            let mut least = i64::MAX;
-            // PostgreSQL can change to a generic plan after five runs. InnoDB's counter includes its background work.
-            for round in 0..9 {
-                let before = pages_read(db.kind, &only).await;
-                $statement.await.expect($name);
-                if round > 5 {
-                    least = least.min(pages_read(db.kind, &only).await - before);
-                }
+        ($($name:literal: $statement:expr,)+) => {
+            for stage in [Stage::OldStatistics, Stage::NewStatistics, Stage::ManyRetries] {
+                stage.enter(db, rows).await;
+                $({
+                    let mut rounds = [0; 11];
+                    for round in &mut rounds {
+                        let before = pages_read(db.kind, &only).await;
+                        $statement.await.expect($name);
+                        *round = pages_read(db.kind, &only).await - before;
+                    }
+                    // Background work that cannot be switched off only adds pages.
+                    let least = rounds.into_iter().skip(warm_up).min().expect("a round");
+                    pages.push((stage, $name, least));
+                })+
             }
-            pages.push(($name, least));
-        })+};
+        };
     }
     measure! {
         "renew": store.renew(&lease),
@@ -184,9 +245,8 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
             result
         },
         "pending": subscription.pending(),
-        "pull and acknowledge": async {
-            subscription.pull(1).await?[0].handle.ack().await
-        },
+        "deliver": deliver_twice(&store, &spec),
+        "deliver in order": deliver_twice(&store, &ordered),
         "oldest message": broker.oldest_unsettled(&spec),
         "dead letters": broker.dead_letter_count(),
         "prune the stream": store.prune_messages(),
@@ -201,30 +261,31 @@ async fn pages_beside(db: TestDatabase, rows: u32) -> Vec<(&'static str, i64)> {
 
 async fn more_rows_cost_no_more_pages(kind: Database) {
     // Not the shared server: the snapshot would slow other tests down, and InnoDB would count their pages.
-    let (mut postgres, mut mysql) = (None, None);
-    let mut urls = Vec::new();
-    match kind {
-        Database::Postgres => postgres = Some(Postgres::start().await),
-        _ => mysql = Some(MySql::start(kind).await),
-    }
-    for _ in 0..2 {
-        urls.push(match (&postgres, &mysql) {
-            (Some(server), _) => server.create_database().await,
-            (_, server) => server.as_ref().unwrap().create_database().await,
-        });
-    }
+    // Background work is off, because it changes plans at any time, and its pages are counted.
+    let (postgres, mysql);
+    let server = if kind == Database::Postgres {
+        let config = PostgresConfig::default().setting("autovacuum", "off");
+        postgres = Postgres::start_with(config).await;
+        postgres.server()
+    } else {
+        let config = MySqlConfig::default().setting("innodb-stats-auto-recalc", "OFF");
+        mysql = MySql::start_with(kind, config).await;
+        mysql.server()
+    };
+    let small = TestDatabase::on(kind, server.create_database().await).await;
+    let large = TestDatabase::on(kind, server.create_database().await).await;
+    // Before any row is inserted, so that InnoDB's purge has no work either.
+    let _backups = [open_snapshot(&small).await, open_snapshot(&large).await];
     // Counts stop at 10,000 rows, so both sizes are above that.
-    let few = pages_beside(TestDatabase::on(kind, urls.remove(0)).await, 12_000).await;
-    let many = pages_beside(TestDatabase::on(kind, urls.remove(0)).await, 48_000).await;
+    let few = pages_beside(&small, 12_000).await;
+    let many = pages_beside(&large, 48_000).await;
     assert!(
-        few.iter().any(|(_, pages)| *pages > 0),
+        few.iter().any(|(.., pages)| *pages > 0),
         "nothing is counted"
     );
-    // MySQL's planner reads some pages per range and level of an index. A scan of the further rows would read over 200.
-    let slack = if kind == Database::MySql { 100 } else { 40 };
     let pairs = few.iter().zip(&many);
     let grown: Vec<_> = pairs
-        .filter(|((_, few), (_, many))| *many > few + few / 4 + slack)
+        .filter(|((.., few), (.., many))| *many > few + few / 4 + 40)
         .collect();
     assert!(grown.is_empty(), "{grown:?}");
 }

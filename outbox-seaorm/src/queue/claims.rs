@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use sea_orm::Statement;
 
-use super::consumer_queue::Queue;
+use super::{consumer_queue::Queue, watermark::low_due_at};
 use crate::{
     SeaOrm,
     db::{
@@ -82,4 +82,22 @@ pub(super) fn claims(store: &SeaOrm, messages: &[Claim<'_>]) -> Vec<Statement> {
         rest = later;
     }
     statements
+}
+
+/// The text after `FROM` for the claims `c` of a queue in `state`. Its parameter is the queue's name.
+pub(super) fn in_state(store: &SeaOrm, state: &str) -> String {
+    let (dialect, claims) = (store.dialect(), &store.tables().queue_claim);
+    let by_due = dialect.by_index(claims, "due");
+    format!("{claims} AS c{by_due} WHERE {}", dialect.claims_in(state))
+}
+
+/// The expression for the time when the first claim is due, in microseconds. Both its parameters are the queue's name.
+pub(super) fn first_due(store: &SeaOrm) -> String {
+    // With `ORDER BY due_at LIMIT 1`, MySQL ignores the watermark when its statistics say that the table is empty.
+    format!(
+        "(SELECT {} FROM {} AND due_at >= {})",
+        store.micros("MIN(due_at)"),
+        in_state(store, "active"),
+        low_due_at(store)
+    )
 }

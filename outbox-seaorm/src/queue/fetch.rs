@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{
     backfill,
-    claims::{Claim, claims},
+    claims::{Claim, claims, first_due, in_state},
     consumer_queue::Queue,
     head::{self, Head, State},
     message, ordering,
@@ -92,14 +92,10 @@ pub(super) async fn fetch(
 async fn look(queue: &Queue) -> Result<(Head, Option<Duration>), StoreError> {
     let (store, tables) = (&queue.store, queue.store.tables());
     let sql = format!(
-        "SELECT {}, {} AS read_at, (\
-           SELECT {} FROM {} WHERE queue = ? AND state = 'active' AND due_at >= {} ORDER BY due_at LIMIT 1\
-         ) AS first_due FROM {} WHERE name = ?",
+        "SELECT {}, {} AS read_at, {} AS first_due FROM {} WHERE name = ?",
         head::COLUMNS,
         store.dialect().micros(&store.now()),
-        store.dialect().micros("due_at"),
-        tables.queue_claim,
-        low_due_at(store),
+        first_due(store),
         tables.queue
     );
     let name = queue.name.as_ref();
@@ -161,9 +157,9 @@ async fn claim_due(
         _ => " FOR UPDATE SKIP LOCKED",
     };
     let sql = format!(
-        "SELECT seq, deliveries FROM {} WHERE queue = ? AND state = 'active' AND due_at >= {} AND due_at <= {} \
+        "SELECT seq, deliveries FROM {} AND due_at >= {} AND due_at <= {} \
          ORDER BY due_at LIMIT ?{skip}",
-        tables.queue_claim,
+        in_state(store, "active"),
         low_due_at(store),
         store.statement_time()
     );

@@ -12,7 +12,7 @@ use outbox_core::{broker::WireMessage, error::StoreError};
 use sea_orm::Statement;
 
 use super::{
-    claims::{Claim, claims},
+    claims::{Claim, claims, in_state},
     consumer_queue::Queue,
     message,
     watermark::low_seq,
@@ -100,6 +100,18 @@ pub(super) async fn advance(
     })
 }
 
+/// The subquery for a `value` of the first claim `f` of the chain `r.a`. Its parameter is the queue's name.
+///
+/// It takes one step into the index per chain. PostgreSQL turns `EXISTS` into a join, which can read the whole index.
+fn of_first_claim(queue: &Queue, value: &str) -> String {
+    let claims = &queue.store.tables().queue_claim;
+    format!(
+        "(SELECT {value} FROM {claims} AS f{} WHERE f.chain = r.a AND f.seq >= {} ORDER BY f.chain, f.seq LIMIT 1)",
+        queue.store.dialect().by_index(claims, "chain"),
+        low_seq(&queue.store)
+    )
+}
+
 /// Those of these chains that have messages.
 async fn not_empty(
     queue: &Queue,
@@ -111,11 +123,8 @@ async fn not_empty(
     }
     let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
     values.push(queue.name.as_ref().into());
-    let sql = format!(
-        "SELECT r.a AS chain FROM {these} WHERE EXISTS (SELECT 1 FROM {} AS c WHERE c.chain = r.a AND c.seq >= {})",
-        queue.store.tables().queue_claim,
-        low_seq(&queue.store)
-    );
+    let first = of_first_claim(queue, "f.seq");
+    let sql = format!("SELECT r.a AS chain FROM {these} WHERE {first} IS NOT NULL");
     tx.fetch(queue.store.sql(&sql, values), |row| row.get("chain"))
         .await
 }
@@ -129,15 +138,10 @@ pub(super) async fn blocked(
     if chains.is_empty() {
         return Ok(chains);
     }
-    let claims = &queue.store.tables().queue_claim;
     let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
     values.insert(0, queue.name.as_ref().into());
-    // One step into the index for each chain, however long it is.
-    let sql = format!(
-        "SELECT (SELECT CASE WHEN f.state = 'blocked' THEN f.seq END \
-           FROM {claims} AS f WHERE f.chain = r.a AND f.seq >= {} ORDER BY f.chain, f.seq LIMIT 1) AS seq FROM {these}",
-        low_seq(&queue.store)
-    );
+    let first = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
+    let sql = format!("SELECT {first} AS seq FROM {these}");
     let heads = tx.fetch(queue.store.sql(&sql, values), |row| {
         row.get::<Option<i64>>("seq")
     });
@@ -155,7 +159,8 @@ pub(super) async fn release_forgotten(queue: &Queue) -> Result<(), StoreError> {
     } else {
         String::new()
     };
-    let sql = format!("SELECT seq FROM {claims} AS c WHERE queue = ? AND state = 'blocked'{first}");
+    let blocked = in_state(&queue.store, "blocked");
+    let sql = format!("SELECT seq FROM {blocked}{first}");
     let statement = queue.store.sql(&sql, vec![queue.name.as_ref().into()]);
     let seqs: Vec<i64> = queue
         .store

@@ -9,9 +9,10 @@ use outbox_core::{
 };
 
 use super::{
+    claims::{first_due, in_state},
     consumer_queue::Queue,
     head::{self, Head, State, replays_of},
-    watermark::{Watermark, low_due_at, low_seq},
+    watermark::{Watermark, low_seq},
 };
 use crate::SeaOrm;
 
@@ -40,16 +41,17 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
     let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
     let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
     let by_key = store.dialect().by_primary_key();
+    let dead = in_state(store, "dead");
     let own = format!("queue = ? AND seq >= {}", low_seq(store));
     let sql = format!(
         "SELECT {}, c.*, low_seq, {} AS low_due, {} AS read_at, \
-         (SELECT {} FROM {claims} WHERE queue = ? AND state = 'active' AND due_at >= {} ORDER BY due_at LIMIT 1) AS next_due, \
+         {} AS next_due, \
          (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
          (SELECT {age} FROM {messages} WHERE {own} ORDER BY seq LIMIT 1) AS oldest, \
          (SELECT {age} FROM {messages} AS m WHERE {own} AND (\
             SELECT d.seq FROM {claims} AS d WHERE d.queue = m.queue AND d.seq = m.seq AND d.state = 'dead') IS NULL \
           ORDER BY seq LIMIT 1) AS oldest_not_dead, \
-         (SELECT COUNT(*) FROM (SELECT seq FROM {claims} WHERE {own} AND state = 'dead' LIMIT {limit}) AS d) AS dead \
+         (SELECT COUNT(*) FROM (SELECT seq FROM {dead} LIMIT {limit}) AS d) AS dead \
          FROM (\
            SELECT MIN(seq) AS first_claim, {} AS first_due, COUNT(CASE WHEN state = 'blocked' THEN 1 END) AS blocked, \
            COUNT(CASE WHEN deliveries = 0 THEN 1 END) AS undelivered, \
@@ -60,8 +62,7 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
         head::COLUMNS,
         store.micros("low_due_at"),
         store.dialect().micros(&store.now()),
-        store.micros("due_at"),
-        low_due_at(store),
+        first_due(store),
         store.micros("MIN(due_at)"),
         store.tables().queue,
         age = store.age("stored_at"),

@@ -77,11 +77,16 @@ impl<'a> Definition<'a> {
 
 /// All tables. The table of versions is the first.
 pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
-    let groups = [installation, outbox, inbox, stream, queues, administration];
-    let groups = groups.into_iter();
-    groups
-        .flat_map(|group| group(dialect.types(), tables))
-        .collect()
+    let types = dialect.types();
+    let groups = [
+        installation(types, tables),
+        outbox(types, tables),
+        inbox(types, tables),
+        stream(types, tables),
+        queues(dialect, tables),
+        administration(types, tables),
+    ];
+    groups.into_iter().flatten().collect()
 }
 
 #[rustfmt::skip]
@@ -293,7 +298,8 @@ fn stream<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 }
 
 #[rustfmt::skip]
-fn queues<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let types = dialect.types();
     let Types { serial, number, count, time, name, long_name, state, subject, .. } = types;
     let copy = format!(
    "{},
@@ -335,7 +341,7 @@ fn queues<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     chain {number}"
         ))
         .constraint("PRIMARY KEY (queue, seq)")
-        .index("due", "queue, state, due_at")
+        .index("due", dialect.due_claims_index())
         .partial_index("chain", "chain, seq", "chain IS NOT NULL"),
         // `blocking_seq` is the number of the message in its queue, while it blocks its key there.
         Definition::new(&tables.dead_letter, types.table, format!(

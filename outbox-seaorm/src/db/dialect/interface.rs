@@ -114,6 +114,21 @@ pub(crate) trait Dialect: Sync {
         ""
     }
 
+    /// The hint after a table that is read by its index whose name ends in `suffix`.
+    fn by_index(&self, _table: &Table, _suffix: &str) -> String {
+        String::new()
+    }
+
+    /// The columns of the index that finds the claims of a queue by their state and by when they are due.
+    fn due_claims_index(&self) -> &'static str {
+        "queue, state, due_at"
+    }
+
+    /// The condition for the claims in `state` that matches this index. Its parameter is the queue's name.
+    fn claims_in(&self, state: &str) -> String {
+        format!("queue = ? AND state = '{state}'")
+    }
+
     /// Joins such rows with a table: first the rows, then the table by its primary key.
     fn join(&self) -> &'static str;
 

@@ -113,6 +113,11 @@ impl Dialect for MySql {
         " FORCE INDEX (PRIMARY)"
     }
 
+    /// The planner can prefer a scan when the statistics say that the table is empty, or that its rows have few values.
+    fn by_index(&self, table: &Table, suffix: &str) -> String {
+        format!(" FORCE INDEX (`{}_{suffix}`)", table.name)
+    }
+
     fn integer(&self) -> &'static str {
         "SIGNED"
     }

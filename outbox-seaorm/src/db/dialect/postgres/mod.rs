@@ -109,6 +109,17 @@ impl Dialect for Postgres {
         (table, values)
     }
 
+    /// A queue without a backlog has no claims. When the statistics say so, all indexes seem equally cheap, and the planner
+    /// can choose one that matches only `queue`. The statement then reads all deleted claims. With this expression, each
+    /// statement can use either this index or the primary key, and never both.
+    fn due_claims_index(&self) -> &'static str {
+        "(queue || ' ' || state), due_at"
+    }
+
+    fn claims_in(&self, state: &str) -> String {
+        format!("queue || ' ' || state = ? || ' {state}'")
+    }
+
     fn join(&self) -> &'static str {
         "JOIN"
     }
