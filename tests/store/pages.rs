@@ -175,7 +175,13 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
     let store = SeaOrm::builder(only.clone()).share_connections();
     let store = migrated(store.build().expect("a store")).await;
     let store = store.for_service("shop");
-    let (broker, spec) = (store.broker(), spec("c", &["shop.a"]));
+    let broker = store.broker();
+    // Earlier rounds leave deleted claims and timers. If these became due, the pages would depend on the machine's speed.
+    let (ack_wait, delay) = (60 * MINUTE, 48 * 60 * MINUTE);
+    let spec = ConsumerSpec {
+        ack_wait,
+        ..spec("c", &["shop.a"])
+    };
     let ordered = ConsumerSpec {
         order: Some(DeadKeyPolicy::Block),
         ..spec.clone()
@@ -194,7 +200,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
     let subscription = broker.subscribe(&spec).await.expect("subscribe");
     let lease = Lease {
         first_seq: last + 1,
-        length: 10 * MINUTE,
+        length: 60 * MINUTE,
         ..lease(&store).await
     };
     let after_deleted = ReadQuery {
@@ -236,7 +242,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
         "set, replace and cancel timers": async {
             let tx = only.begin().await.expect("begin");
             let mut timer = record(None);
-            (timer.delay, timer.name) = (Some(MINUTE), Some("grace".to_owned()));
+            (timer.delay, timer.name) = (Some(delay), Some("grace".to_owned()));
             store.set_timer(&tx, &[TARGET], &timer).await?;
             store.set_timer(&tx, &[TARGET], &timer).await?;
             assert!(store.cancel_timer(&tx, &timer.id.into()).await?.is_cancelled());
