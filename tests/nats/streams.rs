@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Config, RetentionPolicy, Source};
+use async_nats::jetstream::stream::{Config, RetentionPolicy, Source, SubjectTransform};
 use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
     ConsumerSpec, DeadLetterBroker, History, Instance, StartAt, SubscribingBroker, Subscription,
@@ -236,10 +236,25 @@ async fn a_process_with_the_handler_reads_an_unsubscribed_stream_again() {
 /// The queue of an ordered consumer can have a canary's message before the process that stays has found the canary's durable.
 #[tokio::test]
 async fn a_durable_that_the_process_has_not_found_is_unsubscribed() {
+    unsubscribe_a_canary("b").await;
+    unsubscribe_a_canary("transformed").await;
+}
+
+/// `stored` is the subject that the canary's stream gives to a message with subject `b`.
+async fn unsubscribe_a_canary(stored: &str) {
     for server in servers().await {
         let jetstream = server.nats().jetstream().await;
         create_stream(&jetstream, "A", &["a"]).await;
-        create_stream(&jetstream, "B", &["b"]).await;
+        let config = Config {
+            name: "B".to_owned(),
+            subjects: vec!["b".to_owned()],
+            subject_transform: (stored != "b").then(|| SubjectTransform {
+                source: "b".to_owned(),
+                destination: stored.to_owned(),
+            }),
+            ..Config::default()
+        };
+        jetstream.create_stream(config).await.expect("a stream");
         let (broker, smaller) = (connect(&server).await, spec("c", &["a"]));
         drop(broker.subscribe(&smaller).await.expect("subscribe"));
         let (canary, both) = (connect(&server).await, spec("c", &["a", "b"]));
@@ -249,7 +264,8 @@ async fn a_durable_that_the_process_has_not_found_is_unsubscribed() {
         handle_until(&canary, &both, &mut subscription, &["dropped"]).await;
         until_acknowledged(subscription).await;
 
-        assert!(broker.unsubscribe(&smaller, "b").await.expect("an answer"));
+        let unsubscribed = broker.unsubscribe(&smaller, stored).await;
+        assert!(unsubscribed.expect("an answer"));
         publish(&publisher, "b", "later").await;
         let next = connect(&server).await;
         let mut subscription = next.subscribe(&both).await.expect("subscribe");

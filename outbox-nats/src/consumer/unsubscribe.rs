@@ -63,17 +63,18 @@ impl Reader {
     async fn streams_to_change(&self, delivered: &str) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.streams().await?;
         let subject = self.scope.namespace.subject(delivered);
-        let mut others = match self.api.streams_of(&subject).await {
+        let carriers = match self.api.streams_of(&subject).await {
             Ok(carriers) => carriers,
             Err(error) if error.is_denied() => Vec::new(),
             Err(error) => return Err(error.while_doing("find the stream of a removed handler")),
         };
-        others.retain(|stream| !streams.contains(stream));
-        if others.is_empty() {
+        // No stream carries the result of a subject transform, so the message can be from any stream.
+        let is_transformed = carriers.is_empty();
+        if !is_transformed && carriers.iter().all(|stream| streams.contains(stream)) {
             return Ok(streams);
         }
         for stream in self.streams_to_search(&self.locate().await?).await? {
-            if !others.contains(&stream) {
+            if streams.contains(&stream) || !is_transformed && !carriers.contains(&stream) {
                 continue;
             }
             let Some(existing) = self.look_into(&stream).await else {
