@@ -3,12 +3,12 @@
 use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, SeaOrm, handler, handlers, testing::Test,
 };
-use outbox_tests::{Database, NatsServer, chain, eventually};
+use outbox_tests::{Database, NatsServer, chain};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::{
     guide::procedures::{await_effects, order, record, with_effects},
-    support::shop::{DEADLINE, OrderPlaced, Shop, connect, numbers},
+    support::shop::{Shop, connect, numbers},
 };
 
 #[rustfmt::skip]
@@ -128,24 +128,10 @@ mod tenants {
 }
 
 #[rustfmt::skip]
-mod parts {
-    use outbox::Bus;
-
-    /// The bus for the events of one customer. `buses` has one bus for each target: `bus.with_target("part_0")` and so on.
-    pub(super) fn bus_of<'a>(buses: &'a [Bus], customer: &str) -> &'a Bus {
-        // FNV-1a. The standard library's hash can change with a new version of Rust.
-        let hash = customer.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        &buses[hash as usize % buses.len()]
-    }
-}
-
-#[rustfmt::skip]
 mod relays {
     use outbox::{BoxError, Bus, JetStream, Running};
 
-    /// Runs only the relay of `target`, such as "part_0".
+    /// Runs only the relay of `target`, such as "analytics".
     pub(super) async fn relay(bus: &Bus, target: &str, broker: JetStream) -> Result<Running, BoxError> {
         Ok(bus.with_target(target).runtime().broker(broker).start().await?)
     }
@@ -259,58 +245,32 @@ async fn each_tenant_has_a_database_and_a_namespace() {
     first.unwrap().stop().await.unwrap();
 }
 
-/// Each target has two relays, and one of them stops.
+/// Each target has its relays, and one of them stops.
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_divided_between_targets_by_their_key() {
+async fn a_process_runs_the_relay_of_one_target() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
-    let targets = ["part_0", "part_1"];
+    let targets = ["analytics", "partner"];
     let store = SeaOrm::builder(shop.db.connection.clone());
     let store = store.target(targets[0]).target(targets[1]);
     let bus = Bus::new("shop", store.build().unwrap());
     bus.migrate().await.unwrap();
     let buses = targets.map(|target| bus.with_target(target));
-    for number in 0..20 {
-        let customer = format!("customer-{}", number % 4);
-        let bus = parts::bus_of(&buses, &customer);
-        publish(
-            bus,
-            &OrderPlaced {
-                number,
-                customer: Some(customer),
-            },
-        )
-        .await;
-    }
-    for bus in &buses {
-        assert_eq!(bus.admin().backlog().await.unwrap().pending, 10);
-    }
+    order(&buses[0], 0..10).await;
+    order(&buses[1], 10..20).await;
     let start = async |target| {
         relays::relay(&bus, target, shop.broker.clone())
             .await
             .unwrap()
     };
     let first = start(targets[0]).await;
-    shop.await_messages(10).await;
+    shop.await_published(0..10).await;
     assert_eq!(buses[1].admin().backlog().await.unwrap().pending, 10);
     let others = [start(targets[0]).await, start(targets[1]).await];
     shop.await_published(0..20).await;
-    let published = shop.published().await;
-    for key in 0..4 {
-        assert!(
-            published
-                .iter()
-                .filter(|number| *number % 4 == key)
-                .is_sorted(),
-            "{published:?}"
-        );
-    }
 
     first.stop().await.unwrap();
     order(&buses[0], 20..21).await;
-    eventually("the second relay takes over", DEADLINE, async || {
-        shop.published().await.contains(&20)
-    })
-    .await;
+    shop.await_published(0..21).await;
     for running in others {
         running.stop().await.unwrap();
     }

@@ -46,32 +46,32 @@ enum Contender {
 
 use Contender::{Bare, LargePool, Ours, Peer};
 
-const RIVER_TX: &str = "riverqueue, one transaction";
 const RUSTSTREAM: &str = "ruststream-sqlx";
 
-/// A name, the contender, and the names that it is compared with.
+/// A name, the contender, and the names that it is compared with. `awa` and `riverqueue` get no ratio: these few workers
+/// limit their speed.
 const CONTENDERS: [(&str, Contender, &[&str]); 12] = [
     (
         "outbox",
         Ours(|| handlers![insert]),
-        &[RIVER_TX, RUSTSTREAM],
+        &[RUSTSTREAM],
     ),
     (
         "outbox, a connection per handler",
         LargePool(|| handlers![insert]),
-        &[RIVER_TX, RUSTSTREAM],
+        &[RUSTSTREAM],
     ),
     (
         "outbox, 32 per transaction",
         Ours(|| handlers![insert].messages_per_transaction(32)),
         &["apalis"],
     ),
-    (RIVER_TX, Peer("riverqueue-tx"), &[]),
+    ("riverqueue, one transaction", Peer("riverqueue-tx"), &[]),
     (RUSTSTREAM, Peer(RUSTSTREAM), &[]),
     (
         "outbox, at least once",
         Ours(|| handlers![autocommit].without_inbox()),
-        &["apalis", "awa", "riverqueue"],
+        &["apalis"],
     ),
     ("apalis", Peer("apalis"), &[]),
     ("awa", Peer("awa"), &[]),
