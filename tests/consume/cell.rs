@@ -1,6 +1,5 @@
 //! The dimensions of the matrix. A new broker or mode needs a variant, and an entry in `matrix!`.
 
-use futures_util::future::LocalBoxFuture;
 use outbox::{Consumer, handlers};
 use outbox_tests::Database;
 
@@ -78,11 +77,6 @@ impl Cell {
     }
 }
 
-/// Not generic, so that hundreds of tests compile quickly.
-pub(super) fn run(test: LocalBoxFuture<'static, ()>) {
-    tokio::runtime::Runtime::new().unwrap().block_on(test);
-}
-
 /// Makes the tests `name::broker::mode::database` of each `async fn name(cell: Cell)`.
 ///
 /// `matrix!(direct: name)` leaves out RabbitMQ and Kafka, and `matrix!(sources: name)` has only these two.
@@ -100,8 +94,12 @@ macro_rules! matrix {
     };
     (@guarantee $name:ident: $($brokers:ident),+) => {
         mod $name {
-            use super::$name as guarantee;
             use $crate::consume::cell::*;
+
+            fn run(cell: Cell) {
+                outbox_tests::block_on(Box::pin(super::$name(cell)));
+            }
+
             $(matrix!(@$brokers);)+
         }
     };
@@ -131,7 +129,7 @@ macro_rules! matrix {
         #[test]
         fn $database() {
             let database = outbox_tests::test_on!(@$database);
-            run(Box::pin(guarantee(Cell { broker: Broker::$broker, mode: Mode::$mode, database })));
+            run(Cell { broker: Broker::$broker, mode: Mode::$mode, database });
         }
     )+};
 }

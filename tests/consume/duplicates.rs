@@ -6,7 +6,7 @@ use std::{
 };
 
 use outbox::{Backoff, HandlerError, State, handler, handlers};
-use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
+use outbox_tests::{Database, TestDatabase, eventually, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use uuid::Uuid;
 
@@ -108,12 +108,13 @@ on_every_database! {
         assert_eq!(sent.all(), [1]);
         consumer.stop().await;
     }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
 
     /// The inbox takes no rows for a while (CREATE INDEX), though the database works. The mail was sent.
     async fn a_mail_that_was_sent_is_not_sent_again(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let shop = Shop::open(db).await;
         let sent = Sent::default();
         let consumer = handlers![mail].options(|options| options.timeout(Duration::from_secs(1)));
@@ -136,5 +137,4 @@ on_every_database! {
         assert_eq!((sent.all(), dead), (vec![1], vec![]));
         consumer.stop().await;
     }
-
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{Bus, SeaOrm, StartAt};
 use outbox_tests::sentences;
-use outbox_tests::{Database, Proxy, TestDatabase, eventually, on_every_database};
+use outbox_tests::{Proxy, TestDatabase, eventually, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
@@ -30,46 +30,6 @@ async fn delete_durable(shop: &Shop) {
 }
 
 on_every_database! {
-    /// The inbox cannot be read in time when a consumer starts whose durable is gone.
-    async fn a_slow_inbox_does_not_make_a_consumer_new(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
-        let shop = Shop::open(db).await;
-        let jetstream = shop.nats.nats().jetstream().await;
-        let script = Script::always_ship();
-        let from_now = || shipping().start_at(StartAt::Now);
-        let consumer = shop.consumer(&script, from_now());
-        shop.await_settled("shipping").await;
-        publish(&shop, "shop", Uuid::now_v7(), 1).await;
-        shop.await_effects([1]).await;
-        consumer.stop().await;
-        let stream = jetstream.get_stream("SHOP").await.unwrap();
-        stream.delete_consumer("shop_shipping").await.unwrap();
-        publish(&shop, "shop", Uuid::now_v7(), 2).await;
-
-        // The broker comes back while a migration of the application holds the inbox.
-        let proxy = Proxy::start(shop.nats.nats().url()).await;
-        let broker = crate::support::shop::connect_to(&proxy.through(shop.nats.nats().url())).await;
-        proxy.cut().await;
-        let store = SeaOrm::builder(shop.db.connection.clone()).statement_timeout(Duration::from_secs(2));
-        let bus = Bus::new("shop", store.build().unwrap());
-        let runtime = bus.runtime().without_relay().broker(broker).state(script.clone()).consumer(from_now());
-        let consumer = Running::start(runtime);
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        let lock = shop.db.connection.begin().await.unwrap();
-        lock.execute_unprepared("LOCK TABLE outbox_inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
-        proxy.restore().await;
-        tokio::time::sleep(Duration::from_secs(15)).await;
-        lock.rollback().await.unwrap();
-        eventually("a durable", DEADLINE, async || stream.consumer_info("shop_shipping").await).await;
-        publish(&shop, "shop", Uuid::now_v7(), 3).await;
-        eventually("the third", DEADLINE, async || shop.effects().await.contains(&3)).await;
-        shop.await_settled("shipping").await;
-        assert_eq!(shop.effects().await, [1, 2, 3]);
-        consumer.stop().await;
-    }
-
     /// A consumer that starts with new messages is not new because somebody has deleted its durable: neither while
     /// it runs nor while it is stopped.
     async fn a_consumer_without_its_durable_misses_nothing(db: TestDatabase) {
@@ -157,5 +117,46 @@ on_every_database! {
         assert_eq!(script.starts(1), 0);
         second.stop().await;
         relay.stop().await;
+    }
+}
+
+on_databases! {
+    [postgres]
+
+    /// The inbox cannot be read in time when a consumer starts whose durable is gone.
+    async fn a_slow_inbox_does_not_make_a_consumer_new(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let jetstream = shop.nats.nats().jetstream().await;
+        let script = Script::always_ship();
+        let from_now = || shipping().start_at(StartAt::Now);
+        let consumer = shop.consumer(&script, from_now());
+        shop.await_settled("shipping").await;
+        publish(&shop, "shop", Uuid::now_v7(), 1).await;
+        shop.await_effects([1]).await;
+        consumer.stop().await;
+        let stream = jetstream.get_stream("SHOP").await.unwrap();
+        stream.delete_consumer("shop_shipping").await.unwrap();
+        publish(&shop, "shop", Uuid::now_v7(), 2).await;
+
+        // The broker comes back while a migration of the application holds the inbox.
+        let proxy = Proxy::start(shop.nats.nats().url()).await;
+        let broker = crate::support::shop::connect_to(&proxy.through(shop.nats.nats().url())).await;
+        proxy.cut().await;
+        let store = SeaOrm::builder(shop.db.connection.clone()).statement_timeout(Duration::from_secs(2));
+        let bus = Bus::new("shop", store.build().unwrap());
+        let runtime = bus.runtime().without_relay().broker(broker).state(script.clone()).consumer(from_now());
+        let consumer = Running::start(runtime);
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        let lock = shop.db.connection.begin().await.unwrap();
+        lock.execute_unprepared("LOCK TABLE outbox_inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
+        proxy.restore().await;
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        lock.rollback().await.unwrap();
+        eventually("a durable", DEADLINE, async || stream.consumer_info("shop_shipping").await).await;
+        publish(&shop, "shop", Uuid::now_v7(), 3).await;
+        eventually("the third", DEADLINE, async || shop.effects().await.contains(&3)).await;
+        shop.await_settled("shipping").await;
+        assert_eq!(shop.effects().await, [1, 2, 3]);
+        consumer.stop().await;
     }
 }

@@ -105,7 +105,7 @@ macro_rules! modes {
         mod a_consumer_of_two_streams_survives_failures_and_deploys {$(
             #[test]
             fn $name() {
-                crate::consume::cell::run(Box::pin(super::deploys(super::Mode::$mode)));
+                outbox_tests::block_on(Box::pin(super::deploys(super::Mode::$mode)));
             }
         )+}
     };

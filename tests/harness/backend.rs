@@ -1,5 +1,6 @@
 //! One test body against every kind of database.
 
+use futures_util::future::LocalBoxFuture;
 use sea_orm::{ConnectionTrait, DatabaseConnection};
 
 use crate::database_server::connect;
@@ -100,56 +101,64 @@ impl TestDatabase {
     }
 }
 
+/// Runs a test on a new multi-threaded runtime. Not generic, so that thousands of tests compile quickly.
+///
+/// # Panics
+///
+/// When the test panics.
+pub fn block_on(test: LocalBoxFuture<'static, ()>) {
+    let runtime = tokio::runtime::Runtime::new().expect("start a runtime");
+    runtime.block_on(test);
+}
+
 /// Turns each function into one test for each kind of database.
 ///
 /// The tests of `async fn name(db: TestDatabase)` are `name::postgres`, `name::mariadb`, `name::mysql` and
-/// `name::sqlite`. A function may return a `Result`, as any test may.
+/// `name::sqlite`.
 ///
 /// ```
 /// use outbox_tests::{TestDatabase, on_every_database};
-/// use sea_orm::{ConnectionTrait, DbErr};
+/// use sea_orm::ConnectionTrait;
 ///
 /// on_every_database! {
-///     /// The database answers.
-///     async fn the_database_answers(db: TestDatabase) -> Result<(), DbErr> {
-///         db.connection.execute_unprepared("SELECT 1").await?;
-///         Ok(())
+///     async fn the_database_answers(db: TestDatabase) {
+///         db.connection.execute_unprepared("SELECT 1").await.unwrap();
 ///     }
 /// }
 /// # fn main() {}
 /// ```
 #[macro_export]
 macro_rules! on_every_database {
-    ($(
+    ($($functions:tt)+) => {
+        $crate::on_databases! { [postgres, mariadb, mysql, sqlite] $($functions)+ }
+    };
+}
+
+/// As [`on_every_database!`], for tests that apply only to some databases: `on_databases! { [mariadb, mysql] async fn .. }`.
+#[macro_export]
+macro_rules! on_databases {
+    (@tests [$($kind:ident),+]) => {$(
+        #[test]
+        fn $kind() {
+            run_on($crate::test_on!(@$kind));
+        }
+    )+};
+    ($kinds:tt $(
         $(#[$meta:meta])*
-        async fn $name:ident($db:ident: $type:ty) $(-> $result:ty)? $body:block
+        async fn $name:ident($db:ident: $type:ty) $body:block
     )+) => {$(
         $(#[$meta])*
         mod $name {
             #[allow(unused_imports)]
             use super::*;
 
-            async fn body($db: $type) $(-> $result)? $body
+            async fn body($db: $type) $body
 
-            #[::tokio::test(flavor = "multi_thread")]
-            async fn postgres() $(-> $result)? {
-                body($crate::Database::Postgres.fresh().await).await
+            fn run_on(kind: $crate::Database) {
+                $crate::block_on(Box::pin(async move { body(kind.fresh().await).await }));
             }
 
-            #[::tokio::test(flavor = "multi_thread")]
-            async fn mariadb() $(-> $result)? {
-                body($crate::Database::MariaDb.fresh().await).await
-            }
-
-            #[::tokio::test(flavor = "multi_thread")]
-            async fn mysql() $(-> $result)? {
-                body($crate::Database::MySql.fresh().await).await
-            }
-
-            #[::tokio::test(flavor = "multi_thread")]
-            async fn sqlite() $(-> $result)? {
-                body($crate::Database::Sqlite.fresh().await).await
-            }
+            $crate::on_databases!(@tests $kinds);
         }
     )+};
 }
@@ -165,7 +174,13 @@ macro_rules! test_on {
     (@mysql) => { $crate::Database::MySql };
     (@sqlite) => { $crate::Database::Sqlite };
     ($name:ident: $($kind:ident),+) => {
-        $crate::test_on!("multi_thread", $name: $($kind),+);
+        mod $name {
+            fn run_on(kind: $crate::Database) {
+                $crate::block_on(Box::pin(super::$name(kind)));
+            }
+
+            $crate::on_databases!(@tests [$($kind),+]);
+        }
     };
     ($flavor:tt, $name:ident: $($kind:ident),+) => {
         mod $name {$(

@@ -64,7 +64,7 @@ mod tree;
 mod user;
 mod workdir;
 
-pub use self::backend::{Database, TestDatabase};
+pub use self::backend::{Database, TestDatabase, block_on};
 pub use self::browser::{Browser, keys};
 pub use self::child::Child;
 pub use self::database_server::{DatabaseServer, connect};

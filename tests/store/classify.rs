@@ -4,7 +4,9 @@ use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use outbox::{BoxError, HandlerError, SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{Pool, Store};
-use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
+use outbox_tests::{
+    Database, MySql, MySqlConfig, TestDatabase, on_databases, on_every_database, test_on,
+};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, DbErr, RuntimeErr, TransactionError, TransactionTrait,
 };
@@ -193,12 +195,13 @@ on_every_database! {
         }
         assert_eq!(store.classify(&Transparent(fmt::Error)), None, "no database error");
     }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
 
     /// A failover can leave a connection on a server that only reads.
     async fn a_server_that_only_reads_is_unavailable(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let store = store(&db).await;
         let tx = db.connection.begin_with_config(None, Some(sea_orm::AccessMode::ReadOnly)).await.expect("begin");
         let error = store.insert(&tx, TARGET, &[record(None)]).await.expect_err("read-only");
@@ -206,9 +209,6 @@ on_every_database! {
     }
 
     async fn a_killed_connection_is_unavailable(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let store = store(&db).await;
         let tx = store.begin(Pool::Consumer).await.expect("begin");
         let id = if db.kind == Database::Postgres { "SELECT pg_backend_pid()" } else { "SELECT CONNECTION_ID()" };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::error::StoreErrorKind;
 use outbox_core::store::{Pool, Store};
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
 use super::support::*;
@@ -136,44 +136,6 @@ on_every_database! {
         }
     }
 
-    /// MySQL ends the transaction at a deadlock; what follows must not be committed one by one.
-    async fn nothing_is_committed_after_a_swallowed_deadlock(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return; // One transaction writes at a time.
-        }
-        let store = store_and_table(&db).await;
-        run(&db.connection, "INSERT INTO things VALUES (1, 0), (2, 0)").await;
-        let mut lost = 0;
-        for _ in 0..5 {
-            let first = store.begin(Pool::Consumer).await.expect("begin");
-            let second = store.begin(Pool::Consumer).await.expect("begin");
-            run(&first, "UPDATE things SET n = 0 WHERE id = 1").await;
-            run(&second, "UPDATE things SET n = 0 WHERE id = 2").await;
-            let both = tokio::join!(
-                first.execute_unprepared("UPDATE things SET n = 0 WHERE id = 2"),
-                async {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                    second.execute_unprepared("UPDATE things SET n = 0 WHERE id = 1").await
-                },
-            );
-            for (tx, result) in [(first, both.0), (second, both.1)] {
-                match result {
-                    Ok(_) => store.commit(tx).await.expect("commit"),
-                    Err(error) => {
-                        assert_eq!(store.classify(&error), Some(StoreErrorKind::Busy));
-                        lost += 1;
-                        let _ = tx.execute_unprepared("INSERT INTO things VALUES (3, 0)").await;
-                        let error = store.commit(tx).await.expect_err("lost");
-                        assert_eq!(error.kind(), StoreErrorKind::TransactionLost);
-                    }
-                }
-            }
-        }
-        assert!(lost > 0);
-        assert_eq!(things(&db).await, 2, "nothing was committed after the deadlock");
-        poisoned_by_nothing(&store, &db).await;
-    }
-
     /// On a pool of one, the next borrower would find itself in the cancelled transaction, and a
     /// statement that should commit separately would not be.
     async fn a_cancelled_begin_never_poisons_the_pool(db: TestDatabase) {
@@ -210,6 +172,46 @@ on_every_database! {
             if things == 40 { Ok(()) } else { Err(things) }
         })
         .await;
+    }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
+
+    /// MySQL ends the transaction at a deadlock; what follows must not be committed one by one.
+    /// Not on SQLite: one transaction writes at a time.
+    async fn nothing_is_committed_after_a_swallowed_deadlock(db: TestDatabase) {
+        let store = store_and_table(&db).await;
+        run(&db.connection, "INSERT INTO things VALUES (1, 0), (2, 0)").await;
+        let mut lost = 0;
+        for _ in 0..5 {
+            let first = store.begin(Pool::Consumer).await.expect("begin");
+            let second = store.begin(Pool::Consumer).await.expect("begin");
+            run(&first, "UPDATE things SET n = 0 WHERE id = 1").await;
+            run(&second, "UPDATE things SET n = 0 WHERE id = 2").await;
+            let both = tokio::join!(
+                first.execute_unprepared("UPDATE things SET n = 0 WHERE id = 2"),
+                async {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    second.execute_unprepared("UPDATE things SET n = 0 WHERE id = 1").await
+                },
+            );
+            for (tx, result) in [(first, both.0), (second, both.1)] {
+                match result {
+                    Ok(_) => store.commit(tx).await.expect("commit"),
+                    Err(error) => {
+                        assert_eq!(store.classify(&error), Some(StoreErrorKind::Busy));
+                        lost += 1;
+                        let _ = tx.execute_unprepared("INSERT INTO things VALUES (3, 0)").await;
+                        let error = store.commit(tx).await.expect_err("lost");
+                        assert_eq!(error.kind(), StoreErrorKind::TransactionLost);
+                    }
+                }
+            }
+        }
+        assert!(lost > 0);
+        assert_eq!(things(&db).await, 2, "nothing was committed after the deadlock");
+        poisoned_by_nothing(&store, &db).await;
     }
 }
 

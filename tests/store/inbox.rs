@@ -7,7 +7,7 @@ use outbox_core::store::{
     AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore,
     InboxWriter, MessageKey, Pool, Pruned, Recorded, Store,
 };
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
@@ -197,26 +197,6 @@ on_every_database! {
             let (one, mut two) = (one.await.expect("one"), two.await.expect("two"));
             two.reverse();
             assert!(one.iter().zip(&two).all(|(one, two)| one != two), "each is new in one of both");
-        }
-    }
-
-    /// The isolation level of the user's sessions does not turn a duplicate into a new message.
-    async fn above_read_committed_a_concurrent_copy_is_busy_or_a_duplicate(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return; // It has one level.
-        }
-        let store = store(&db).await;
-        let id = Uuid::now_v7();
-        let level = sea_orm::IsolationLevel::Serializable;
-        let tx = db.connection.begin_with_config(Some(level), None).await.expect("begin");
-        let snapshot = "SELECT COUNT(*) FROM outbox_inbox WHERE consumer = 'x'";
-        if db.kind == Database::Postgres {
-            tx.execute_unprepared(snapshot).await.expect("a snapshot");
-        }
-        record_one(&store, "a", &[id]).await;
-        match store.record_ids(&tx, "a", &[id]).await {
-            Ok(fresh) => assert_eq!(fresh, [false]),
-            Err(error) => assert_eq!(error.kind(), StoreErrorKind::Busy, "{error:?}"),
         }
     }
 
@@ -417,26 +397,6 @@ on_every_database! {
         }
     }
 
-    /// A handler takes its time, and its row is the first one that is young enough to stay. SQLite has one
-    /// writer.
-    async fn pruning_waits_for_no_handler_and_holds_none_up(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
-        let (store, clock) = store_with_clock(&db).await;
-        record_one(&store, "a", &[Uuid::now_v7(), Uuid::now_v7()]).await;
-        store.finish_attempt("a", Uuid::now_v7(), &end(false, false, true, None)).await.expect("end");
-        clock.advance(10 * MINUTE);
-        let slow = store.begin(Pool::Consumer).await.expect("begin");
-        store.record_ids(&slow, "a", &[Uuid::now_v7()]).await.expect("record");
-        let soon = Duration::from_secs(3);
-        let pruned = tokio::time::timeout(soon, store.prune_some(MINUTE, 100)).await.expect("it waits");
-        assert_eq!(pruned.expect("prune"), 3);
-        let other = tokio::time::timeout(soon, record_one(&store, "a", &[Uuid::now_v7()])).await;
-        assert_eq!(other.expect("another handler waits"), [true]);
-        store.commit(slow).await.expect("commit");
-    }
-
     /// Three processes prune while messages are handled; nobody sees an error.
     async fn pruning_disturbs_nobody(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
@@ -471,5 +431,44 @@ on_every_database! {
         }
         assert_eq!(pruned, 4000);
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_inbox").await, handled);
+    }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
+
+    /// The isolation level of the user's sessions does not turn a duplicate into a new message.
+    /// Not on SQLite: it has one level.
+    async fn above_read_committed_a_concurrent_copy_is_busy_or_a_duplicate(db: TestDatabase) {
+        let store = store(&db).await;
+        let id = Uuid::now_v7();
+        let level = sea_orm::IsolationLevel::Serializable;
+        let tx = db.connection.begin_with_config(Some(level), None).await.expect("begin");
+        let snapshot = "SELECT COUNT(*) FROM outbox_inbox WHERE consumer = 'x'";
+        if db.kind == Database::Postgres {
+            tx.execute_unprepared(snapshot).await.expect("a snapshot");
+        }
+        record_one(&store, "a", &[id]).await;
+        match store.record_ids(&tx, "a", &[id]).await {
+            Ok(fresh) => assert_eq!(fresh, [false]),
+            Err(error) => assert_eq!(error.kind(), StoreErrorKind::Busy, "{error:?}"),
+        }
+    }
+
+    /// A handler takes its time, and its row is the first one that is young enough to stay. SQLite has one
+    /// writer.
+    async fn pruning_waits_for_no_handler_and_holds_none_up(db: TestDatabase) {
+        let (store, clock) = store_with_clock(&db).await;
+        record_one(&store, "a", &[Uuid::now_v7(), Uuid::now_v7()]).await;
+        store.finish_attempt("a", Uuid::now_v7(), &end(false, false, true, None)).await.expect("end");
+        clock.advance(10 * MINUTE);
+        let slow = store.begin(Pool::Consumer).await.expect("begin");
+        store.record_ids(&slow, "a", &[Uuid::now_v7()]).await.expect("record");
+        let soon = Duration::from_secs(3);
+        let pruned = tokio::time::timeout(soon, store.prune_some(MINUTE, 100)).await.expect("it waits");
+        assert_eq!(pruned.expect("prune"), 3);
+        let other = tokio::time::timeout(soon, record_one(&store, "a", &[Uuid::now_v7()])).await;
+        assert_eq!(other.expect("another handler waits"), [true]);
+        store.commit(slow).await.expect("commit");
     }
 }

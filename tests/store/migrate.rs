@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
 use outbox_core::store::{AdminStore, HeldReason, Pool, RelayStore, Store};
-use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_every_database};
-use sea_orm::{ConnectionTrait, DbErr, Statement, TransactionTrait};
+use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_databases, on_every_database};
+use sea_orm::{ConnectionTrait, Statement, TransactionTrait};
 use uuid::Uuid;
 
 use super::support::*;
@@ -156,44 +156,6 @@ on_every_database! {
         use_all(&store(&db).await).await;
     }
 
-    /// Of a file that nobody has used yet. Its mode is changed outside a transaction.
-    async fn many_at_a_time_make_one_schema_in_a_new_file(db: TestDatabase) {
-        if db.kind != Database::Sqlite {
-            return;
-        }
-        for _ in 0..10 {
-            let file = SqliteFile::new();
-            let tasks: Vec<_> = (0..8).map(|_| {
-                let url = file.url();
-                tokio::spawn(async move {
-                    let db = sea_orm::Database::connect(url).await.expect("connect");
-                    SeaOrm::new(db).migrate().await
-                })
-            }).collect();
-            for task in tasks {
-                task.await.expect("a task").expect("migrate");
-            }
-        }
-    }
-
-    /// SQLite refuses at once to change the mode of a file that somebody writes to.
-    async fn it_waits_for_whoever_writes_to_a_new_file(db: TestDatabase) {
-        if db.kind != Database::Sqlite {
-            return;
-        }
-        let file = SqliteFile::new();
-        let connection = connect(&file.url(), 2).await.expect("connect");
-        let writing = connection.begin().await.expect("begin");
-        run(&writing, "CREATE TABLE orders (number INTEGER)").await;
-        let migrating = SeaOrm::new(connection.clone());
-        let migrating = migrating.migrate();
-        tokio::pin!(migrating);
-        let early = tokio::time::timeout(Duration::from_millis(300), &mut migrating).await;
-        assert!(early.is_err(), "{early:?}");
-        writing.commit().await.expect("commit");
-        migrating.await.expect("migrate");
-    }
-
     async fn a_table_of_the_application_is_never_adopted(db: TestDatabase) {
         let own = [
             ("TABLE", "outbox_event", "(id BIGINT PRIMARY KEY, body TEXT)"),
@@ -276,15 +238,75 @@ on_every_database! {
     }
 
     /// Inside the user's own migration.
-    async fn it_runs_on_a_given_transaction(db: TestDatabase) -> Result<(), DbErr> {
+    async fn it_runs_on_a_given_transaction(db: TestDatabase) {
         let store = SeaOrm::new(db.connection.clone());
         let tx = store.begin(Pool::User).await.expect("begin");
-        SeaOrm::builder(sea_orm::DatabaseConnection::default()).migrate_with(&tx).await?;
-        tx.commit().await?;
+        SeaOrm::builder(sea_orm::DatabaseConnection::default()).migrate_with(&tx).await.expect("migrate");
+        tx.commit().await.expect("commit");
         store.check_schema().await.expect("it is up to date");
         use_all(&store).await;
-        Ok(())
     }
+
+    async fn names_can_be_chosen(db: TestDatabase) {
+        let mut builder = SeaOrm::builder(db.connection.clone()).prefix("Msg").target("Group");
+        if db.kind != Database::Sqlite {
+            builder = builder.schema("MySchema");
+        }
+        if db.kind.speaks_mysql() {
+            run(&db.connection, "CREATE DATABASE IF NOT EXISTS `MySchema`").await;
+        }
+        let store = migrated(builder.build().expect("a store")).await;
+        use_all(&store).await;
+        let tx = store.begin(Pool::User).await.expect("begin");
+        store.insert(&tx, "Group", &[record(None)]).await.expect("insert");
+        store.commit(tx).await.expect("commit");
+        assert_eq!(store.read("Group", &everything()).await.expect("read").len(), 1);
+        if db.kind.speaks_mysql() {
+            run(&db.connection, "DROP DATABASE `MySchema`").await;
+        }
+        // Beside them, the default ones.
+        use_all(&self::store(&db).await).await;
+    }
+}
+
+on_databases! {
+    [sqlite]
+
+    /// Of a file that nobody has used yet. Its mode is changed outside a transaction.
+    async fn many_at_a_time_make_one_schema_in_a_new_file(db: TestDatabase) {
+        for _ in 0..10 {
+            let file = SqliteFile::new();
+            let tasks: Vec<_> = (0..8).map(|_| {
+                let url = file.url();
+                tokio::spawn(async move {
+                    let db = sea_orm::Database::connect(url).await.expect("connect");
+                    SeaOrm::new(db).migrate().await
+                })
+            }).collect();
+            for task in tasks {
+                task.await.expect("a task").expect("migrate");
+            }
+        }
+    }
+
+    /// SQLite refuses at once to change the mode of a file that somebody writes to.
+    async fn it_waits_for_whoever_writes_to_a_new_file(db: TestDatabase) {
+        let file = SqliteFile::new();
+        let connection = connect(&file.url(), 2).await.expect("connect");
+        let writing = connection.begin().await.expect("begin");
+        run(&writing, "CREATE TABLE orders (number INTEGER)").await;
+        let migrating = SeaOrm::new(connection.clone());
+        let migrating = migrating.migrate();
+        tokio::pin!(migrating);
+        let early = tokio::time::timeout(Duration::from_millis(300), &mut migrating).await;
+        assert!(early.is_err(), "{early:?}");
+        writing.commit().await.expect("commit");
+        migrating.await.expect("migrate");
+    }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
 
     async fn no_right_to_create_is_needed_once_it_is_done(db: TestDatabase) {
         store(&db).await;
@@ -296,12 +318,11 @@ on_every_database! {
                 run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {name}")).await;
                 db.url.replacen("postgres@", &format!("{name}@"), 1)
             }
-            Database::MariaDb | Database::MySql => {
+            _ => {
                 run(&db.connection, &format!("CREATE USER {name}")).await;
                 run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON *.* TO {name}")).await;
                 db.url.replacen("root@", &format!("{name}@"), 1)
             }
-            Database::Sqlite => return, // It has no permissions.
         };
         assert_ne!(restricted, db.url);
         let restricted = sea_orm::Database::connect(restricted).await.expect("connect");
@@ -331,8 +352,7 @@ on_every_database! {
         let name = &outbox_tests::unique("user")[..32];
         let (create, tables, own) = match db.kind {
             Database::Postgres => (format!("CREATE ROLE {name} LOGIN"), "ALL TABLES IN SCHEMA public", "postgres@"),
-            Database::MariaDb | Database::MySql => (format!("CREATE USER {name}"), "*.*", "root@"),
-            Database::Sqlite => return, // It has no permissions.
+            _ => (format!("CREATE USER {name}"), "*.*", "root@"),
         };
         run(&db.connection, &create).await;
         run(&db.connection, &format!("GRANT SELECT, INSERT, UPDATE ON {tables} TO {name}")).await;
@@ -341,32 +361,12 @@ on_every_database! {
         let [found] = &warnings(build(&restricted)).await[..] else { panic!("one missing permission") };
         assert!(found.contains("no right to DELETE in `outbox_event`, `outbox_held`, "), "{found}");
     }
+}
 
-    async fn names_can_be_chosen(db: TestDatabase) {
-        let mut builder = SeaOrm::builder(db.connection.clone()).prefix("Msg").target("Group");
-        if db.kind != Database::Sqlite {
-            builder = builder.schema("MySchema");
-        }
-        if db.kind.speaks_mysql() {
-            run(&db.connection, "CREATE DATABASE IF NOT EXISTS `MySchema`").await;
-        }
-        let store = migrated(builder.build().expect("a store")).await;
-        use_all(&store).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
-        store.insert(&tx, "Group", &[record(None)]).await.expect("insert");
-        store.commit(tx).await.expect("commit");
-        assert_eq!(store.read("Group", &everything()).await.expect("read").len(), 1);
-        if db.kind.speaks_mysql() {
-            run(&db.connection, "DROP DATABASE `MySchema`").await;
-        }
-        // Beside them, the default ones.
-        use_all(&self::store(&db).await).await;
-    }
+on_databases! {
+    [postgres]
 
     async fn a_sequence_that_breaks_the_order_is_refused(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
         let store = store(&db).await;
         run(&db.connection, "ALTER TABLE outbox_event ALTER COLUMN seq SET CACHE 10").await;
         let error = store.check_schema().await.expect_err("cached numbers");

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{AttemptStore, LeaseStore, Pool, RelayStore, Store};
-use outbox_tests::{Database, Direction, Proxy, SqliteFile, TestDatabase, on_every_database};
+use outbox_tests::{
+    Database, Direction, Proxy, SqliteFile, TestDatabase, on_databases, on_every_database,
+};
 use sea_orm::{ConnectOptions, TransactionTrait};
 use uuid::Uuid;
 
@@ -38,11 +40,42 @@ on_every_database! {
         store.renew(&lease).await.expect("renew");
     }
 
+    /// Neither passwords nor the values of rows and parameters.
+    async fn texts_hold_no_secrets(db: TestDatabase) {
+        let store = store(&db).await;
+        run(&db.connection, "CREATE TABLE secrets (word VARCHAR(20) PRIMARY KEY)").await;
+        run(&db.connection, "INSERT INTO secrets VALUES ('hunter2')").await;
+        run(&db.connection, "DROP TABLE outbox_inbox").await;
+        let strict = if db.kind == Database::Sqlite { "STRICT" } else { "" };
+        let id = match db.kind {
+            Database::Postgres => "UUID",
+            Database::MariaDb | Database::MySql => "BINARY(16)",
+            Database::Sqlite => "BLOB",
+        };
+        run(&db.connection, &format!("CREATE TABLE outbox_inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;
+        let tx = store.begin(Pool::User).await.expect("begin");
+        let error = store.record_ids(&tx, "hunter2", &[Uuid::now_v7()]).await.expect_err("wrong columns");
+        drop(tx);
+        let error = format!("{error:?} {error} {:?}", std::error::Error::source(&error).map(ToString::to_string));
+        let password = db.url.replacen("@", ":hunter2@", 1);
+        let mut options = ConnectOptions::new(if db.kind == Database::Sqlite { db.url.clone() } else { password });
+        options.connect_lazy(true).acquire_timeout(Duration::from_secs(1));
+        let other = sea_orm::Database::connect(options).await.expect("a lazy pool");
+        let builder = SeaOrm::builder(other);
+        let builder_text = format!("{builder:?}");
+        let other = builder.build().expect("a store");
+        let other_error = format!("{:?}", other.ping().await);
+        for text in [error, builder_text, other_error, format!("{other:?}")] {
+            assert!(!text.contains("hunter2"), "{text}");
+        }
+    }
+}
+
+on_databases! {
+    [postgres]
+
     /// The settings of a hook of the user's pool also apply to the store's connections.
     async fn hooks_are_kept(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
         run(&db.connection, "CREATE SCHEMA app").await;
         let mut options = ConnectOptions::new(&db.url);
         options.set_schema_search_path("app");
@@ -52,10 +85,24 @@ on_every_database! {
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM app.outbox_event").await, 1);
     }
 
+    /// A rotated password, or a database that moved.
+    async fn new_options_of_the_users_pool_are_taken_over(db: TestDatabase) {
+        let store = store(&db).await;
+        let other = Database::Postgres.fresh().await;
+        let options = other.connection.get_postgres_connection_pool().connect_options();
+        db.connection.get_postgres_connection_pool().set_connect_options((*options).clone());
+        store.check_schema().await.expect_err("the other database is empty");
+        let tx = migrated(store.clone()).await.begin(Pool::Consumer).await.expect("begin");
+        store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record");
+        store.commit(tx).await.expect("commit");
+        assert_eq!(number(&other.connection, "SELECT COUNT(*) FROM outbox_inbox").await, 1);
+    }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
+
     async fn an_outage_is_unavailable(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let proxy = Proxy::start(&db.url).await;
         let mut options = ConnectOptions::new(proxy.through(&db.url));
         options.max_connections(5).acquire_timeout(Duration::from_secs(1));
@@ -81,9 +128,6 @@ on_every_database! {
 
     /// Connections that died while nobody used them are nobody's failure.
     async fn connections_that_died_idle_are_passed_over(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let proxy = Proxy::start(&db.url).await;
         let user = sea_orm::Database::connect(proxy.through(&db.url)).await.expect("connect");
         let store = migrated(SeaOrm::builder(user).max_connections(7).build().expect("a store")).await;
@@ -103,9 +147,6 @@ on_every_database! {
 
     /// Answers that never come, as behind a network device that forgot the connection.
     async fn dead_connections_are_given_up(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let proxy = Proxy::start(&db.url).await;
         let user = sea_orm::Database::connect(proxy.through(&db.url)).await.expect("connect");
         let store = SeaOrm::builder(user).statement_timeout(Duration::from_secs(1)).acquire_timeout(Duration::from_secs(1));
@@ -140,9 +181,6 @@ on_every_database! {
 
     /// One statement that waits does not make the next one wait for its connection.
     async fn an_overdue_statement_keeps_its_connection_to_itself(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
         let builder = SeaOrm::builder(db.connection.clone()).max_connections(3);
         let store = builder.statement_timeout(Duration::from_secs(1)).build().expect("a store");
         let store = migrated(store).await;
@@ -156,52 +194,6 @@ on_every_database! {
         }
         tx.rollback().await.expect("roll back");
         store.read(TARGET, &everything()).await.expect("read");
-    }
-
-    /// A rotated password, or a database that moved.
-    async fn new_options_of_the_users_pool_are_taken_over(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
-        let store = store(&db).await;
-        let other = Database::Postgres.fresh().await;
-        let options = other.connection.get_postgres_connection_pool().connect_options();
-        db.connection.get_postgres_connection_pool().set_connect_options((*options).clone());
-        store.check_schema().await.expect_err("the other database is empty");
-        let tx = migrated(store.clone()).await.begin(Pool::Consumer).await.expect("begin");
-        store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record");
-        store.commit(tx).await.expect("commit");
-        assert_eq!(number(&other.connection, "SELECT COUNT(*) FROM outbox_inbox").await, 1);
-    }
-
-    /// Neither passwords nor the values of rows and parameters.
-    async fn texts_hold_no_secrets(db: TestDatabase) {
-        let store = store(&db).await;
-        run(&db.connection, "CREATE TABLE secrets (word VARCHAR(20) PRIMARY KEY)").await;
-        run(&db.connection, "INSERT INTO secrets VALUES ('hunter2')").await;
-        run(&db.connection, "DROP TABLE outbox_inbox").await;
-        let strict = if db.kind == Database::Sqlite { "STRICT" } else { "" };
-        let id = match db.kind {
-            Database::Postgres => "UUID",
-            Database::MariaDb | Database::MySql => "BINARY(16)",
-            Database::Sqlite => "BLOB",
-        };
-        run(&db.connection, &format!("CREATE TABLE outbox_inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
-        let error = store.record_ids(&tx, "hunter2", &[Uuid::now_v7()]).await.expect_err("wrong columns");
-        drop(tx);
-        let error = format!("{error:?} {error} {:?}", std::error::Error::source(&error).map(ToString::to_string));
-        let password = db.url.replacen("@", ":hunter2@", 1);
-        let mut options = ConnectOptions::new(if db.kind == Database::Sqlite { db.url.clone() } else { password });
-        options.connect_lazy(true).acquire_timeout(Duration::from_secs(1));
-        let other = sea_orm::Database::connect(options).await.expect("a lazy pool");
-        let builder = SeaOrm::builder(other);
-        let builder_text = format!("{builder:?}");
-        let other = builder.build().expect("a store");
-        let other_error = format!("{:?}", other.ping().await);
-        for text in [error, builder_text, other_error, format!("{other:?}")] {
-            assert!(!text.contains("hunter2"), "{text}");
-        }
     }
 }
 

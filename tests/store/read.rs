@@ -6,7 +6,7 @@ use outbox::SeaOrm;
 use outbox_core::store::{
     AdminStore, Backlog, HeldReason, Pool, RelayStore, SeqRuns, Store, WatermarkProbe,
 };
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
@@ -119,26 +119,6 @@ on_every_database! {
         assert!(read_ids(&store).await.is_empty());
     }
 
-    /// A lower number that commits after a higher one is found, after any earlier reads.
-    async fn late_commits_are_found(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return; // One transaction writes at a time.
-        }
-        let store = store(&db).await;
-        let (early, late) = (record(None), record(None));
-        let tx = store.begin(Pool::User).await.expect("begin");
-        store.insert(&tx, TARGET, std::slice::from_ref(&early)).await.expect("insert");
-        let rows = publish(&store, std::slice::from_ref(&late)).await;
-        assert_eq!(read_ids(&store).await, [late.id]);
-        let mut query = everything();
-        query.exclude = SeqRuns::of([rows[0].seq]);
-        store.commit(tx).await.expect("commit");
-        let found = read(&store, query).await;
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].id, early.id);
-        assert!(found[0].seq < rows[0].seq);
-    }
-
     /// Writers commit in any order and roll back now and then, while a reader takes and deletes.
     async fn nothing_is_lost_between_many_writers(db: TestDatabase) {
         let store = store(&db).await;
@@ -215,113 +195,6 @@ on_every_database! {
         assert_eq!(store.backlog(TARGET).await.expect("backlog").oldest_age, Some(Duration::from_secs(10)));
     }
 
-    /// A low watermark is proved only once every transaction that may hold a lower number has ended.
-    async fn a_low_watermark_waits_for_open_transactions(db: TestDatabase) {
-        let store = store(&db).await;
-        if db.kind != Database::Postgres {
-            assert_eq!(store.probe_watermark(TARGET, None).await.expect("probe"), None);
-            return;
-        }
-        let first = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
-        assert_eq!((first.candidate, first.passed), (0, false));
-        let tx = store.begin(Pool::User).await.expect("begin");
-        store.insert(&tx, TARGET, &[record(None)]).await.expect("insert");
-        let rows = publish(&store, &[record(None)]).await;
-        let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
-        assert_eq!(probe.candidate, rows[0].seq);
-        for _ in 0..5 {
-            probe = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
-            assert!(!probe.passed, "a lower number is still open");
-        }
-        store.commit(tx).await.expect("commit");
-        probe = passed(&store, probe).await;
-        let next = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
-        assert!(!next.passed, "a new round");
-    }
-
-    /// An old snapshot keeps dead rows, over which reads get slow, but it does not hold a low watermark back.
-    async fn a_low_watermark_does_not_wait_for_readers(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
-        let store = store(&db).await;
-        let rows = publish(&store, &[record(None), record(None)]).await;
-        let level = sea_orm::IsolationLevel::RepeatableRead;
-        let reader = db.connection.begin_with_config(Some(level), None).await.expect("begin");
-        reader.query_all_raw(sea_orm::Statement::from_string(reader.get_database_backend(), "SELECT * FROM outbox_event")).await.expect("a snapshot");
-        store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
-        let probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
-        assert_eq!(probe.candidate, rows[1].seq);
-        passed(&store, probe).await;
-        reader.commit().await.expect("commit");
-    }
-
-    /// Between taking its number and writing its row a transaction must be visible to the proof.
-    async fn a_low_watermark_waits_for_a_writer_that_has_only_a_number(db: TestDatabase) {
-        if db.kind != Database::Postgres {
-            return;
-        }
-        let store = store(&db).await;
-        // Every 32nd number is logged, and brings a transaction id with it; not the next ones.
-        publish(&store, &[record(None)]).await;
-        run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'").await;
-        run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox_event FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
-        for records in [1, 2] {
-            let gate = store.begin(Pool::User).await.expect("begin");
-            run(&gate, "SELECT pg_advisory_xact_lock(1)").await;
-            let writer = tokio::spawn({
-                let store = store.clone();
-                async move {
-                    let tx = store.begin(Pool::Consumer).await.expect("begin");
-                    let records: Vec<_> = (0..records).map(|_| record(None)).collect();
-                    store.insert(&tx, TARGET, &records).await.expect("insert");
-                    store.commit(tx).await.expect("commit");
-                }
-            });
-            let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = current_database()";
-            let waits = async || number(&db.connection, waits).await == 1;
-            outbox_tests::eventually("the writer has a number", Duration::from_secs(60), waits).await;
-            let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
-            assert!(probe.candidate > 0);
-            probe = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
-            assert!(!probe.passed && !writer.is_finished(), "the writer has a number and is not done");
-            store.rollback(gate).await.expect("roll back");
-            writer.await.expect("the writer");
-            passed(&store, probe).await;
-        }
-    }
-
-    /// A transaction that has published and goes on for long holds no relay up. SQLite has one writer.
-    async fn the_relay_waits_for_no_writer(db: TestDatabase) {
-        if db.kind == Database::Sqlite {
-            return;
-        }
-        let store = store(&db).await;
-        let scheduled = |delay| {
-            let mut record = record(Some("k"));
-            record.delay = Some(delay);
-            record
-        };
-        let rows = publish(&store, &[record(Some("k")), record(Some("k")), record(None), scheduled(Duration::ZERO)]).await;
-        let slow = store.begin(Pool::User).await.expect("begin");
-        let written = [record(None), record(Some("k")), scheduled(Duration::ZERO), scheduled(Duration::from_secs(60))];
-        store.insert(&slow, TARGET, &written).await.expect("insert");
-        let lease = lease(&store).await;
-        let moves = [to_held(&rows[0], HeldReason::Retrying), to_held(&rows[1], HeldReason::Blocked)];
-        let relaying = async {
-            store.hold(&lease, &moves, false).await.expect("hold");
-            store.lowest_held(TARGET, &["k"]).await.expect("lowest");
-            let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
-            assert_eq!(due.len(), 2);
-            store.requeue(&lease, &due).await.expect("bring back");
-            assert_eq!(store.settle(TARGET, &[settled(&rows[2])]).await.expect("settle"), 1);
-            assert_eq!(read(&store, everything()).await.len(), 2, "those that were due");
-        };
-        tokio::time::timeout(Duration::from_secs(5), relaying).await.expect("it waits for the writer");
-        store.commit(slow).await.expect("commit");
-        assert_eq!(read_ids(&store).await.len(), 4);
-    }
-
     /// The relay may not make writers wait or fall victim to deadlocks, at the default isolation.
     async fn writers_never_see_a_deadlock(db: TestDatabase) {
         let store = store(&db).await;
@@ -359,6 +232,135 @@ on_every_database! {
         for writer in writers {
             writer.await.expect("a writer saw an error");
         }
+    }
+}
+
+on_databases! {
+    [postgres, mariadb, mysql]
+
+    /// A lower number that commits after a higher one is found, after any earlier reads.
+    /// Not on SQLite: one transaction writes at a time.
+    async fn late_commits_are_found(db: TestDatabase) {
+        let store = store(&db).await;
+        let (early, late) = (record(None), record(None));
+        let tx = store.begin(Pool::User).await.expect("begin");
+        store.insert(&tx, TARGET, std::slice::from_ref(&early)).await.expect("insert");
+        let rows = publish(&store, std::slice::from_ref(&late)).await;
+        assert_eq!(read_ids(&store).await, [late.id]);
+        let mut query = everything();
+        query.exclude = SeqRuns::of([rows[0].seq]);
+        store.commit(tx).await.expect("commit");
+        let found = read(&store, query).await;
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].id, early.id);
+        assert!(found[0].seq < rows[0].seq);
+    }
+
+    /// A transaction that has published and goes on for long holds no relay up. SQLite has one writer.
+    async fn the_relay_waits_for_no_writer(db: TestDatabase) {
+        let store = store(&db).await;
+        let scheduled = |delay| {
+            let mut record = record(Some("k"));
+            record.delay = Some(delay);
+            record
+        };
+        let rows = publish(&store, &[record(Some("k")), record(Some("k")), record(None), scheduled(Duration::ZERO)]).await;
+        let slow = store.begin(Pool::User).await.expect("begin");
+        let written = [record(None), record(Some("k")), scheduled(Duration::ZERO), scheduled(Duration::from_secs(60))];
+        store.insert(&slow, TARGET, &written).await.expect("insert");
+        let lease = lease(&store).await;
+        let moves = [to_held(&rows[0], HeldReason::Retrying), to_held(&rows[1], HeldReason::Blocked)];
+        let relaying = async {
+            store.hold(&lease, &moves, false).await.expect("hold");
+            store.lowest_held(TARGET, &["k"]).await.expect("lowest");
+            let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
+            assert_eq!(due.len(), 2);
+            store.requeue(&lease, &due).await.expect("bring back");
+            assert_eq!(store.settle(TARGET, &[settled(&rows[2])]).await.expect("settle"), 1);
+            assert_eq!(read(&store, everything()).await.len(), 2, "those that were due");
+        };
+        tokio::time::timeout(Duration::from_secs(5), relaying).await.expect("it waits for the writer");
+        store.commit(slow).await.expect("commit");
+        assert_eq!(read_ids(&store).await.len(), 4);
+    }
+}
+
+on_databases! {
+    [postgres]
+
+    /// A low watermark is proved only once every transaction that may hold a lower number has ended.
+    async fn a_low_watermark_waits_for_open_transactions(db: TestDatabase) {
+        let store = store(&db).await;
+        let first = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
+        assert_eq!((first.candidate, first.passed), (0, false));
+        let tx = store.begin(Pool::User).await.expect("begin");
+        store.insert(&tx, TARGET, &[record(None)]).await.expect("insert");
+        let rows = publish(&store, &[record(None)]).await;
+        let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
+        assert_eq!(probe.candidate, rows[0].seq);
+        for _ in 0..5 {
+            probe = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
+            assert!(!probe.passed, "a lower number is still open");
+        }
+        store.commit(tx).await.expect("commit");
+        probe = passed(&store, probe).await;
+        let next = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
+        assert!(!next.passed, "a new round");
+    }
+
+    /// An old snapshot keeps dead rows, over which reads get slow, but it does not hold a low watermark back.
+    async fn a_low_watermark_does_not_wait_for_readers(db: TestDatabase) {
+        let store = store(&db).await;
+        let rows = publish(&store, &[record(None), record(None)]).await;
+        let level = sea_orm::IsolationLevel::RepeatableRead;
+        let reader = db.connection.begin_with_config(Some(level), None).await.expect("begin");
+        reader.query_all_raw(sea_orm::Statement::from_string(reader.get_database_backend(), "SELECT * FROM outbox_event")).await.expect("a snapshot");
+        store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
+        let probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
+        assert_eq!(probe.candidate, rows[1].seq);
+        passed(&store, probe).await;
+        reader.commit().await.expect("commit");
+    }
+
+    /// Between taking its number and writing its row a transaction must be visible to the proof.
+    async fn a_low_watermark_waits_for_a_writer_that_has_only_a_number(db: TestDatabase) {
+        let store = store(&db).await;
+        // Every 32nd number is logged, and brings a transaction id with it; not the next ones.
+        publish(&store, &[record(None)]).await;
+        run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'").await;
+        run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox_event FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
+        for records in [1, 2] {
+            let gate = store.begin(Pool::User).await.expect("begin");
+            run(&gate, "SELECT pg_advisory_xact_lock(1)").await;
+            let writer = tokio::spawn({
+                let store = store.clone();
+                async move {
+                    let tx = store.begin(Pool::Consumer).await.expect("begin");
+                    let records: Vec<_> = (0..records).map(|_| record(None)).collect();
+                    store.insert(&tx, TARGET, &records).await.expect("insert");
+                    store.commit(tx).await.expect("commit");
+                }
+            });
+            let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = current_database()";
+            let waits = async || number(&db.connection, waits).await == 1;
+            outbox_tests::eventually("the writer has a number", Duration::from_secs(60), waits).await;
+            let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
+            assert!(probe.candidate > 0);
+            probe = store.probe_watermark(TARGET, Some(probe)).await.expect("probe").expect("a probe");
+            assert!(!probe.passed && !writer.is_finished(), "the writer has a number and is not done");
+            store.rollback(gate).await.expect("roll back");
+            writer.await.expect("the writer");
+            passed(&store, probe).await;
+        }
+    }
+}
+
+on_databases! {
+    [mariadb, mysql, sqlite]
+
+    async fn only_postgresql_has_a_low_watermark(db: TestDatabase) {
+        let store = store(&db).await;
+        assert_eq!(store.probe_watermark(TARGET, None).await.expect("probe"), None);
     }
 }
 
