@@ -16,7 +16,7 @@ use outbox::{
 use outbox_tests::{Database, Operate, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -182,7 +182,7 @@ on_every_database! {
         assert_eq!(timers.count("outbox_held").await, 20);
     }
 
-    /// Writers replace one name, and cancel due timers while the relay takes them.
+    /// Writers replace one name, and cancel due timers while the relay takes them. Both outcomes occur.
     async fn a_timer_is_either_cancelled_or_published(db: TestDatabase) {
         let timers = Timers::open(db).await;
         let bus = &timers.bus;
@@ -190,14 +190,18 @@ on_every_database! {
         assert_eq!(timers.count("outbox_held").await, 1);
         assert!(cancel(bus, "contended").await);
 
-        let mut too_late = Vec::new();
-        for round in 0..10 {
+        // The side that has won all timers of a round starts later in the next one. So the two meet on any machine.
+        let (mut too_late, mut round, mut lead) = (Vec::new(), 0, 0_i64);
+        let after = |millis: i64| sleep(Duration::from_millis(millis.max(0).unsigned_abs()));
+        while round < 10 || too_late.is_empty() || too_late.len() as i64 == round * 6 {
+            assert!(round < 60, "only one outcome: {too_late:?}");
             let mut all = Vec::new();
             for number in round * 6..round * 6 + 6 {
                 all.push((number, set(bus, &number.to_string(), number).await));
             }
             timers.clock.advance(HOUR);
             let cancels = all.chunks(3).map(async |timers| {
+                after(lead).await;
                 let mut too_late = Vec::new();
                 for (number, id) in timers {
                     let by_name = number % 2 == 0;
@@ -208,7 +212,18 @@ on_every_database! {
                 }
                 too_late
             });
-            too_late.extend(tokio::join!(join_all(cancels), timers.published()).0.concat());
+            let relay = async {
+                after(-lead).await;
+                timers.published().await
+            };
+            let late = tokio::join!(join_all(cancels), relay).0.concat();
+            round += 1;
+            match late.len() {
+                0 => lead += 5 * round,
+                6 => lead -= 5 * round,
+                _ => {}
+            }
+            too_late.extend(late);
         }
         assert_eq!(timers.published().await, too_late);
         timers.assert_nothing_is_left().await;
