@@ -74,6 +74,9 @@ async fn messages_that_wait_share_a_transaction() {
     for (messages, transactions) in [(1, 200..=200), (20, 10..=40)] {
         let consumer = handlers![count].messages_per_transaction(messages);
         let consumer = shop.consumer(&Script::always_ship(), consumer);
+        // A durable that was just created can report no backlog.
+        crate::support::shop::await_count("effects", 200, async || shop.count("effects").await)
+            .await;
         shop.await_settled("counting").await;
         consumer.stop().await;
         let sql = "SELECT COUNT(DISTINCT number) AS number FROM effects";

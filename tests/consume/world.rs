@@ -302,6 +302,10 @@ impl World {
                 (true, 1, 0) | (false, 0 | 1, 1) => {}
                 // One call had all messages of the batch.
                 (true, 0 | 1, 1) if self.cell.mode == Mode::Batch => {}
+                // An earlier message of the call has ended the transaction, and this job inserts its effect a second time.
+                (false, 2, 1)
+                    if self.cell.mode == Mode::Batch
+                        && self.probe.attempts(job.number).len() == 1 => {}
                 _ => panic!("{job:?} has {effects} effects and {letters} dead letters"),
             }
         }
