@@ -26,8 +26,9 @@ pub struct Commands {
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     json: bool,
+    // Boxed, or clippy warns about a large variant in the enum of the program's commands.
     #[command(subcommand)]
-    command: Command,
+    command: Box<Command>,
 }
 
 impl Commands {
@@ -45,6 +46,6 @@ impl Commands {
             connections: Connections::default(),
         };
         let result = dispatch(session, &self.command).await;
-        finish(result, matches!(self.command, Command::Check), out)
+        finish(result, matches!(*self.command, Command::Check), out)
     }
 }
