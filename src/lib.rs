@@ -19,10 +19,10 @@ pub type Runtime<B = broker::DatabaseBroker> = outbox_core::Runtime<SeaOrm, B>;
 
 /// Compiles the engine as a part of this crate. Otherwise each program that starts a runtime compiles its own copy, which
 /// takes 10 seconds. Optimised builds always compile their own copy.
-#[cfg(debug_assertions)]
+#[cfg(all(debug_assertions, not(test)))]
 #[used]
 static ENGINE: fn(Runtime) = |runtime| drop(runtime.start());
-#[cfg(all(debug_assertions, feature = "nats"))]
+#[cfg(all(debug_assertions, not(test), feature = "nats"))]
 #[used]
 static ENGINE_OVER_JETSTREAM: fn(Runtime<JetStream>) = |runtime| drop(runtime.start());
 

@@ -1,5 +1,7 @@
 //! The tests that need servers. One program, so that tests which wait leave the processors to the others.
-//! They start in the order of their names, so `adapters` and `admin`, whose tests wait long, come first.
+
+// Only the tests of the feature `all` use some of the fixtures.
+#![cfg_attr(not(feature = "all"), allow(dead_code))]
 
 mod adapters;
 mod admin;

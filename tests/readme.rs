@@ -1,60 +1,67 @@
-//! The README's program with its `Cargo.toml`, on every database. Only the URL and the features are changed.
+//! The README's program, on every database. Only the URL and the features are changed.
 //!
-//! These tests are a separate program, because their builds would take the processors from other tests.
+//! It is compiled with the libraries of the tests. If `OUTBOX_TEST_OUTSIDE` is set, Cargo builds it with the README's
+//! `Cargo.toml` instead, outside the workspace. These tests are a separate program, so that a change of the README compiles little.
 
-use std::{fs, path::Path, time::Duration};
+use std::{env, fs, path::Path, path::PathBuf, process::Command, time::Duration};
 
-use outbox_tests::{Child, Database, TestDatabase, eventually, on_every_database};
+use outbox_tests::{Child, Database, Rustc, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, Statement};
-use tokio::{process::Command, sync::Mutex};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const KILLS: usize = 8;
 
-/// The first block of code in a language, with replacements.
-fn block(language: &str, replacements: &[(&str, &str)]) -> String {
-    let (_, rest) = include_str!("../README.md")
-        .split_once(&format!("```{language}"))
-        .unwrap();
-    let (_, rest) = rest.split_once('\n').unwrap();
-    let (code, _) = rest.split_once("```").unwrap();
-    replacements
-        .iter()
-        .fold(code.to_owned(), |code, (old, new)| {
-            assert!(code.contains(old), "the README has no {old}");
-            code.replace(old, new)
-        })
+/// The README's blocks of code in a language.
+fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
+    let blocks = include_str!("../README.md").split("```").skip(1).step_by(2);
+    let blocks = blocks.filter(move |block| block.starts_with(language));
+    blocks.map(|block| block.split_once('\n').unwrap().1)
 }
 
-/// Builds the program, and returns its path.
-async fn build(db: &TestDatabase) -> String {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-    let _building = ONE_AT_A_TIME.lock().await;
+fn replace(code: &str, old: &str, new: &str) -> String {
+    assert!(code.contains(old), "the README has no {old}");
+    code.replace(old, new)
+}
+
+/// Builds the program in `folder`, and returns its path.
+fn build(db: &TestDatabase, folder: &Path) -> PathBuf {
+    // The program, and its entities.
+    let code: String = blocks("rust").take(2).collect();
+    let code = replace(&code, "sqlite://shop.db?mode=rwc", &db.url);
+    fs::create_dir(folder.join("src")).unwrap();
+    fs::write(folder.join("src/main.rs"), code).unwrap();
+    let (mut command, program) = if env::var_os("OUTBOX_TEST_OUTSIDE").is_some() {
+        outside(db.kind, folder)
+    } else {
+        let mut rustc = Rustc::of_this_build().command(&["outbox", "sea_orm", "serde", "tokio"]);
+        rustc.args(["-Dwarnings", "src/main.rs"]);
+        (rustc, folder.join("main"))
+    };
+    assert!(command.current_dir(folder).status().unwrap().success());
+    program
+}
+
+/// Writes the README's manifest. Returns the command that builds the program, and the program's path.
+fn outside(kind: Database, folder: &Path) -> (Command, PathBuf) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("readme");
-    let feature = match db.kind {
+    let feature = match kind {
         Database::Postgres => "postgres",
         Database::MariaDb | Database::MySql => "mysql",
         Database::Sqlite => "sqlite",
     };
-    let name = format!("readme-{:?}", db.kind).to_lowercase();
-    let dependencies = block(
-        "toml",
-        &[("sqlite", feature), ("../outbox", root.to_str().unwrap())],
-    );
-    let manifest =
-        format!("[package]\nname = \"{name}\"\nedition = \"2024\"\n{dependencies}[workspace]\n");
-    let program = block("rust", &[("sqlite://shop.db?mode=rwc", &db.url)]);
-    fs::create_dir_all(folder.join("src")).unwrap();
-    fs::write(folder.join("src/main.rs"), program).unwrap();
+    let name = format!("readme-{kind:?}").to_lowercase();
+    let dependencies = replace(blocks("toml").next().unwrap(), "sqlite", feature);
+    let dependencies = replace(&dependencies, "../outbox", root.to_str().unwrap());
+    let manifest = format!("[package]\nname = \"{name}\"\nedition = \"2024\"\n{dependencies}");
     fs::write(folder.join("Cargo.toml"), manifest).unwrap();
     fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("outside");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
-        .args(["build", "--quiet", "--target-dir", "target"])
-        .env("CARGO_PROFILE_DEV_DEBUG", "false");
-    assert!(cargo.current_dir(&folder).status().await.unwrap().success());
-    format!("{}/target/debug/{name}", folder.display())
+        .args(["build", "--quiet", "--target-dir"])
+        .arg(&target);
+    cargo.env("CARGO_PROFILE_DEV_DEBUG", "false");
+    (cargo, target.join("debug").join(name))
 }
 
 /// The first column of a query. Empty while its table does not exist.
@@ -73,7 +80,8 @@ async fn ids(db: &TestDatabase, sql: &str) -> Vec<i64> {
 on_every_database! {
     /// Each start places one order. The first process is killed when its handler has run, the others after their commit.
     async fn the_readmes_program_ships_each_order_once(db: TestDatabase) {
-        let program = build(&db).await;
+        let folder = tempfile::tempdir().unwrap();
+        let program = build(&db, folder.path());
         let orders = async || ids(&db, "SELECT id FROM orders ORDER BY id").await;
         let shipped = async || ids(&db, "SELECT order_id FROM shipments ORDER BY order_id").await;
         for start in 0..=KILLS {

@@ -23,6 +23,9 @@ pub mod wire;
 /// No part of the public interface.
 #[doc(hidden)]
 pub mod failpoint;
+/// No part of the public interface.
+#[doc(hidden)]
+pub mod periods;
 
 mod bus;
 mod consumer;

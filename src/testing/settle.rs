@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outbox_core::periods::Periods;
 use outbox_seaorm::testing::Unfinished;
 use tokio::time::{Instant, sleep};
 
@@ -9,10 +10,9 @@ use super::{Test, TestError};
 use crate::error::StoreError;
 
 const POLL: Duration = Duration::from_millis(3);
+const LONGEST_POLL: Duration = Duration::from_millis(30);
 /// The consumers are told to look for messages this often, because they do not notice the clock.
 const WAKE_EVERY: Duration = Duration::from_millis(50);
-/// A test fails if it makes no progress for this time.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit for the work between two jumps of the clock. It ends a test whose events multiply.
 const LONGEST: Duration = Duration::from_mins(5);
 
@@ -48,7 +48,10 @@ impl Test {
         // Progress is a new lowest count after the highest one. An endless chain of events makes none.
         let (mut most, mut fewest, mut jumped_at) = (0, i64::MAX, Instant::now());
         loop {
+            let began = Instant::now();
             let left = store.unfinished().await?;
+            // The query must not take the processor from the work that it waits for.
+            let pause = (began.elapsed() * 4).clamp(POLL, LONGEST_POLL);
             let count = left.events + left.held + left.messages;
             if count > most {
                 (most, fewest) = (count, count);
@@ -79,17 +82,17 @@ impl Test {
                 store.look();
                 woken_at = Instant::now();
             }
-            if progress_at.elapsed() > TIMEOUT || jumped_at.elapsed() > LONGEST {
+            if progress_at.elapsed() > Periods::current().settle || jumped_at.elapsed() > LONGEST {
                 return Err(self.describe(&left).await?);
             }
-            sleep(POLL).await;
+            sleep(pause).await;
         }
     }
 
     async fn describe(&self, left: &Unfinished) -> Result<TestError, StoreError> {
         let mut text = format!(
             "after at least {} s, {} events wait in the outbox, {} are held, and {} messages wait for their consumers",
-            TIMEOUT.as_secs(),
+            Periods::current().settle.as_secs(),
             left.events,
             left.held,
             left.messages

@@ -1,11 +1,14 @@
 //! The tools of operators: the administration API, the command and the dashboard.
 
+#[cfg(feature = "all")]
 mod browser;
 pub(crate) mod command_line;
 mod dashboard;
 mod held_events;
+#[cfg(feature = "all")]
 mod incidents;
 mod pausing;
 mod problems;
 mod replays;
+#[cfg(feature = "all")]
 mod unforeseen;

@@ -7,4 +7,5 @@ mod golden_files;
 mod settle;
 mod test_kit;
 mod types;
+#[cfg(feature = "all")]
 mod wrong_services;

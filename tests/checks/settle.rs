@@ -6,7 +6,7 @@ use outbox::{
     Context, DeadKeyPolicy, HandlerError, IntegrationEvent, PublishOptions, RelayOptions, State,
     handler, handlers, store::ManualClock, testing::Test,
 };
-use outbox_tests::{Operate, TestDatabase, on_every_database};
+use outbox_tests::{Operate, Periods, TestDatabase, on_every_database, shorten_periods};
 use sea_orm::{ConnectionTrait, Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -63,9 +63,11 @@ async fn fan_out(
     Ok(())
 }
 
-/// `settle` gives up after 30 seconds without progress. Here the backlog is larger than at the start for longer than that.
+/// `settle` gives up after some time without progress. Here the backlog is larger than at the start for longer than that.
 #[tokio::test]
 async fn a_backlog_that_grows_and_then_shrinks_is_progress() {
+    shorten_periods(|periods| periods.settle = Duration::from_secs(8));
+    let seconds = Periods::current().settle.as_secs() as u32 + 3;
     let db = Database::connect("sqlite::memory:").await.unwrap();
     let test = Test::new(db).await.unwrap();
     let bus = test.bus();
@@ -74,10 +76,11 @@ async fn a_backlog_that_grows_and_then_shrinks_is_progress() {
     let tx = bus.begin().await.unwrap();
     // With the delay, `settle` sees the single event first.
     let later = PublishOptions::new().delay(HOUR);
-    bus.publish_with(&tx, &Step(35), later).await.unwrap();
+    bus.publish_with(&tx, &Step(seconds), later).await.unwrap();
     tx.commit().await.unwrap();
     test.settle().await.unwrap();
-    assert_eq!(test.published::<Step>().await.unwrap().len(), 36);
+    let published = test.published::<Step>().await.unwrap();
+    assert_eq!(published.len(), 1 + seconds as usize);
     running.stop().await.unwrap();
 }
 

@@ -92,6 +92,7 @@ on_every_database! {
 /// A test that cannot settle says why.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_test_that_cannot_settle_says_why() {
+    outbox_tests::shorten_periods(|periods| periods.settle = Duration::from_secs(1));
     let db = outbox_tests::Database::Sqlite.fresh().await;
     let test = open(&db).await;
     order(&test, 1, PublishOptions::new()).await.unwrap();

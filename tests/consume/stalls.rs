@@ -113,6 +113,7 @@ async fn a_handler_that_hangs_is_named_before_its_time_out(
     world: &World,
     admin: &Admin<impl outbox::Broker>,
 ) {
+    outbox_tests::shorten_periods(|periods| periods.slow_handler = Duration::from_secs(5));
     let running = world.start().await;
     world
         .publish(&jobs(2, |number| {

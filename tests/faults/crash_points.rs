@@ -1,5 +1,5 @@
 //! A process dies, or is frozen beyond its lease, between every two effects that the framework has:
-//! at each place once, in a shop that takes every path.
+//! one place at a time, in a shop that takes every path.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,22 +9,21 @@ use outbox_tests::{
     history::{
         Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, STOP_AT, Settings, World,
     },
-    test_on,
+    rotation, test_on,
 };
-use tokio::sync::Semaphore;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-history-node");
 const EVERYTHING: &str = "orders,relay,consumer,operator";
 const LONG: Duration = Duration::from_secs(60);
-/// Worlds at the same time, of all tests together. More would leave other tests without a processor.
-const AT_ONCE: usize = 4;
-static WORLDS: Semaphore = Semaphore::const_new(AT_ONCE);
+/// Worlds at the same time. `.config/nextest.toml` limits the walks that run together.
+const AT_ONCE: usize = 2;
 /// The seed for which the fewest orders take every path. Nearly all time goes into them.
 const SEED: u64 = 434_891;
 const ORDERS: i64 = 13;
-/// The environment variable that lets a process be killed and frozen at every place beside every database,
-/// instead of at a part of them.
+/// The environment variable that makes a walk take every place. Otherwise the rotation chooses every n-th.
 const EVERYWHERE: &str = "WALK_EVERYWHERE";
+const KILLED_EVERY: usize = 4;
+/// A frozen process takes longer.
 const FROZEN_EVERY: usize = 6;
 
 /// Places that every database and the broker must have: that none is forgotten when code moves.
@@ -161,7 +160,6 @@ async fn places(kind: Database, broker: Broker) -> BTreeMap<String, u32> {
 /// Ends a node at one place, lets another go on, and returns what is wrong. Says whether the node passed
 /// the place: some are passed only by a run in which something took long.
 async fn end_at(kind: Database, broker: Broker, place: &str, end: End) -> Result<bool, String> {
-    let _turn = WORLDS.acquire().await.expect("it is never closed");
     let world = world(kind, broker).await;
     let here = format!("1, {place}");
     let variable = if end == End::Killed { KILL_AT } else { STOP_AT };
@@ -225,21 +223,6 @@ async fn end_at(kind: Database, broker: Broker, place: &str, end: End) -> Result
     }
 }
 
-/// Whether a process is killed at this place beside this database. What it says to the broker is the same
-/// beside each, so each of these places is taken with one of them. MariaDB and MySQL take turns at the other places.
-fn belongs_to(place: &str, kind: Database) -> bool {
-    let is_the_brokers = place.ends_with(": sent")
-        || place.ends_with(": answered")
-        || QUEUES.iter().any(|queues| place.starts_with(queues));
-    let turn = place.bytes().map(usize::from).sum::<usize>() % 4;
-    match kind {
-        Database::Postgres => !is_the_brokers || turn == 0,
-        Database::MariaDb => turn == 1 || !is_the_brokers && turn == 0,
-        Database::MySql => turn == 2 || !is_the_brokers && turn == 3,
-        Database::Sqlite => !is_the_brokers || turn == 3,
-    }
-}
-
 /// A relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
 async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {
     for place in [
@@ -281,18 +264,14 @@ async fn walk(kind: Database, broker: Broker, end: End) {
             "nothing passes `{landmark}`; places: {places:#?}"
         );
     }
-    let chosen: Vec<&String> = match end {
-        _ if std::env::var_os(EVERYWHERE).is_some() => places.keys().collect(),
-        End::Killed => places
-            .keys()
-            .filter(|place| belongs_to(place, kind))
-            .collect(),
-        // A frozen process takes longer: a part of the places with each run.
-        End::Frozen => {
-            let first = fastrand::usize(..FROZEN_EVERY);
-            places.keys().skip(first).step_by(FROZEN_EVERY).collect()
-        }
+    let step = match end {
+        _ if std::env::var_os(EVERYWHERE).is_some() => 1,
+        End::Killed => KILLED_EVERY,
+        End::Frozen => FROZEN_EVERY,
     };
+    // The database changes with each rotation. A hash keeps the places from changing in step with it.
+    let first = fastrand::Rng::with_seed(rotation() as u64).usize(..step);
+    let chosen: Vec<&String> = places.keys().skip(first).step_by(step).collect();
     let ended: Vec<_> = stream::iter(&chosen)
         .map(|place| async move { (place, end_at(kind, broker, place, end).await) })
         .buffer_unordered(AT_ONCE)

@@ -1,11 +1,11 @@
-//! Random histories of three services with the default settings. The seed is printed on failure, and reproduces plan and faults.
+//! Random histories of three services with the default settings. The seed is the rotation, and reproduces plan and faults.
 
 use std::time::Duration;
 
 use outbox_tests::{
     Database,
     history::{Fault, Restart, Settings, Storm, World},
-    test_on,
+    rotation, test_on,
 };
 
 use super::crash_points::PROGRAM;
@@ -27,7 +27,7 @@ fn settings(nats: bool) -> Settings {
         program: PROGRAM.into(),
         seed: seed
             .and_then(|seed| seed.parse().ok())
-            .unwrap_or_else(|| fastrand::u64(..)),
+            .unwrap_or_else(|| rotation() as u64),
         slots: 2,
         orders: None,
         pace: 400,

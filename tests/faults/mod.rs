@@ -2,14 +2,20 @@
 
 mod auto_rollback;
 mod broker_outages;
+#[cfg(feature = "all")]
 mod clocks;
+#[cfg(feature = "all")]
 mod crash_points;
 mod database_faults;
 mod database_outages;
+#[cfg(feature = "all")]
 mod failover;
+#[cfg(feature = "all")]
 mod histories;
 mod killed_processes;
 mod named_tests;
+#[cfg(feature = "all")]
 mod pooler;
 mod pooler_sessions;
+#[cfg(feature = "all")]
 mod rolling_deploy;

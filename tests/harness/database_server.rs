@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DbErr};
 
-use crate::unique;
+use crate::{unique, use_test_periods};
 
 /// The address of a database server, as a URL of its administrative database.
 ///
@@ -83,6 +83,7 @@ pub fn connect(
     url: &str,
     connections: u32,
 ) -> BoxFuture<'static, Result<DatabaseConnection, DbErr>> {
+    use_test_periods();
     let mut options = ConnectOptions::new(url);
     options
         .max_connections(connections)

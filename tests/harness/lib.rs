@@ -2,7 +2,7 @@
 //!
 //! | Need | Use |
 //! |---|---|
-//! | a database for one test | [`Database::fresh`], or [`on_every_database!`] for all kinds, or [`test_on!`] for some |
+//! | a database for one test | [`Database::fresh`], or [`on_every_database!`] for all kinds, or [`on_databases!`] and [`test_on!`] for some |
 //! | a database server to break | [`Postgres::start`], [`MySql::start`] |
 //! | a pooler in front of one | [`PgBouncer::start`] |
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
@@ -15,6 +15,7 @@
 //! | a broken network | [`Proxy::start`] |
 //! | what is logged | [`Log::of_this_thread`] |
 //! | a process to kill | [`Child::spawn`] |
+//! | other periods of the library than the short ones | [`set_periods`], [`shorten_periods`] |
 //! | something that becomes true | [`eventually`] |
 //!
 //! Shared servers are started once per test process, or once per test run when the
@@ -31,9 +32,11 @@
 //! The directory is in memory where there is room, or where
 //! [`OUTBOX_TEST_DATA_DIR`](DATA_DIR) says.
 
+#[cfg(feature = "all")]
 pub mod history;
 
 mod backend;
+#[cfg(feature = "all")]
 mod browser;
 mod child;
 mod database_server;
@@ -48,6 +51,7 @@ mod nats_config;
 mod nats_raw;
 mod nginx;
 mod operate;
+mod periods;
 mod pgbouncer;
 mod ports;
 mod postgres;
@@ -55,6 +59,8 @@ mod process;
 mod process_table;
 mod proxy;
 mod rabbitmq;
+mod rotation;
+mod rustc;
 mod sqlite;
 mod startup;
 mod stream;
@@ -65,6 +71,7 @@ mod user;
 mod workdir;
 
 pub use self::backend::{Database, TestDatabase, block_on};
+#[cfg(feature = "all")]
 pub use self::browser::{Browser, keys};
 pub use self::child::Child;
 pub use self::database_server::{DatabaseServer, connect};
@@ -78,12 +85,15 @@ pub use self::nats_cluster::nats_cluster;
 pub use self::nats_config::NatsConfig;
 pub use self::nats_raw::publish_raw;
 pub use self::nginx::Nginx;
+pub use self::periods::{PERIODS, Periods, set_periods, shorten_periods, use_test_periods};
 pub use self::pgbouncer::PgBouncer;
 pub use self::ports::free_port;
 pub use self::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
 pub use self::process::{Recipe, ServerProcess};
 pub use self::proxy::{Direction, Proxy};
 pub use self::rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq};
+pub use self::rotation::rotation;
+pub use self::rustc::Rustc;
 pub use self::sqlite::SqliteFile;
 pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
 pub use self::template::{TEMPLATES, templates};

@@ -24,6 +24,7 @@ pub const NATS_URL: &str = "OUTBOX_TEST_NATS_URL";
 /// Streams and subjects on it need names that no other test uses: see [`unique`].
 pub async fn shared_nats() -> &'static Nats {
     static SHARED: OnceCell<(Option<NatsServer>, Nats)> = OnceCell::const_new();
+    crate::use_test_periods();
     let (_, nats) = SHARED
         .get_or_init(async || match std::env::var(NATS_URL) {
             Ok(url) => (None, Nats { url }),
@@ -104,6 +105,7 @@ impl NatsServer {
     /// When nats-server is not installed or does not start.
     pub async fn start_with(config: NatsConfig) -> Self {
         crate::log::print_if_asked();
+        crate::use_test_periods();
         let dir = WorkDir::new("nats");
         let recipe = |port| {
             let file = dir.path().join("nats.conf");

@@ -1,20 +1,20 @@
 //! Picks ports for servers.
 
-use std::collections::HashSet;
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::LazyLock;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use parking_lot::Mutex;
 
-static TAKEN: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
+/// A UDP socket reserves the TCP port of the same number, also against the other test processes. So no test takes the
+/// port of a server that another test has killed and will start again.
+static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// A free port on 127.0.0.1 that this process has not handed out before.
+/// A free port on 127.0.0.1 that no running test process has handed out before.
 ///
 /// The port lies below the range from which the kernel takes client ports. A port of that range
 /// could be taken by any outgoing connection while its server is down, even by a client that
 /// reconnects to the port itself.
 ///
-/// Another process may still take the port before its server does, so starting a server retries
+/// Another program may still take the port before its server does, so starting a server retries
 /// with another port.
 ///
 /// # Panics
@@ -25,9 +25,11 @@ pub fn free_port() -> u16 {
     let below = first_ephemeral_port();
     for _ in 0..1000 {
         let port = fastrand::u16(10_000..below);
-        let mut taken = TAKEN.lock();
-        if !taken.contains(&port) && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            taken.insert(port);
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if let Ok(reservation) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            RESERVED.lock().push(reservation);
             return port;
         }
     }

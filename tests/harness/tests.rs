@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use outbox_tests::history::{Handling, Plan, Publishing};
 use outbox_tests::{
     Child, Database, DatabaseServer, Direction, MySql, NatsConfig, NatsServer, Postgres,
     PostgresConfig, Proxy, TestDatabase, WorkDir, connect, count_messages, create_stream,
@@ -167,7 +166,7 @@ async fn a_proxy_breaks_the_network_and_repairs_it() {
         .await
         .expect("connect through the proxy");
     let round_trip = async || {
-        let request = async_nats::Request::new().timeout(Some(Duration::from_millis(500)));
+        let request = async_nats::Request::new().timeout(Some(SOON / 3));
         client.send_request("$SYS.REQ.USER.INFO", request).await
     };
     round_trip().await.expect("the network works");
@@ -249,8 +248,11 @@ fn options_of_the_url_are_kept() {
     );
 }
 
+#[cfg(feature = "all")]
 #[test]
 fn a_seed_says_the_same_twice_and_everything_in_time() {
+    use outbox_tests::history::{Handling, Plan, Publishing};
+
     let orders = |seed| {
         (0..2000)
             .map(|number| Plan::new(seed).of(number))

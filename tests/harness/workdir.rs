@@ -10,9 +10,11 @@ use std::sync::LazyLock;
 use crate::user::User;
 
 /// Reads until the test process is gone, kills what still works below `$1`, and removes it with the
-/// shared memory of killed PostgreSQL servers (line 7 of the pid file: its key and id).
+/// shared memory of killed PostgreSQL servers (line 7 of the pid file: its key and id). An empty directory means that
+/// the test has ended its servers.
 const GUARD: &str = r#"
 cat >/dev/null
+rmdir "$1" && exit
 working_in() {
   if [ -d /proc/self ]; then
     find /proc/[0-9]*/cwd -maxdepth 0 -lname "$1/*" | cut -d / -f 3

@@ -3,13 +3,11 @@
 //! The files in `ui` do not compile. Beside each stands what the compiler prints. `OUTBOX_WRITE_ERRORS=1` writes it anew.
 
 use std::{
-    collections::BTreeMap,
     env, fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
-use serde_json::Value;
+use outbox_tests::Rustc;
 
 /// The compiler's wording changes between releases. The files were written by this one. With another release, each
 /// mistake must still fail in its line, and with our message.
@@ -17,10 +15,9 @@ const PINNED: &str = "rustc 1.95.";
 
 #[test]
 fn the_compiler_explains_each_mistake() {
-    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let version = Command::new(&rustc).arg("--version").output().unwrap();
+    let rustc = Rustc::of_this_build();
+    let version = rustc.command(&[]).arg("--version").output().unwrap();
     let pinned = version.stdout.starts_with(PINNED.as_bytes());
-    let libraries = libraries();
     let scratch = tempfile::tempdir().unwrap();
     let mut different = Vec::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("macros/ui");
@@ -32,24 +29,15 @@ fn the_compiler_explains_each_mistake() {
         .collect();
     assert!(files.len() > 5, "{files:?}");
     for file in files {
-        let mut command = Command::new(&rustc);
+        let mut command =
+            rustc.command(&["anyhow", "outbox", "sea_orm", "serde", "tokio", "tower"]);
         command
-            .args(["--edition=2024", "--crate-type=bin", "--emit=metadata"])
+            .args(["--crate-type=bin", "--emit=metadata"])
             .args(["--diagnostic-width=140", "--color=never"])
             .arg("--out-dir")
             .arg(scratch.path())
             .arg(file.strip_prefix(&folder).unwrap())
             .current_dir(&folder);
-        for name in ["anyhow", "outbox", "sea_orm", "serde", "tokio", "tower"] {
-            let library = &libraries[name];
-            command
-                .arg("--extern")
-                .arg(format!("{name}={}", library.display()));
-        }
-        let dependencies = libraries["outbox"].parent().unwrap();
-        command
-            .arg("-L")
-            .arg(format!("dependency={}", dependencies.display()));
         let output = command.output().unwrap();
         assert!(!output.status.success(), "{} compiles", file.display());
         let printed = without_details(&String::from_utf8(output.stderr).unwrap());
@@ -108,48 +96,6 @@ fn own_words(error: &str) -> Vec<&str> {
         }
         _ => Vec::new(),
     }
-}
-
-/// The libraries that this test was built with, by name. A build for these files alone would take a minute.
-fn libraries() -> BTreeMap<String, PathBuf> {
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args([
-        "test",
-        "--workspace",
-        "--all-features",
-        "--test=macros",
-        "--no-run",
-        "--message-format=json",
-    ]);
-    // Some libraries are built again when what Cargo tells this test is in their environment.
-    for (name, _) in env::vars_os().filter(|(name, _)| {
-        let name = name.to_string_lossy();
-        name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
-    }) {
-        cargo.env_remove(name);
-    }
-    let output = cargo.output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    let lines = String::from_utf8(output.stdout).unwrap();
-    let mut libraries = BTreeMap::new();
-    for line in lines.lines() {
-        let message: Value = serde_json::from_str(line).unwrap();
-        let Some(files) = message["filenames"].as_array() else {
-            continue;
-        };
-        let library = files
-            .iter()
-            .filter_map(Value::as_str)
-            .find(|file| file.ends_with(".rlib"));
-        if let (Some(library), Some(name)) = (library, message["target"]["name"].as_str()) {
-            libraries.insert(name.replace('-', "_"), library.into());
-        }
-    }
-    libraries
 }
 
 /// Leaves out what changes with the libraries: their lines, and how many types implement a trait.

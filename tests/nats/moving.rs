@@ -12,7 +12,7 @@ use outbox_core::broker::{
     BrokerErrorKind, ConsumerSpec, DeliveryHandle, History, StartAt, SubscribingBroker,
     Subscription,
 };
-use outbox_tests::{NatsServer, create_stream, eventually, read_stream};
+use outbox_tests::{NatsServer, Periods, create_stream, eventually, read_stream, shorten_periods};
 
 use super::{SOON, positions::handle_until, publish, publisher, pull, servers, shop, spec, text};
 
@@ -132,9 +132,10 @@ async fn a_consumer_does_not_wait_for_subjects_of_others() {
     while text(&pull(&mut subscription, SOON).await) != "new" {}
 }
 
-/// One subject moves more than a minute before the other. What the new stream has stored of it meanwhile is delivered.
+/// One subject moves before the other, by more than the margin of a durable's start. What the new stream has stored of it meanwhile is delivered.
 #[tokio::test]
 async fn subjects_that_move_one_after_the_other_lose_nothing() {
+    shorten_periods(|periods| periods.start_margin = Duration::from_secs(1));
     let server = NatsServer::start().await;
     let jetstream = server.nats().jetstream().await;
     let carry = async |name: &str, subjects: &[&str]| {
@@ -152,8 +153,8 @@ async fn subjects_that_move_one_after_the_other_lose_nothing() {
     carry("SHOP", &["shop.b"]).await;
     create_stream(&jetstream, "MALL", &["shop.a"]).await;
     publish(&publisher, "shop.a", "a2").await;
-    // A new durable starts up to a minute earlier than it has to.
-    tokio::time::sleep(Duration::from_secs(65)).await;
+    // A new durable starts earlier than it has to.
+    tokio::time::sleep(Periods::current().start_margin + Duration::from_secs(3)).await;
     publish(&publisher, "shop.b", "b1").await;
     carry("SHOP", &["old.b"]).await;
     carry("MALL", &["shop.a", "shop.b"]).await;

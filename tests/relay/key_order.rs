@@ -1,6 +1,6 @@
 //! The relay publishes the events of a key in their order.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outbox::{Backoff, DeadKeyPolicy, RelayOptions, relay::Relay};
 use outbox_tests::Operate;
@@ -63,6 +63,8 @@ on_every_database! {
 
     /// The followers of a row that fails for a while wait for it, and leave with it; other keys go on.
     async fn followers_of_a_failing_row_wait_and_leave_with_it(db: TestDatabase) {
+        // A walk through the held rows would find them, too.
+        outbox_tests::set_periods(|periods| periods.held_walk = Duration::from_hours(1));
         let shop = Shop::open(db).await;
         let js = shop.nats.nats().jetstream().await;
         let mut config = js.get_stream("SHOP").await.unwrap().cached_info().config.clone();
@@ -95,10 +97,7 @@ on_every_database! {
         .await;
         config.max_message_size = -1;
         js.update_stream(config).await.unwrap();
-        eventually("the row that failed", DEADLINE, async || shop.published().await.contains(&1)).await;
-        let began = Instant::now();
         shop.await_published(1..=5).await;
-        assert!(began.elapsed() < Duration::from_secs(1), "they waited for {:?}", began.elapsed());
         assert_eq!(of(&shop, 1, 3).await, [1, 2, 3]);
         shop.await_empty("outbox_held").await;
         relay.stop().await;

@@ -5,8 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, RelayOptions};
-use outbox_tests::{Database, Log, Postgres, TestDatabase, eventually, on_every_database};
+use futures_util::StreamExt;
+use outbox::{Bus, JetStream, RelayOptions, StreamSpec};
+use outbox_tests::{
+    Database, Direction, Log, NatsServer, Postgres, Proxy, TestDatabase, eventually,
+    on_every_database, set_periods,
+};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -135,28 +140,29 @@ async fn a_stop_ends_in_its_time_whatever_hangs() {
     assert!(took < Duration::from_millis(3700), "{took:?}");
 }
 
-/// An idle consumer stops at once while its broker is unavailable, also while it asks for its backlog.
+/// An idle consumer stops while it asks for its backlog, although it would wait an hour for the answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_during_a_broker_outage_ends_at_once() {
-    let shop = Shop::open(Database::Postgres.fresh().await).await;
-    let consumer = shop.consumer(&Script::always_ship(), shipping());
+    const HOUR: Duration = Duration::from_hours(1);
+    // The next request is then about the backlog, and not about the missing heartbeats of a pull.
+    set_periods(|periods| periods.consumer_backlog = Duration::from_millis(100));
+    let nats = NatsServer::start().await;
+    let proxy = Proxy::start(nats.nats().url()).await;
+    let broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
+    let broker = broker.request_timeout(HOUR).ping_interval(HOUR);
+    let broker = broker.connect(proxy.through(nats.nats().url())).await;
+    let shop = Shop::open_on(Database::Postgres.fresh().await, nats, broker.unwrap()).await;
+    let consumer = shop.consumer_within(&Script::always_ship(), shipping(), HOUR);
     eventually("a consumer that knows its backlog", DEADLINE, async || {
         let report = consumer.health.report();
         report.consumers[0].backlog.is_some()
     })
     .await;
-    shop.nats.kill();
-    // The backlog is asked for every 5 s, and an answer waited for as long.
-    let outage = Instant::now();
-    eventually("a question without an answer", DEADLINE, async || {
-        outage.elapsed() > Duration::from_secs(7)
-    })
-    .await;
-    let began = Instant::now();
-    consumer.stop().await;
-    assert!(
-        began.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        began.elapsed()
-    );
+    proxy.drop_direction(Direction::Downstream);
+    let observer = shop.nats.nats().connect().await;
+    let requests = observer.subscribe("$JS.API.CONSUMER.INFO.SHOP.shop_shipping");
+    let request = timeout(DEADLINE, requests.await.unwrap().next()).await;
+    request.expect("a request without an answer");
+    let stopped = timeout(DEADLINE, consumer.stop()).await;
+    stopped.expect("it does not wait for the answer");
 }

@@ -51,11 +51,7 @@ const RUSTSTREAM: &str = "ruststream-sqlx";
 /// A name, the contender, and the names that it is compared with. `awa` and `riverqueue` get no ratio: these few workers
 /// limit their speed.
 const CONTENDERS: [(&str, Contender, &[&str]); 12] = [
-    (
-        "outbox",
-        Ours(|| handlers![insert]),
-        &[RUSTSTREAM],
-    ),
+    ("outbox", Ours(|| handlers![insert]), &[RUSTSTREAM]),
     (
         "outbox, a connection per handler",
         LargePool(|| handlers![insert]),

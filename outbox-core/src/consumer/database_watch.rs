@@ -5,12 +5,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{policy::Backoff, store::Store, telemetry::OutageLog};
+use crate::{periods::Periods, policy::Backoff, store::Store, telemetry::OutageLog};
 
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
-
-/// How often the database is asked while all is well.
-const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 /// Shared by all consumers of a runtime: while the database is down they stop pulling.
 #[derive(Debug, Clone)]
@@ -62,7 +59,7 @@ impl DatabaseWatch {
                 () = stop.cancelled() => return,
                 // A heartbeat now and then: a connection that is cut for being idle must not
                 // look like an outage at the next failure.
-                () = sleep(KEEP_ALIVE) => {}
+                () = sleep(Periods::current().database_ping) => {}
             }
             while let Err(error) = store.ping().await {
                 self.down();

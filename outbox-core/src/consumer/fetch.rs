@@ -21,13 +21,13 @@ use crate::{
         BrokerError, BrokerErrorKind, DeadLetterBroker, Delivered, DeliveryHandle, History,
         Instance, Subscription,
     },
+    periods::Periods,
     policy::Backoff,
     store::InboxStore,
     telemetry::{self, OutageLog},
 };
 
 const REOPEN: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(10));
-const PENDING_EVERY: Duration = Duration::from_secs(10);
 /// How long it may take to return the messages that have not started.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Replayed dead letters that are handled at once, beside the consumer's own messages.
@@ -248,7 +248,7 @@ struct BacklogReport {
 
 impl BacklogReport {
     fn new() -> Self {
-        let mut every = tokio::time::interval(PENDING_EVERY);
+        let mut every = tokio::time::interval(Periods::current().consumer_backlog);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             every,
@@ -267,6 +267,10 @@ impl BacklogReport {
         status: &SharedConsumerStatus,
     ) {
         status.update(|status| status.stream_error = subscription.problem());
+        // A request's time-out can be longer than the interval. A new request would cancel it, and hide its error.
+        if self.asking.as_ref().is_some_and(|task| !task.is_finished()) {
+            return;
+        }
         let pending = subscription.pending();
         let (consumer, status) = (Arc::clone(consumer), status.clone());
         self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {

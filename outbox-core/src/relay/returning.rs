@@ -14,15 +14,16 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::scheduler::{Move, Scheduler};
-use crate::store::{HeldFrom, HeldHead, HeldReason};
+use crate::{
+    periods::Periods,
+    store::{HeldFrom, HeldHead, HeldReason},
+};
 
-/// The pause between two walks if nothing else starts one.
-const WALK_EVERY: Duration = Duration::from_secs(5);
 /// The pause lasts this many times as long as the walk before it, up to [`LONGEST_PAUSE`].
 const WALK_SHARE: u32 = 20;
 /// A walk is slow if it returns many rows. A row whose subject has no circuit waits for the next walk.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// The pause if nothing was held. If this relay holds a row meanwhile, the next walk begins within [`WALK_EVERY`].
+/// The pause if nothing was held. If this relay holds a row meanwhile, the next walk begins within `Periods::held_walk`.
 const WALK_EVERY_IF_EMPTY: Duration = Duration::from_secs(60);
 /// Rows of one key that come back together.
 const OF_ONE_KEY: usize = 64;
@@ -93,7 +94,9 @@ impl Returning {
             Held::Rows
         };
         if self.held == Held::Nothing {
-            self.walk_at = self.walk_at.map(|at| at.min(now + WALK_EVERY));
+            self.walk_at = self
+                .walk_at
+                .map(|at| at.min(now + Periods::current().held_walk));
         }
         self.held = self.held.max(held);
         self.seen = self.seen.max(held);
@@ -230,7 +233,9 @@ impl Returning {
                 let took = now.saturating_duration_since(*began);
                 let pause = match self.seen {
                     Held::Nothing => WALK_EVERY_IF_EMPTY,
-                    Held::Rows | Held::Keys => (took * WALK_SHARE).clamp(WALK_EVERY, LONGEST_PAUSE),
+                    Held::Rows | Held::Keys => (took * WALK_SHARE)
+                        .min(LONGEST_PAUSE)
+                        .max(Periods::current().held_walk),
                 };
                 // The next walk begins at once, and finds the rows that became free behind this one.
                 self.walk_at.get_or_insert(now + pause);

@@ -1,17 +1,15 @@
 //! Measures the backlog of the outboxes.
 
-use std::time::Duration;
-
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Health;
 use crate::{
     bus::Bus,
+    periods::Periods,
     store::{AdminStore, Backlog},
     telemetry::{self, Chain},
 };
 
-const EVERY: Duration = Duration::from_secs(5);
 /// The process of the leader measures at each tick, the others at each sixth, since there can be many of them.
 const OTHERS: u32 = 6;
 /// Behind an old snapshot, the query can pass over deleted rows: without a leader, or above an event that is stuck.
@@ -22,7 +20,8 @@ const TIME_SHARE: u32 = 20;
 pub(super) async fn observe<S: AdminStore>(bus: Bus<S>, health: Health) {
     let mut others = bus.store().targets();
     others.retain(|target| target != bus.target());
-    let mut ticks = interval(EVERY);
+    let every = Periods::current().outbox_backlog;
+    let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut turn = 0;
     loop {
@@ -36,7 +35,7 @@ pub(super) async fn observe<S: AdminStore>(bus: Bus<S>, health: Health) {
             turn = 0;
             continue;
         };
-        ticks.reset_after((began.elapsed() * TIME_SHARE).clamp(EVERY, EVERY * OTHERS));
+        ticks.reset_after((began.elapsed() * TIME_SHARE).clamp(every, every * OTHERS));
         health.backlog(backlog);
         if turn == 0 {
             for target in &others {

@@ -10,17 +10,15 @@ use crate::{
     broker::{Broker, BrokerError, ConsumerProgress},
     error::StoreError,
     expiry,
+    periods::Periods,
     problem::Problem,
     store::{ConsumerDescription, Expiry, ExpiryStore, Process},
     telemetry::Chain,
 };
 
-const EVERY: Duration = Duration::from_secs(20);
 /// The interval while a consumer is paused, and its messages can expire.
 const EVERY_WHILE_PAUSED: Duration = Duration::from_secs(4);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A consumer without a heartbeat for so long is reported. With the next heartbeat, this is within a minute.
-const INACTIVE: Duration = Duration::from_secs(35);
 
 /// Asks the broker only while there is a reason, so that an idle service causes no load.
 pub(super) struct ConsumerWatch<B> {
@@ -52,7 +50,9 @@ impl<B: Broker> ConsumerWatch<B> {
     /// Finds the consumers that none of the service's `processes` runs.
     pub(super) fn set_processes(&mut self, processes: &[&Process]) {
         let is_active = |name: &str| {
-            let mut recent = processes.iter().filter(|it| it.heartbeat_age < INACTIVE);
+            let mut recent = processes
+                .iter()
+                .filter(|it| it.heartbeat_age < Periods::current().inactive);
             recent.any(|process| process.consumer(name).is_some())
         };
         let consumers = processes.iter().flat_map(|it| &it.description.consumers);
@@ -79,8 +79,8 @@ impl<B: Broker> ConsumerWatch<B> {
             return self.problems.clear();
         }
         let every = match self.can_expire && !paused.is_empty() {
-            true => EVERY_WHILE_PAUSED,
-            false => EVERY,
+            true => Periods::current().consumer_watch.min(EVERY_WHILE_PAUSED),
+            false => Periods::current().consumer_watch,
         };
         if self.observed_at.is_some_and(|at| at.elapsed() < every) {
             return;
@@ -108,7 +108,8 @@ impl<B: Broker> ConsumerWatch<B> {
             }
             let expiring = expiry::expiring(consumer, is_paused, runs);
             // A purge or a size limit deletes messages, too.
-            let is_behind = is_paused || !runs || consumer.oldest > Some(EVERY);
+            let is_behind =
+                is_paused || !runs || consumer.oldest > Some(Periods::current().consumer_watch);
             if expiring.is_some() || count > 0 && is_behind {
                 at_risk.push(name.as_str());
             }

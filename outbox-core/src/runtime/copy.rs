@@ -11,11 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     broker::{Broker, BrokerError, BrokerErrorKind},
     error::StoreError,
+    periods::Periods,
     store::{Process, ProcessDescription, ProcessStore},
 };
 
-/// A runtime that can reach its database sends a heartbeat within this time. One that cannot stops reading.
-const HEARTBEAT_WITHIN: Duration = Duration::from_secs(25);
 /// A runtime with a younger heartbeat can be the reader, even if it has just stopped.
 const RECENT: Duration = Duration::from_secs(50);
 const POLL: Duration = Duration::from_secs(1);
@@ -37,7 +36,7 @@ pub(super) async fn find_foreign_reader(
         return Ok(None);
     }
     let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
-    let end = Instant::now() + HEARTBEAT_WITHIN;
+    let end = Instant::now() + Periods::current().copy_check;
     let mut unexplained: Vec<_> = description.consumers.iter().collect();
     let mut misses_left = 0;
     loop {

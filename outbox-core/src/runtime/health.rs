@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::samples::Samples;
 use crate::{
     consumer::{ConsumerState, ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
+    periods::Periods,
     problem::Problem,
     relay::{RelayState, RelayStatus, SharedStatus},
     store::{Backlog, Component, ProcessStatus, RunningMessage},
@@ -331,7 +332,8 @@ fn problems_of_consumer(status: &ConsumerStatus) -> Vec<Problem> {
         message_id: *id,
     }));
     let is_slow = |call: &&RunningMessage| {
-        call.since.elapsed().unwrap_or_default() > LATE.min(call.timeout / 2)
+        call.since.elapsed().unwrap_or_default()
+            > Periods::current().slow_handler.min(call.timeout / 2)
     };
     problems.extend(
         status

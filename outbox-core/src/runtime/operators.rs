@@ -12,11 +12,11 @@ use crate::{
     broker::Broker,
     error::StoreError,
     pauses::Pauses,
+    periods::Periods,
     store::{AdminStore, AuditEntry, OrderedStore},
     telemetry::OutageLog,
 };
 
-const POLL: Duration = Duration::from_secs(5);
 const PRUNE_EVERY: Duration = Duration::from_hours(1);
 /// How long the audit log is kept.
 const AUDIT_RETENTION: Duration = Duration::from_secs(366 * 86_400);
@@ -44,7 +44,7 @@ impl Requests {
 
     /// Reads the requests every few seconds.
     pub(super) async fn watch(self, store: impl AdminStore) {
-        let mut ticks = interval(POLL);
+        let mut ticks = interval(Periods::current().operator_requests);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first one is at once, and this was done before the start.
         ticks.tick().await;

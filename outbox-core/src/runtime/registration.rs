@@ -15,16 +15,14 @@ use crate::{
     broker::Broker,
     bus::Bus,
     error::StoreError,
+    periods::Periods,
     problem::Problem,
     store::{AdminStore, Process, ProcessDescription, ProcessStatus},
     telemetry::Chain,
 };
 
-const HEARTBEAT: Duration = Duration::from_secs(20);
 /// How often the runtime's state is compared with that of its last heartbeat.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-/// A change of the state causes a heartbeat, unless the last one is younger than this.
-const LEAST_INTERVAL: Duration = Duration::from_secs(3);
 /// How long the entry of an ended runtime stays. Removed handlers are recognised by it, and it has the samples of its last hour.
 const RETENTION: Duration = Duration::from_hours(1);
 /// How long a stop waits for the database. Without the statement, the entry expires.
@@ -82,9 +80,9 @@ impl<S: AdminStore> Registration<S> {
             health.service_problems(watch.problems.iter().chain(&conflict).cloned().collect());
             let status = health.sample();
             let interval = if differ(&status, &sent) {
-                LEAST_INTERVAL
+                Periods::current().early_heartbeat
             } else {
-                HEARTBEAT
+                Periods::current().heartbeat
             };
             if sent_at.elapsed() < interval {
                 continue;

@@ -8,12 +8,12 @@ use super::Health;
 use crate::{
     broker::{Broker, ConsumerSpec},
     error::BoxError,
+    periods::Periods,
     store::{InboxStore, Pruned},
     telemetry::{self, Chain},
 };
 
-const OBSERVE_EVERY: Duration = Duration::from_secs(10);
-const CHECK_SETTINGS_EVERY: Duration = Duration::from_secs(55);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// Rows deleted with one statement, and the pause between two: small steps that leave the table to
 /// others.
@@ -24,11 +24,11 @@ const CLOCKS: Duration = Duration::from_secs(600);
 
 /// Counts the broker's dead letters.
 pub(super) async fn observe<B: Broker>(broker: B, health: Health) {
-    let mut ticks = interval(OBSERVE_EVERY);
+    let mut ticks = interval(Periods::current().dead_letter_count);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let dead_letters = timeout(OBSERVE_EVERY, broker.dead_letter_count())
+        let dead_letters = timeout(BROKER_TIMEOUT, broker.dead_letter_count())
             .await
             .ok()
             .and_then(Result::ok);
@@ -48,7 +48,7 @@ pub(super) async fn check_settings<S: InboxStore>(store: S, health: Health) {
                 tracing::debug!(error = %Chain(&error), "the database's settings are unknown")
             }
         }
-        sleep(CHECK_SETTINGS_EVERY).await;
+        sleep(Periods::current().settings_check).await;
     }
 }
 
@@ -109,10 +109,10 @@ async fn prune_tombstones<S: InboxStore, B: Broker>(
     let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
     let consumers = store.consumers_with_tombstones(&consumers, age).await?;
     for spec in specs.iter().filter(|spec| consumers.contains(&spec.name)) {
-        let letters = timeout(OBSERVE_EVERY, broker.dead_letters(Some(&spec.name), 0, 1));
+        let letters = timeout(BROKER_TIMEOUT, broker.dead_letters(Some(&spec.name), 0, 1));
         // In this order: a replay moves a dead letter to the unsettled messages.
         if letters.await??.is_empty()
-            && timeout(OBSERVE_EVERY, broker.oldest_unsettled(spec))
+            && timeout(BROKER_TIMEOUT, broker.oldest_unsettled(spec))
                 .await??
                 .is_none()
         {
@@ -131,7 +131,7 @@ async fn needed_for<B: Broker>(
 ) -> Option<Duration> {
     let mut needed = retention;
     for spec in specs {
-        match timeout(OBSERVE_EVERY, broker.oldest_unsettled(spec)).await {
+        match timeout(BROKER_TIMEOUT, broker.oldest_unsettled(spec)).await {
             Ok(Ok(None)) => {}
             Ok(Ok(Some(age))) => {
                 if age > retention {
@@ -166,7 +166,7 @@ pub(super) async fn check_retention<B: Broker>(
     while !specs.is_empty() {
         let mut unknown = Vec::new();
         for spec in specs {
-            match timeout(OBSERVE_EVERY, broker.redelivery_horizon(&spec)).await {
+            match timeout(BROKER_TIMEOUT, broker.redelivery_horizon(&spec)).await {
                 Ok(Ok(horizon)) => compare_retention(&spec.name, retention, horizon, &health),
                 Ok(Err(error)) => {
                     tracing::debug!(consumer = spec.name, error = %Chain(&error), "the stream's age limit is not known");
@@ -176,7 +176,7 @@ pub(super) async fn check_retention<B: Broker>(
             }
         }
         specs = unknown;
-        sleep(OBSERVE_EVERY).await;
+        sleep(BROKER_TIMEOUT).await;
     }
 }
 

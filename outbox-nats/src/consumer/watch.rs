@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::{BrokerErrorKind, Instance};
+use outbox_core::{
+    broker::{BrokerErrorKind, Instance},
+    periods::Periods,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -14,9 +17,7 @@ use crate::{
     recovery::moved::is_left, subscription::Changed, text::chain, topology::locate::no_stream,
 };
 
-/// How often the server is asked which streams carry the subjects.
-const EVERY: Duration = Duration::from_secs(10);
-/// The same while the consumer waits for a stream.
+/// How often the server is asked for streams while the consumer waits for one.
 const WAITING: Duration = Duration::from_secs(2);
 /// The longest time between two searches in all streams, which take one request per stream. The first ones come sooner, since the
 /// processes of a deploy start one after the other.
@@ -40,14 +41,19 @@ impl Watch {
             is_late: true,
             ..it
         });
-        let (mut searched, mut pause) = (Instant::now(), EVERY);
+        let (mut searched, mut pause) = (Instant::now(), Periods::current().stream_watch);
         loop {
             let Plan {
                 carriers, draining, ..
             } = &self.plan;
             let waits =
                 !(carriers.missing.is_empty() && draining.is_empty() && self.failed.is_empty());
-            sleep(if waits { WAITING } else { EVERY }).await;
+            sleep(if waits {
+                WAITING
+            } else {
+                Periods::current().stream_watch
+            })
+            .await;
             self.locate().await;
             self.count_moved().await;
             self.open_failed().await;

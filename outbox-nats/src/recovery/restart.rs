@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind, History, StartAt};
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind, History, StartAt},
+    periods::Periods,
+};
 use serde_json::Value;
 use time::OffsetDateTime;
 
@@ -14,8 +17,6 @@ use crate::{
 
 /// How much earlier than the computed time a durable starts, since the clocks of servers and database differ.
 const MARGIN: Duration = Duration::from_secs(300);
-/// The same where messages from before that time are not in the inbox, and would be handled twice.
-const SHORT_MARGIN: Duration = Duration::from_secs(60);
 /// How many times a stream is looked at before its last messages count as lost: in a cluster, another server can know
 /// of a message before the stream's leader does.
 const LOOKS: u32 = 10;
@@ -62,7 +63,7 @@ impl Durable {
             return Ok(if since == OffsetDateTime::UNIX_EPOCH {
                 Start::Sequence(1)
             } else {
-                Start::Time(since - SHORT_MARGIN)
+                Start::Time(since - Periods::current().start_margin)
             });
         }
         let known = position.lock().clone();
@@ -108,7 +109,7 @@ impl Durable {
             (StartAt::Now, History::Unknown) => Err(self.position_lost()),
             (StartAt::Now, History::Empty) => Ok(Start::New),
             (StartAt::Now, History::Handled { oldest, .. }) => {
-                let time = now - oldest - SHORT_MARGIN;
+                let time = now - oldest - Periods::current().start_margin;
                 tracing::warn!(
                     "consumer `{name}` of stream `{on}` has handled messages before, and its position is lost: it was \
                      deleted, or the server has lost it; it starts with messages stored since {time}, and the inbox \

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use outbox_core::periods::Periods;
 use parking_lot::Mutex;
 use sea_orm::{DatabaseConnection, DatabaseConnectionType};
 #[cfg(feature = "mysql")]
@@ -29,8 +30,6 @@ use tokio_util::task::AbortOnDropHandle;
 #[cfg(feature = "sqlite")]
 const SQLITE_BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Our connections are closed after they were not needed for so long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const HANDLERS: &str = "handlers";
 
 /// How many separate connections a store may open, and how long it waits.
@@ -93,7 +92,8 @@ impl Derived {
             max_lifetime,
             ..
         } = state(user);
-        let period = idle_timeout.map_or(IDLE_TIMEOUT, |idle| idle.min(IDLE_TIMEOUT));
+        let longest = Periods::current().idle_connection;
+        let period = idle_timeout.map_or(longest, |idle| idle.min(longest));
         let spare = Arc::new(AtomicUsize::new(0));
         let reaper = {
             let (pool, spare) = (pool.clone(), Arc::clone(&spare));

@@ -54,6 +54,7 @@ use outbox_core::{
         PublishingBroker, SubscribingBroker,
     },
     error::StoreError,
+    periods::Periods,
     store::Store,
 };
 
@@ -79,7 +80,6 @@ use crate::SeaOrm;
 
 /// How often a consumer looks for messages that other processes have stored, and for replayed dead letters.
 const POLL: Duration = Duration::from_secs(1);
-const POLL_REPLAYS: Duration = Duration::from_secs(5);
 
 /// The broker in the service's own database. A runtime uses it unless you name another one.
 ///
@@ -233,7 +233,7 @@ impl DeadLetterBroker for DatabaseBroker {
         };
         Ok(DatabaseSubscription::of_queue(QueueSubscription::new(
             queue,
-            POLL_REPLAYS,
+            Periods::current().replay_poll,
         )))
     }
 

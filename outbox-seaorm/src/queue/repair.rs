@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use outbox_core::error::StoreError;
+use outbox_core::{error::StoreError, periods::Periods};
 use tokio::time::{Instant, sleep};
 
 use super::{consumer_queue::Queue, head, ordering, progress};
 use crate::db::system_transaction::SystemTransaction;
 
 const REPAIR: &str = "deliver messages whose claims are missing";
-const EVERY: Duration = Duration::from_secs(55);
 /// How often all blocked messages are read, although the queue moves or has a dead message.
 const THOROUGHLY: Duration = Duration::from_mins(10);
 
@@ -20,7 +19,7 @@ pub(super) async fn run(queue: Queue) {
         if let Err(error) = check(&queue, &mut thorough).await {
             tracing::debug!(queue = %queue.name, %error, "the queue could not be checked");
         }
-        sleep(EVERY).await;
+        sleep(Periods::current().queue_repair).await;
     }
 }
 

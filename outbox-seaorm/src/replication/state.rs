@@ -1,15 +1,14 @@
 //! The state of a store's replication.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
+use outbox_core::periods::Periods;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{feed::Feeds, stream::Source};
 
-/// A stream is opened at most this often. Each failure doubles the pause, up to about ten minutes, as each is logged.
-const RETRY: Duration = Duration::from_secs(10);
 const MOST_DOUBLINGS: u32 = 6;
 
 /// The stream of one store, and what it has delivered.
@@ -42,7 +41,7 @@ impl Replication {
     /// Whether a stream is open, is being opened, or was opened a moment ago.
     pub(super) fn has_stream(&self) -> bool {
         let failures = self.feeds.lock().failures.min(MOST_DOUBLINGS);
-        let pause = RETRY * 2_u32.pow(failures);
+        let pause = Periods::current().replication_retry * 2_u32.pow(failures);
         let stream = self.stream();
         let stream = stream.as_ref();
         stream.is_some_and(|stream| !stream.task.is_finished() || stream.began.elapsed() < pause)

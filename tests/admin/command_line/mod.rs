@@ -10,7 +10,7 @@ mod services;
 
 use std::process::Stdio;
 
-use outbox_tests::eventually;
+use outbox_tests::{PERIODS, eventually};
 use serde_json::Value;
 use tokio::{io::AsyncWriteExt, process::Command};
 
@@ -19,7 +19,7 @@ use crate::support::shop::DEADLINE;
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-cli");
 
 /// `tests/mutants/run` chooses a mistake with the second variable.
-const INHERITED: [&str; 2] = ["PATH", "OUTBOX_MISTAKE"];
+const INHERITED: [&str; 3] = ["PATH", "OUTBOX_MISTAKE", PERIODS];
 
 /// The program with its environment.
 #[derive(Debug, Clone)]

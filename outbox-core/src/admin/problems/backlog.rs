@@ -1,17 +1,15 @@
 //! Problems of messages that wait for a consumer.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use super::thresholds::{LATE, MANY, late};
 use crate::{
     admin::overview::ConsumerOverview,
     expiry,
+    periods::Periods,
     problem::{Problem, Trend},
     store::{Process, Sample},
 };
-
-/// A message is a problem after so long in a backlog that does not shrink.
-const FALLING_BEHIND: Duration = Duration::from_secs(20);
 
 pub(super) fn problems_of_backlog(
     consumer: &ConsumerOverview,
@@ -60,7 +58,7 @@ fn trend(count: u64, peak: u64) -> Option<Trend> {
         .or(shrinks.then_some(Trend::Shrinking))
 }
 
-/// Returns the time of the oldest message, if it is older than `FALLING_BEHIND` and the backlog does not shrink.
+/// Returns the time of the oldest message, if it is older than `Periods::falling_behind` and the backlog does not shrink.
 pub(super) fn falls_behind(
     consumer: &ConsumerOverview,
     processes: &[Process],
@@ -70,7 +68,7 @@ pub(super) fn falls_behind(
         recent_peak(consumer, processes)?,
     );
     let shrinks = trend(progress.pending + progress.ack_pending, peak) == Some(Trend::Shrinking);
-    late(progress.oldest, FALLING_BEHIND).filter(|_| !shrinks)
+    late(progress.oldest, Periods::current().falling_behind).filter(|_| !shrinks)
 }
 
 /// The largest backlog of a consumer in this minute and the one before. `None` if only a few messages wait now.

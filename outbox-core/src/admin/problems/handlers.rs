@@ -13,13 +13,12 @@ use crate::{
     },
     broker::{Broker, DeadLetter, DeadLetterId, SubscribingBroker},
     error::StoreError,
+    periods::Periods,
     problem::{Problem, STUCK_FAILURES, STUCK_TIME},
     store::{AdminStore, Component, OrderedStore, Process, RetryingMessage, RunningMessage},
     telemetry::one_line,
 };
 
-/// A consumer whose handlers run is reported after so long without a handled message.
-const STALLED: Duration = Duration::from_secs(10);
 /// A handler that began before an outage can succeed so long after the first failure.
 const IN_FLIGHT: Duration = Duration::from_secs(5);
 
@@ -155,14 +154,17 @@ impl<S: AdminStore + OrderedStore, B: Broker> Admin<S, B> {
         let oldest = calls
             .filter(|call| call.consumer == consumer.name)
             .min_by_key(|call| call.since);
-        let is_long =
-            |call: &&RunningMessage| call.since.elapsed().is_ok_and(|time| time > STALLED);
+        let is_long = |call: &&RunningMessage| {
+            call.since
+                .elapsed()
+                .is_ok_and(|time| time > Periods::current().stalled)
+        };
         let Some(call) = oldest.filter(is_long).filter(|_| count >= MANY as u64) else {
             return Ok(None);
         };
         let handled = self.store().last_handled(&consumer.name).await?;
         Ok(handled
-            .is_none_or(|ago| ago > STALLED)
+            .is_none_or(|ago| ago > Periods::current().stalled)
             .then(|| Problem::HandlerSlow {
                 consumer: consumer.name.clone(),
                 message_id: call.message_id,

@@ -1,12 +1,10 @@
 //! Problems that processes report, and processes that crash or send no heartbeat.
 
-use std::time::Duration;
-
 use super::thresholds::RECENT;
-use crate::{admin::handle::current, problem::Problem, store::Process, telemetry::one_line};
+use crate::{
+    admin::handle::current, periods::Periods, problem::Problem, store::Process, telemetry::one_line,
+};
 
-/// A process sends a heartbeat every 20 seconds. It is reported so long after its last one.
-const SILENT: Duration = Duration::from_secs(28);
 /// So many processes that have not stopped gracefully are a crash loop.
 const CRASHES: usize = 3;
 
@@ -36,9 +34,9 @@ pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -
             problems.push(problem);
         }
     }
-    let crashed = processes
-        .iter()
-        .filter(|it| !it.stopped && (SILENT..RECENT).contains(&it.heartbeat_age));
+    let crashed = processes.iter().filter(|it| {
+        !it.stopped && (Periods::current().silent..RECENT).contains(&it.heartbeat_age)
+    });
     let count = crashed.count();
     problems.extend((count >= CRASHES).then_some(Problem::ProcessesCrashing {
         count: count as u64,
@@ -79,7 +77,8 @@ pub(super) fn all_stopped(processes: &[Process]) -> Option<String> {
 /// The latest process that is silent, unless others have taken its work.
 pub(super) fn silent_process(processes: &[Process]) -> Option<&Process> {
     let running = processes.iter().filter(|process| !process.stopped);
-    let (silent, heard): (Vec<_>, Vec<_>) = running.partition(|it| it.heartbeat_age > SILENT);
+    let (silent, heard): (Vec<_>, Vec<_>) =
+        running.partition(|it| it.heartbeat_age > Periods::current().silent);
     let has_relay = |process: &Process| process.description.targets.iter().any(|it| it.relay);
     let is_missed = |process: &&Process| {
         let mut consumers = process.description.consumers.iter();

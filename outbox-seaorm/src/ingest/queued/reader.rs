@@ -9,6 +9,7 @@ use outbox_core::{
         StreamPosition, WireMessage,
     },
     foreign,
+    periods::Periods,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,7 +34,6 @@ const IDLE: Duration = Duration::from_secs(3);
 const FULL_POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// The source of a queue that is full for so long is closed. Brokers drop a reader that acknowledges nothing for some minutes.
 const CLOSE_AFTER: Duration = Duration::from_mins(2);
-const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// Shorter than the transfer's lease, which is not renewed meanwhile.
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Shorter than the stop of a transfer, which also releases the lease.
@@ -128,7 +128,7 @@ impl<B: SourceBroker> Reader<B> {
     /// Asks the broker for its backlog. Declares the consumer again, because an operator can have deleted a part of it.
     async fn check(&mut self) -> Result<SourceBacklog, BrokerError> {
         let backlog = self.backlog().await?;
-        if backlog.is_missing || self.checked_at.elapsed() > CHECK_EVERY {
+        if backlog.is_missing || self.checked_at.elapsed() > Periods::current().source_check {
             answer(&self.broker, self.broker.declare(&self.spec)).await?;
             self.checked_at = Instant::now();
         }
@@ -183,7 +183,7 @@ impl<B: SourceBroker> Input for Reader<B> {
             return Err(error);
         }
         let mut caught_up = false;
-        if self.watch.is_idle() || self.checked_at.elapsed() > CHECK_EVERY {
+        if self.watch.is_idle() || self.checked_at.elapsed() > Periods::current().source_check {
             caught_up = self.check().await?.pending == 0;
         }
         let Some(level) = self.room(max).await? else {

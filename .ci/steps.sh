@@ -1,0 +1,49 @@
+# What `.ci/run`, `.ci/full` and the other checks share. For `run_steps`, a script lists its steps in STEPS, and has a function per step.
+
+# An incremental build can hide that a future exceeds the compiler's recursion limit.
+export CARGO_INCREMENTAL=0
+# librdkafka ignores Cargo's profile, and compiles several times faster without optimisation. `CFLAGS` would also slow SQLite down.
+export GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0\ -g0'
+
+# Installs tools, and adds them to PATH.
+tools() {
+    tests/install "$@"
+    for tool in "$@"; do
+        PATH="$PWD/.tools/programs/$tool:$PATH"
+    done
+}
+
+# Runs one step. `variants-3` calls the function `variants` with the argument 3. A file in the folder PASSED, if set, records its success.
+step() {
+    local began=$SECONDS
+    printf '\n==> %s\n' "$1"
+    current=$1
+    ${1/-/ }
+    current=
+    [ -z "${PASSED:-}" ] || touch "$PASSED/$1"
+    printf -v line '%5d s  %s\n' $((SECONDS - began)) "$1"
+    times+=$line
+    printf '<== %s' "$line"
+}
+
+print_times() {
+    printf '\n%s%5d s  in total\n' "$times" "$SECONDS"
+    [ -z "$current" ] || echo "The step \`$current\` has failed. Repeat it with \`$0 $current\`."
+}
+
+# Runs the named steps, or else all. It ends at the first failure. `--list` prints the names.
+run_steps() {
+    if [ "$*" = --list ]; then
+        printf '%s\n' "${STEPS[@]}"
+        return
+    fi
+    for name in "$@"; do
+        [[ " ${STEPS[*]} " = *" $name "* ]] || { echo "\`$name\` is no step. The steps are: ${STEPS[*]}" >&2; exit 2; }
+    done
+    [ $# != 0 ] || set -- "${STEPS[@]}"
+    times= current=
+    trap print_times EXIT
+    for name in "$@"; do
+        step "$name"
+    done
+}
