@@ -72,24 +72,19 @@ async fn count(
 async fn messages_that_wait_share_a_transaction() {
     let shop = with_orders(Database::Postgres.fresh().await, 200).await;
     for (messages, transactions) in [(1, 200..=200), (20, 10..=40)] {
-        let consumer = handlers![count].messages_per_transaction(messages);
+        // Each consumer gets all orders.
+        let name = format!("counting-{messages}");
+        let consumer = handlers![count].named(&name);
+        let consumer = consumer.messages_per_transaction(messages);
         let consumer = shop.consumer(&Script::always_ship(), consumer);
-        // A durable that was just created can report no backlog.
-        crate::support::shop::await_count("effects", 200, async || shop.count("effects").await)
-            .await;
-        shop.await_settled("counting").await;
+        shop.await_settled(&name).await;
         consumer.stop().await;
         let sql = "SELECT COUNT(DISTINCT number) AS number FROM effects";
         let found = numbers(&shop.db.connection, sql).await[0];
         assert!(transactions.contains(&found), "{found} for {messages}");
-        for sql in ["DELETE FROM effects", "DELETE FROM outbox_inbox"] {
-            sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, sql)
-                .await
-                .unwrap();
-        }
-        let jetstream = shop.nats.nats().jetstream().await;
-        let stream = jetstream.get_stream("SHOP").await.unwrap();
-        stream.delete_consumer("shop_counting").await.unwrap();
+        sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, "DELETE FROM effects")
+            .await
+            .unwrap();
     }
 }
 
