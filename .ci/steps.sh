@@ -18,6 +18,7 @@ step() {
     local began=$SECONDS
     printf '\n==> %s\n' "$1"
     current=$1
+    [ -z "${PASSED:-}" ] || rm -f "$PASSED/$1"
     ${1/-/ }
     current=
     [ -z "${PASSED:-}" ] || touch "$PASSED/$1"

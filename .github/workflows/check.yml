@@ -25,6 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - id: list
+        shell: bash
         env:
           FULL: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
         run: |
