@@ -177,7 +177,7 @@ pub mod __private {
     impl TransactionArgument for DatabaseTransaction {}
 }
 
-/// The program of the README, so that it is compiled.
+/// The README's example of a layer, so that it is compiled. `tests/readme.rs` compiles and runs its program.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 #[derive(Debug)]
