@@ -5,6 +5,9 @@ export CARGO_INCREMENTAL=0
 # librdkafka ignores Cargo's profile, and compiles several times faster without optimisation. `CFLAGS` would also slow SQLite down.
 export GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0\ -g0'
 
+# For cargo-hack. It names only the manifest, and with the root's manifest Cargo selects all default members.
+export CARGO_ALIAS_CHECK_OUTBOX='check --package outbox --lib'
+
 # Installs tools, and adds them to PATH.
 tools() {
     tests/install "$@"

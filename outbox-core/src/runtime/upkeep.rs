@@ -14,6 +14,7 @@ use crate::{
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_secs(10);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// Rows deleted with one statement, and the pause between two: small steps that leave the table to
 /// others.
@@ -176,7 +177,7 @@ pub(super) async fn check_retention<B: Broker>(
             }
         }
         specs = unknown;
-        sleep(BROKER_TIMEOUT).await;
+        sleep(RETRY).await;
     }
 }
 
