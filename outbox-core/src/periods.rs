@@ -55,6 +55,10 @@ pub struct Periods {
     pub database_ping: Duration,
     /// A handler is a problem after it has run for so long, or for half of its time-out.
     pub slow_handler: Duration,
+    /// The shortest time without an event that counts as the end of a subject.
+    pub subject_absence: Duration,
+    /// Equal events are reported as a loop after so long. A burst of equal events is shorter.
+    pub message_loop: Duration,
     /// How much earlier than the computed time a durable starts, if older messages would be handled twice. Clocks differ.
     pub start_margin: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
@@ -86,6 +90,8 @@ impl Periods {
         stalled: Duration::from_secs(10),
         database_ping: Duration::from_secs(20),
         slow_handler: Duration::from_secs(60),
+        subject_absence: Duration::from_secs(15),
+        message_loop: Duration::from_secs(10),
         start_margin: Duration::from_secs(60),
         settle: Duration::from_secs(30),
     };

@@ -32,6 +32,8 @@ const SHORT: Periods = Periods {
     falling_behind: Duration::from_secs(8),
     stalled: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
+    subject_absence: Duration::from_secs(8),
+    message_loop: Duration::from_secs(5),
     ..Periods::DEFAULT
 };
 

@@ -10,14 +10,12 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::{envelope::Envelope, problem::Problem, telemetry::one_line};
+use crate::{envelope::Envelope, periods::Periods, problem::Problem, telemetry::one_line};
 
 /// The counts start again after this time.
 const WINDOW: Duration = Duration::from_secs(15);
 /// The least number of equal events in one window that counts as a loop. A timer that schedules its next event is slower.
 const REPEATS: u32 = 30;
-/// A loop lasts at least so long. A burst of equal events is shorter.
-const LASTS: Duration = Duration::from_secs(10);
 /// A loop is reported for so long after it was last found.
 const REPORTED: Duration = Duration::from_secs(60);
 /// The most events that are counted in a window.
@@ -64,7 +62,8 @@ impl Loops {
                 repeats.causes_itself |= cause.parse().is_ok_and(|id| repeats.ids.contains(&id));
                 repeats.ids[1] = message.id;
                 repeats.count += 1;
-                let lasts = repeats.count >= REPEATS && now - repeats.first >= LASTS;
+                let lasts = repeats.count >= REPEATS
+                    && now - repeats.first >= Periods::current().message_loop;
                 if lasts && repeats.causes_itself {
                     self.found = Some((now, one_line(&message.subject, 200)));
                 }

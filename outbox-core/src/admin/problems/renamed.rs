@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use crate::{
     admin::handle::Admin,
     broker::{Broker, SubscribingBroker},
+    periods::Periods,
     problem::Problem,
     store::{AdminStore, OrderedStore, Process, SubjectTraffic},
     subject::overlaps,
@@ -18,8 +19,6 @@ const REGULAR_COUNT: u64 = 5;
 const REGULAR_TIME: Duration = Duration::from_secs(5);
 /// A subject is absent after so many of its mean intervals without an event. Random arrivals have such a gap once in 22,000.
 const ABSENT_INTERVALS: u32 = 10;
-/// The shortest absence that counts as the end of a subject.
-const ENDED: Duration = Duration::from_secs(15);
 /// The longest gap between the old subject and the new one. The report also ends this long after the last new event.
 const RECENT: Duration = Duration::from_secs(600);
 /// How long a new subject is reported if the old one was rare. A rare subject may only be pausing.
@@ -82,13 +81,14 @@ fn replaces(new: &SubjectTraffic, old: &SubjectTraffic) -> bool {
     if interval(new).is_none() {
         return false;
     }
+    let least_absence = Periods::current().subject_absence;
     let Some(old_interval) = interval(old) else {
         // The absence of a rare subject says little, so the names must be similar, too.
         return are_similar(&old.subject, &new.subject)
             && (old.last..=old.last + RECENT).contains(&new.first)
-            && (new.first + ENDED..=new.first + AFTER_RARE).contains(&new.last);
+            && (new.first + least_absence..=new.first + AFTER_RARE).contains(&new.last);
     };
-    let absence = ENDED.max(old_interval * ABSENT_INTERVALS);
+    let absence = least_absence.max(old_interval * ABSENT_INTERVALS);
     old.first + REGULAR_TIME <= new.first
         && new.first <= old.last + absence + RECENT
         && old.last.max(new.first) + absence <= new.last
