@@ -20,7 +20,9 @@ pub async fn shared_postgres() -> &'static DatabaseServer {
         .get_or_init(async || match std::env::var(POSTGRES_URL) {
             Ok(url) => (None, DatabaseServer::new(url)),
             Err(_) => {
-                let own = Postgres::start().await;
+                // Autovacuum would visit the database of each finished test, once a minute.
+                let config = PostgresConfig::default().setting("autovacuum", "off");
+                let own = Postgres::start_with(config).await;
                 let server = own.server().clone();
                 (Some(own), server)
             }
