@@ -295,6 +295,7 @@ async fn walk(kind: Database, broker: Broker, end: End) {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     // Those that a run passes only when something took long are few.
     assert!(passed_by.len() <= 3, "{passed_by:?}");
+    assert!(passed_by.len() < chosen.len(), "no place was reached");
 }
 
 async fn killed_at_every_place(kind: Database) {
