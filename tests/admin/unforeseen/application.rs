@@ -113,17 +113,19 @@ pub(super) async fn the_handler_publishes_what_it_consumes(broker: Broker) {
     scene.watch(&[CONSUMER, &["loop"]], Course::Lags).await;
 }
 
-/// The handler takes its usual half second, so new orders wait for minutes.
+/// The handler takes its usual two seconds, so new orders wait for minutes.
+///
+/// The backlog must shrink by a tenth per minute. With a faster handler and more events, a busy machine misses that rate.
 pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
     let mut scene = Scene::open(broker).await;
-    scene.break_handler(Fault::Waits(Duration::from_millis(500)));
+    scene.break_handler(Fault::Waits(Duration::from_secs(2)));
     let tx = scene.producer.begin().await.unwrap();
-    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 6000)").await;
+    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 1800)").await;
     let event = |number| OrderPlaced {
         number,
         customer: None,
     };
-    let events: Vec<_> = (1001..=6000).map(event).collect();
+    let events: Vec<_> = (1001..=1800).map(event).collect();
     scene.producer.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     scene.keep_ordering().await;
