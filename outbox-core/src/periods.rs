@@ -49,6 +49,8 @@ pub struct Periods {
     pub idle_connection: Duration,
     /// A message is a problem after so long in a backlog that does not shrink.
     pub falling_behind: Duration,
+    /// A message is a problem after so long in any backlog of a consumer.
+    pub consumer_lag: Duration,
     /// A consumer whose handlers run is reported after so long without a handled message.
     pub stalled: Duration,
     /// How often the consumers ping their database while it works.
@@ -87,6 +89,7 @@ impl Periods {
         replication_retry: Duration::from_secs(10),
         idle_connection: Duration::from_secs(15),
         falling_behind: Duration::from_secs(20),
+        consumer_lag: Duration::from_secs(60),
         stalled: Duration::from_secs(10),
         database_ping: Duration::from_secs(20),
         slow_handler: Duration::from_secs(60),
@@ -131,6 +134,7 @@ mod tests {
             it.stream_watch + it.consumer_backlog + it.early_heartbeat,
             it.falling_behind + it.heartbeat,
             it.stalled + it.heartbeat,
+            it.consumer_lag,
             it.slow_handler,
             it.queue_repair,
         ];

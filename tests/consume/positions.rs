@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{Bus, SeaOrm, StartAt};
+use outbox::{Bus, SeaOrm, StartAt, health::ConsumerState};
 use outbox_tests::sentences;
 use outbox_tests::{Proxy, TestDatabase, eventually, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -146,11 +146,15 @@ on_databases! {
         let bus = Bus::new("shop", store.build().unwrap());
         let runtime = bus.runtime().without_relay().broker(broker).state(script.clone()).consumer(from_now());
         let consumer = Running::start(runtime);
-        tokio::time::sleep(Duration::from_secs(4)).await;
+        let fails_with = |text: &str| {
+            let consumers = consumer.health.report().consumers;
+            consumers.iter().any(|it| matches!(&it.state, ConsumerState::Failing(error) if error.contains(text)))
+        };
+        eventually("the consumer waits for the broker", DEADLINE, async || fails_with("")).await;
         let lock = shop.db.connection.begin().await.unwrap();
         lock.execute_unprepared("LOCK TABLE outbox_inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
         proxy.restore().await;
-        tokio::time::sleep(Duration::from_secs(15)).await;
+        eventually("the consumer waits for the inbox", DEADLINE, async || fails_with("the inbox does not answer")).await;
         lock.rollback().await.unwrap();
         eventually("a durable", DEADLINE, async || stream.consumer_info("shop_shipping").await).await;
         publish(&shop, "shop", Uuid::now_v7(), 3).await;

@@ -30,6 +30,7 @@ const SHORT: Periods = Periods {
     replication_retry: Duration::from_secs(2),
     idle_connection: Duration::from_secs(5),
     falling_behind: Duration::from_secs(8),
+    consumer_lag: Duration::from_secs(24),
     stalled: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
     subject_absence: Duration::from_secs(8),

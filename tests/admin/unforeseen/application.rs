@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use outbox_tests::Periods;
 use sea_orm::TransactionTrait;
 use tokio::sync::Notify;
 
@@ -120,12 +121,15 @@ pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
     let mut scene = Scene::open(broker).await;
     scene.break_handler(Fault::Waits(Duration::from_secs(2)));
     let tx = scene.producer.begin().await.unwrap();
-    execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 1800)").await;
+    // The consumer handles at most eight messages per second. The flood lasts 40 s beyond the report.
+    let last = 1000 + 8 * (Periods::current().consumer_lag.as_secs().cast_signed() + 40);
+    let insert = format!("INSERT INTO orders SELECT generate_series(1001, {last})");
+    execute(&tx, &insert).await;
     let event = |number| OrderPlaced {
         number,
         customer: None,
     };
-    let events: Vec<_> = (1001..=1800).map(event).collect();
+    let events: Vec<_> = (1001..=last).map(event).collect();
     scene.producer.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     scene.keep_ordering().await;

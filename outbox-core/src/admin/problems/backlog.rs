@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::thresholds::{LATE, MANY, late};
+use super::thresholds::{MANY, late};
 use crate::{
     admin::overview::ConsumerOverview,
     expiry,
@@ -25,7 +25,7 @@ pub(super) fn problems_of_backlog(
     let trend = recent_peak(consumer, processes).and_then(|peak| trend(count, peak));
     // The oldest message can be one that waits for its retry.
     let behind = falls_behind(consumer, processes).filter(|_| consumer.retrying == 0);
-    let since = behind.or(late(progress.oldest, LATE));
+    let since = behind.or(late(progress.oldest, Periods::current().consumer_lag));
     let is_paused = consumer.paused.is_some();
     let waits = if consumer.processes == 0 && count > 0 {
         let last = processes
