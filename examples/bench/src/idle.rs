@@ -22,9 +22,9 @@ use crate::{
 /// The first argument of the service's process. The URL of the database follows, and that of NATS if it is the broker.
 pub(crate) const SERVE: &str = "--serve";
 /// The start's statements and the first round of each background task are not counted.
-const WARM_UP: Duration = Duration::from_secs(10);
+pub(crate) const WARM_UP: Duration = Duration::from_secs(10);
 /// The slowest background tasks run once per minute.
-const MEASURED: Duration = Duration::from_mins(1);
+pub(crate) const MEASURED: Duration = Duration::from_mins(1);
 
 /// Runs a relay and a consumer until the process is killed.
 pub(crate) async fn serve(database: &str, nats: Option<&str>) -> Outcome {

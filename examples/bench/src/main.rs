@@ -25,6 +25,7 @@ mod publish;
 mod rabbitmq;
 mod replication;
 mod report;
+mod statements;
 mod stop;
 mod traces;
 mod usage;
@@ -46,7 +47,7 @@ outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--r
 
 Scenarios, all by default:
     rabbitmq (needs `--features rabbitmq`) publish drain consume ordered crowded-queue backfill
-    libraries (needs --peers) latency stop idle replication growth dashboard traces
+    libraries (needs --peers) latency stop idle statements replication growth dashboard traces
 For a profiler: profile-relay profile-handlers
 
 --database  may be given several times. By default, all scenarios run on PostgreSQL, and publish, drain
@@ -60,7 +61,7 @@ For a profiler: profile-relay profile-handlers
 --page      replaces all tables of a page such as docs/benchmarks.md. Needs all scenarios";
 
 /// The first one measures the memory of this process. The last one installs a `tracing` subscriber.
-const SCENARIOS: [&str; 15] = [
+const SCENARIOS: [&str; 16] = [
     "rabbitmq",
     "publish",
     "drain",
@@ -72,6 +73,7 @@ const SCENARIOS: [&str; 15] = [
     "latency",
     "stop",
     "idle",
+    "statements",
     "replication",
     "growth",
     "dashboard",
@@ -253,6 +255,7 @@ async fn measure(scenario: &str, world: &World, plan: &Plan, report: &mut Report
         "latency" => latency::measure(world, report).await,
         "stop" => stop::measure(world, plan, report).await,
         "idle" => idle::measure(world, plan, report).await,
+        "statements" => statements::measure(world, report).await,
         "replication" => replication::measure(world, plan, report).await,
         "growth" => growth::measure(world, plan, report).await,
         "dashboard" => dashboard::measure(world, plan, report).await,
