@@ -1,13 +1,15 @@
 //! Measures the backlog of the outboxes.
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
 
 use super::Health;
 use crate::{
     bus::Bus,
-    periods::Periods,
+    error::{BoxError, StoreError},
     store::{AdminStore, Backlog},
-    telemetry::{self, Chain},
+    telemetry,
 };
 
 /// The process of the leader measures at each tick, the others at each sixth, since there can be many of them.
@@ -16,49 +18,39 @@ const OTHERS: u32 = 6;
 /// It then runs less often, and takes a twentieth of the time.
 const TIME_SHARE: u32 = 20;
 
-/// Measures the bus's outbox, and at each sixth tick those of the store's other targets, which may have no relay.
-pub(super) async fn observe<S: AdminStore>(bus: Bus<S>, health: Health) {
-    let mut others = bus.store().targets();
-    others.retain(|target| target != bus.target());
-    let every = Periods::current().outbox_backlog;
-    let mut ticks = interval(every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut turn = 0;
-    loop {
-        ticks.tick().await;
-        if turn > 0 && !health.relays() {
-            turn = (turn + 1) % OTHERS;
-            continue;
-        }
-        let began = Instant::now();
-        let Some(backlog) = measure(&bus, bus.target()).await else {
-            turn = 0;
-            continue;
-        };
-        ticks.reset_after((began.elapsed() * TIME_SHARE).clamp(every, every * OTHERS));
-        health.backlog(backlog);
-        if turn == 0 {
-            for target in &others {
-                if let Some(backlog) = measure(&bus, target).await {
-                    health.backlog_of(target, backlog);
-                }
-            }
-        }
-        turn = (turn + 1) % OTHERS;
-    }
+pub(super) struct BacklogWatch<S: AdminStore> {
+    pub(super) bus: Bus<S>,
+    pub(super) health: Health,
+    pub(super) period: Duration,
+    pub(super) turn: u32,
 }
 
-/// Only the store's own time-out applies: a query that is given up here would go on in the database, and the next one
-/// would take another connection.
-async fn measure<S: AdminStore>(bus: &Bus<S>, target: &str) -> Option<Backlog> {
-    match bus.store().backlog(target).await {
-        Ok(backlog) => {
-            telemetry::backlog(target, &backlog);
-            Some(backlog)
+impl<S: AdminStore> BacklogWatch<S> {
+    /// Measures the bus's outbox, and at each sixth tick those of the store's other targets, which may have no relay.
+    pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
+        let turn = self.turn;
+        self.turn = (turn + 1) % OTHERS;
+        if turn > 0 && !self.health.relays() {
+            return Ok(());
         }
-        Err(error) => {
-            tracing::debug!(target_name = target, error = %Chain(&error), "the backlog could not be measured");
-            None
+        let began = Instant::now();
+        let own = self.measure(self.bus.target()).await;
+        self.health.backlog(own.inspect_err(|_| self.turn = 0)?);
+        let next = began + (began.elapsed() * TIME_SHARE).min(self.period * OTHERS);
+        let mut result = Ok(());
+        for target in self.bus.store().targets() {
+            if turn == 0 && target != self.bus.target() {
+                let other = self.measure(&target).await;
+                result = result.and(other.map(|backlog| self.health.backlog_of(&target, backlog)));
+            }
         }
+        sleep_until(next).await;
+        Ok(result?)
+    }
+
+    async fn measure(&self, target: &str) -> Result<Backlog, StoreError> {
+        let backlog = self.bus.store().backlog(target).await?;
+        telemetry::backlog(target, &backlog);
+        Ok(backlog)
     }
 }

@@ -7,6 +7,7 @@ mod copy;
 mod handled;
 mod health;
 mod operators;
+mod periodic;
 mod registration;
 mod run;
 mod running;

@@ -11,10 +11,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Runtime, RuntimeError, backlog,
-    operators::{self, Requests},
-    registration::Registration,
-    upkeep,
+    Runtime, RuntimeError, operators::Requests, periodic::Periodic, registration::Registration,
+    upkeep::Upkeep,
 };
 use crate::{
     admin::Admin,
@@ -196,25 +194,16 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
             let stop = relay_stop.clone();
             relays.spawn(async move { relay.run_unless_paused(&pauses, &stop).await });
         }
-        background.spawn(upkeep::check_retention(
-            broker.clone(),
-            specs,
-            self.inbox_retention,
-            self.health.clone(),
-        ));
-        background.spawn(requests.clone().watch(store.clone()));
-        background.spawn(requests.run_replays(Admin::new(&self.bus, self.broker.clone())));
-        background.spawn(operators::prune_audit_log(store.clone()));
-        background.spawn(upkeep::observe(broker.clone(), self.health.clone()));
-        background.spawn(backlog::observe(self.bus.clone(), self.health.clone()));
-        background.spawn(upkeep::check_settings(store.clone(), self.health.clone()));
-        background.spawn(upkeep::prune_messages(store.clone()));
-        background.spawn(upkeep::prune(
-            store.clone(),
+        let upkeep = Upkeep {
+            bus: self.bus.clone(),
             broker,
-            remembering,
-            self.inbox_retention,
-        ));
+            health: self.health.clone(),
+            requests: requests.clone(),
+            with_inbox: remembering,
+            retention: self.inbox_retention,
+        };
+        upkeep.start(Periodic(&mut background), specs);
+        background.spawn(requests.run_replays(Admin::new(&self.bus, self.broker.clone())));
         let _ = started.send(());
 
         let relay_failed = tokio::select! {
