@@ -3,7 +3,8 @@ CREATE TABLE IF NOT EXISTS `outbox_migration` (
     version INT NOT NULL,
     applied_at DATETIME(6) NOT NULL,
     PRIMARY KEY (table_name, version)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the version of each table.';
 
 SELECT t.table_name, t.version, t.applied_at FROM `outbox_migration` AS t WHERE 1 = 0;
 
@@ -12,7 +13,8 @@ INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_
 CREATE TABLE IF NOT EXISTS `outbox_installation` (
     singleton INT NOT NULL PRIMARY KEY,
     id BINARY(16) NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the id that tells brokers which database a consumer belongs to.';
 
 SELECT t.singleton, t.id FROM `outbox_installation` AS t WHERE 1 = 0;
 
@@ -29,7 +31,8 @@ CREATE TABLE IF NOT EXISTS `outbox_process` (
     heartbeat_at DATETIME(6) NOT NULL,
     stopped_at DATETIME(6),
     last_error TEXT
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): running and recently stopped processes, with their heartbeats.';
 
 SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
 
@@ -49,7 +52,8 @@ CREATE TABLE IF NOT EXISTS `outbox_event` (
     service VARCHAR(64),
     attempts INT,
     first_error TEXT
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): committed events that are not published yet. Deleting a row loses its event.';
 
 SELECT t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service, t.attempts, t.first_error FROM `outbox_event` AS t WHERE 1 = 0;
 
@@ -83,7 +87,8 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     KEY `outbox_held_key` (target, blocks_key, ordering_key, seq),
     KEY `outbox_held_dead` (target, service, reason, id),
     KEY `outbox_held_message` (message_id)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): scheduled, retrying, blocked and dead events. Deleting a row loses its event.';
 
 SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
 
@@ -92,7 +97,8 @@ INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_
 CREATE TABLE IF NOT EXISTS `outbox_timer` (
     id BINARY(16) NOT NULL PRIMARY KEY,
     held_id BIGINT NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the names of scheduled events.';
 
 SELECT t.id, t.held_id FROM `outbox_timer` AS t WHERE 1 = 0;
 
@@ -105,7 +111,8 @@ CREATE TABLE IF NOT EXISTS `outbox_schedule` (
     period_at DATETIME(6) NOT NULL,
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     PRIMARY KEY (service, name)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): recurring events, each with its latest period.';
 
 SELECT t.service, t.name, t.definition, t.period_at, t.state FROM `outbox_schedule` AS t WHERE 1 = 0;
 
@@ -129,7 +136,8 @@ CREATE TABLE IF NOT EXISTS `outbox_confirmed` (
     occurred_at DATETIME(6) NOT NULL,
     service VARCHAR(64),
     KEY `outbox_confirmed_stream` (target, stream, stream_seq)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): published events, kept for some minutes in case the broker loses them.';
 
 SELECT t.id, t.target, t.stream, t.stream_seq, t.confirmed_at, t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_confirmed` AS t WHERE 1 = 0;
 
@@ -145,7 +153,8 @@ CREATE TABLE IF NOT EXISTS `outbox_lease` (
     per_minute BIGINT NOT NULL DEFAULT 0,
     first_seq BIGINT NOT NULL DEFAULT 0,
     times_caught_up BIGINT NOT NULL DEFAULT 0
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): which process publishes the events, and which one fills a queue.';
 
 SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.first_seq, t.times_caught_up FROM `outbox_lease` AS t WHERE 1 = 0;
 
@@ -160,7 +169,8 @@ CREATE TABLE IF NOT EXISTS `outbox_inbox` (
     discarded INT NOT NULL DEFAULT 0,
     PRIMARY KEY (message_id, consumer),
     KEY `outbox_inbox_processed` (processed_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): handled messages. After a row is deleted, its message can be handled twice.';
 
 SELECT t.message_id, t.consumer, t.processed_at, t.fingerprint, t.unfinished, t.discarded FROM `outbox_inbox` AS t WHERE 1 = 0;
 
@@ -192,7 +202,8 @@ CREATE TABLE IF NOT EXISTS `outbox_attempt` (
     request VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin,
     PRIMARY KEY (message_id, consumer),
     KEY `outbox_attempt_changed` (changed_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): failed and unfinished attempts to handle a message.';
 
 SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t.uncounted, t.waits, t.transaction_ended, t.first_error, t.last_error, t.last_start, t.last_end, t.exclusive_until, t.waiting_since, t.first_failed_at, t.last_failed_at, t.changed_at, t.event_id, t.event_type, t.ordering_key, t.next_attempt_at, t.receipt, t.request FROM `outbox_attempt` AS t WHERE 1 = 0;
 
@@ -203,7 +214,8 @@ CREATE TABLE IF NOT EXISTS `outbox_entity_version` (
     entity VARBINARY(255) NOT NULL,
     version BIGINT NOT NULL,
     PRIMARY KEY (consumer, entity)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the last version of each entity that a consumer has applied.';
 
 SELECT t.consumer, t.entity, t.version FROM `outbox_entity_version` AS t WHERE 1 = 0;
 
@@ -218,7 +230,8 @@ CREATE TABLE IF NOT EXISTS `outbox_tombstone` (
     dead_at DATETIME(6) NOT NULL,
     PRIMARY KEY (consumer, fingerprint),
     KEY `outbox_tombstone_dead` (consumer, dead_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the identities of messages that became dead letters.';
 
 SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM `outbox_tombstone` AS t WHERE 1 = 0;
 
@@ -228,7 +241,8 @@ CREATE TABLE IF NOT EXISTS `outbox_stream` (
     singleton INT NOT NULL PRIMARY KEY,
     last_seq BIGINT NOT NULL,
     pruned_seq BIGINT NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the message counter of the broker in the database.';
 
 SELECT t.singleton, t.last_seq, t.pruned_seq FROM `outbox_stream` AS t WHERE 1 = 0;
 
@@ -242,7 +256,8 @@ CREATE TABLE IF NOT EXISTS `outbox_stream_message` (
     payload LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
     stored_at DATETIME(6) NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): recent messages, for consumers that are added later or run on every instance.';
 
 SELECT t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at FROM `outbox_stream_message` AS t WHERE 1 = 0;
 
@@ -258,7 +273,8 @@ CREATE TABLE IF NOT EXISTS `outbox_queue` (
     delivered_seq BIGINT NOT NULL,
     low_seq BIGINT NOT NULL,
     low_due_at DATETIME(6) NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the subjects and the position of each queue.';
 
 SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM `outbox_queue` AS t WHERE 1 = 0;
 
@@ -269,7 +285,8 @@ CREATE TABLE IF NOT EXISTS `outbox_queue_backfill` (
     subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     copied_seq BIGINT NOT NULL,
     PRIMARY KEY (queue, subject)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): how far a queue has copied older messages.';
 
 SELECT t.queue, t.subject, t.copied_seq FROM `outbox_queue_backfill` AS t WHERE 1 = 0;
 
@@ -288,7 +305,8 @@ CREATE TABLE IF NOT EXISTS `outbox_queue_message` (
     origin_seq BIGINT NOT NULL,
     replays INT NOT NULL,
     PRIMARY KEY (queue, seq)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): messages that a consumer has not acknowledged. Deleting a row loses its message.';
 
 SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM `outbox_queue_message` AS t WHERE 1 = 0;
 
@@ -304,7 +322,8 @@ CREATE TABLE IF NOT EXISTS `outbox_queue_claim` (
     PRIMARY KEY (queue, seq),
     KEY `outbox_queue_claim_due` (queue, state, due_at),
     KEY `outbox_queue_claim_chain` (chain, seq)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): messages that a consumer has read, and when they are redelivered.';
 
 SELECT t.queue, t.seq, t.state, t.deliveries, t.due_at, t.chain FROM `outbox_queue_claim` AS t WHERE 1 = 0;
 
@@ -334,7 +353,8 @@ CREATE TABLE IF NOT EXISTS `outbox_dead_letter` (
     UNIQUE (consumer, origin_seq, stored_at),
     KEY `outbox_dead_letter_service` (service, number),
     KEY `outbox_dead_letter_consumer` (consumer, number)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): messages that could not be handled, until an operator replays or discards them.';
 
 SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM `outbox_dead_letter` AS t WHERE 1 = 0;
 
@@ -352,7 +372,8 @@ CREATE TABLE IF NOT EXISTS `outbox_audit_log` (
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     result TEXT NOT NULL,
     KEY `outbox_audit_log_at` (at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the actions of operators.';
 
 SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM `outbox_audit_log` AS t WHERE 1 = 0;
 
@@ -375,7 +396,8 @@ CREATE TABLE IF NOT EXISTS `outbox_audit_message` (
     KEY `outbox_audit_message_message` (message_id),
     KEY `outbox_audit_message_reference` (reference),
     KEY `outbox_audit_message_backup` (backup_kind, entry, ordinal)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the messages of each action, with copies of discarded and edited ones.';
 
 SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload, t.payload_size FROM `outbox_audit_message` AS t WHERE 1 = 0;
 
@@ -385,7 +407,8 @@ CREATE TABLE IF NOT EXISTS `outbox_pause` (
     component VARCHAR(255) NOT NULL PRIMARY KEY,
     service VARCHAR(64),
     entry BIGINT NOT NULL
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): paused consumers and relays.';
 
 SELECT t.component, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
 
@@ -406,7 +429,8 @@ CREATE TABLE IF NOT EXISTS `outbox_replay` (
     claimed_until DATETIME(6) NOT NULL,
     changed_at DATETIME(6) NOT NULL,
     KEY `outbox_replay_state` (state)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the progress of replays that run in the background.';
 
 SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM `outbox_replay` AS t WHERE 1 = 0;
 
@@ -417,7 +441,8 @@ CREATE TABLE IF NOT EXISTS `outbox_expiry` (
     checkpoint TEXT NOT NULL,
     lost BIGINT NOT NULL,
     lost_at DATETIME(6)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): how many messages the broker has deleted before a consumer handled them.';
 
 SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM `outbox_expiry` AS t WHERE 1 = 0;
 

@@ -7,6 +7,8 @@ CREATE TABLE IF NOT EXISTS "outbox_migration" (
 
 SELECT t.table_name, t.version, t.applied_at FROM "outbox_migration" AS t WHERE 1 = 0;
 
+COMMENT ON TABLE "outbox_migration" IS 'outbox (messaging library): the version of each table.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_migration', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_migration' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_installation" (
@@ -15,6 +17,8 @@ CREATE TABLE IF NOT EXISTS "outbox_installation" (
 );
 
 SELECT t.singleton, t.id FROM "outbox_installation" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_installation" IS 'outbox (messaging library): the id that tells brokers which database a consumer belongs to.';
 
 INSERT INTO "outbox_installation" (singleton, id) SELECT 1, gen_random_uuid() WHERE NOT EXISTS (SELECT 1 FROM "outbox_installation" WHERE singleton = 1);
 
@@ -32,6 +36,8 @@ CREATE TABLE IF NOT EXISTS "outbox_process" (
 );
 
 SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_process" IS 'outbox (messaging library): running and recently stopped processes, with their heartbeats.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_process', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_process' AND version = 1);
 
@@ -55,6 +61,8 @@ CREATE TABLE IF NOT EXISTS "outbox_event" (
 );
 
 SELECT t.seq, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service, t.attempts, t.first_error FROM "outbox_event" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_event" IS 'outbox (messaging library): committed events that are not published yet. Deleting a row loses its event.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_event', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_event' AND version = 1);
 
@@ -93,6 +101,8 @@ CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, service,
 
 CREATE INDEX IF NOT EXISTS "outbox_held_message" ON "outbox_held" (message_id) WHERE reason = 'scheduled';
 
+COMMENT ON TABLE "outbox_held" IS 'outbox (messaging library): scheduled, retrying, blocked and dead events. Deleting a row loses its event.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_timer" (
@@ -101,6 +111,8 @@ CREATE TABLE IF NOT EXISTS "outbox_timer" (
 );
 
 SELECT t.id, t.held_id FROM "outbox_timer" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_timer" IS 'outbox (messaging library): the names of scheduled events.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_timer', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_timer' AND version = 1);
 
@@ -114,6 +126,8 @@ CREATE TABLE IF NOT EXISTS "outbox_schedule" (
 );
 
 SELECT t.service, t.name, t.definition, t.period_at, t.state FROM "outbox_schedule" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_schedule" IS 'outbox (messaging library): recurring events, each with its latest period.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_schedule', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_schedule' AND version = 1);
 
@@ -139,6 +153,8 @@ SELECT t.id, t.target, t.stream, t.stream_seq, t.confirmed_at, t.seq, t.message_
 
 CREATE INDEX IF NOT EXISTS "outbox_confirmed_stream" ON "outbox_confirmed" (target, stream, stream_seq);
 
+COMMENT ON TABLE "outbox_confirmed" IS 'outbox (messaging library): published events, kept for some minutes in case the broker loses them.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_confirmed', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_confirmed' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_lease" (
@@ -155,6 +171,8 @@ CREATE TABLE IF NOT EXISTS "outbox_lease" (
 
 SELECT t.name, t.owner, t.leased_until, t.lease_ms, t.holder, t.taken_at, t.per_minute, t.first_seq, t.times_caught_up FROM "outbox_lease" AS t WHERE 1 = 0;
 
+COMMENT ON TABLE "outbox_lease" IS 'outbox (messaging library): which process publishes the events, and which one fills a queue.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_lease', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_lease' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_inbox" (
@@ -170,6 +188,8 @@ CREATE TABLE IF NOT EXISTS "outbox_inbox" (
 SELECT t.message_id, t.consumer, t.processed_at, t.fingerprint, t.unfinished, t.discarded FROM "outbox_inbox" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_inbox_processed" ON "outbox_inbox" (processed_at);
+
+COMMENT ON TABLE "outbox_inbox" IS 'outbox (messaging library): handled messages. After a row is deleted, its message can be handled twice.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_inbox', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_inbox' AND version = 1);
 
@@ -204,6 +224,8 @@ SELECT t.message_id, t.consumer, t.attempts, t.open_starts, t.isolated_starts, t
 
 CREATE INDEX IF NOT EXISTS "outbox_attempt_changed" ON "outbox_attempt" (changed_at);
 
+COMMENT ON TABLE "outbox_attempt" IS 'outbox (messaging library): failed and unfinished attempts to handle a message.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_entity_version" (
@@ -214,6 +236,8 @@ CREATE TABLE IF NOT EXISTS "outbox_entity_version" (
 );
 
 SELECT t.consumer, t.entity, t.version FROM "outbox_entity_version" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_entity_version" IS 'outbox (messaging library): the last version of each entity that a consumer has applied.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 1);
 
@@ -231,6 +255,8 @@ SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.
 
 CREATE INDEX IF NOT EXISTS "outbox_tombstone_dead" ON "outbox_tombstone" (consumer, dead_at);
 
+COMMENT ON TABLE "outbox_tombstone" IS 'outbox (messaging library): the identities of messages that became dead letters.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_tombstone' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_stream" (
@@ -240,6 +266,8 @@ CREATE TABLE IF NOT EXISTS "outbox_stream" (
 );
 
 SELECT t.singleton, t.last_seq, t.pruned_seq FROM "outbox_stream" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_stream" IS 'outbox (messaging library): the message counter of the broker in the database.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream' AND version = 1);
 
@@ -258,6 +286,8 @@ CREATE TABLE IF NOT EXISTS "outbox_stream_message" (
 
 SELECT t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at FROM "outbox_stream_message" AS t WHERE 1 = 0;
 
+COMMENT ON TABLE "outbox_stream_message" IS 'outbox (messaging library): recent messages, for consumers that are added later or run on every instance.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream_message', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_queue" (
@@ -274,6 +304,8 @@ CREATE TABLE IF NOT EXISTS "outbox_queue" (
 
 SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
 
+COMMENT ON TABLE "outbox_queue" IS 'outbox (messaging library): the subjects and the position of each queue.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_queue_backfill" (
@@ -284,6 +316,8 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_backfill" (
 );
 
 SELECT t.queue, t.subject, t.copied_seq FROM "outbox_queue_backfill" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_queue_backfill" IS 'outbox (messaging library): how far a queue has copied older messages.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_backfill' AND version = 1);
 
@@ -307,6 +341,8 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
 
 SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM "outbox_queue_message" AS t WHERE 1 = 0;
 
+COMMENT ON TABLE "outbox_queue_message" IS 'outbox (messaging library): messages that a consumer has not acknowledged. Deleting a row loses its message.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_message', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_queue_claim" (
@@ -328,6 +364,8 @@ SELECT t.queue, t.seq, t.state, t.deliveries, t.due_at, t.chain FROM "outbox_que
 CREATE INDEX IF NOT EXISTS "outbox_queue_claim_due" ON "outbox_queue_claim" ((queue || ' ' || state), due_at);
 
 CREATE INDEX IF NOT EXISTS "outbox_queue_claim_chain" ON "outbox_queue_claim" (chain, seq) WHERE chain IS NOT NULL;
+
+COMMENT ON TABLE "outbox_queue_claim" IS 'outbox (messaging library): messages that a consumer has read, and when they are redelivered.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_claim', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_claim' AND version = 1);
 
@@ -360,6 +398,8 @@ CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" 
 
 CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, number);
 
+COMMENT ON TABLE "outbox_dead_letter" IS 'outbox (messaging library): messages that could not be handled, until an operator replays or discards them.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
@@ -378,6 +418,8 @@ CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
 SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM "outbox_audit_log" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_log_at" ON "outbox_audit_log" (at);
+
+COMMENT ON TABLE "outbox_audit_log" IS 'outbox (messaging library): the actions of operators.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_log', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_log' AND version = 1);
 
@@ -404,6 +446,8 @@ CREATE INDEX IF NOT EXISTS "outbox_audit_message_reference" ON "outbox_audit_mes
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_message_backup" ON "outbox_audit_message" (backup_kind, entry, ordinal) WHERE backup_kind IS NOT NULL;
 
+COMMENT ON TABLE "outbox_audit_message" IS 'outbox (messaging library): the messages of each action, with copies of discarded and edited ones.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_message' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_pause" (
@@ -413,6 +457,8 @@ CREATE TABLE IF NOT EXISTS "outbox_pause" (
 );
 
 SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_pause" IS 'outbox (messaging library): paused consumers and relays.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
 
@@ -436,6 +482,8 @@ SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.r
 
 CREATE INDEX IF NOT EXISTS "outbox_replay_state" ON "outbox_replay" (state);
 
+COMMENT ON TABLE "outbox_replay" IS 'outbox (messaging library): the progress of replays that run in the background.';
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_expiry" (
@@ -446,5 +494,7 @@ CREATE TABLE IF NOT EXISTS "outbox_expiry" (
 );
 
 SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM "outbox_expiry" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_expiry" IS 'outbox (messaging library): how many messages the broker has deleted before a consumer handled them.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_expiry', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_expiry' AND version = 1);

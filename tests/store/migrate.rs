@@ -374,3 +374,19 @@ on_databases! {
         assert!(format!("{error:?}").contains("CACHE 1"), "{error:?}");
     }
 }
+
+async fn each_table_has_a_comment(kind: outbox_tests::Database) {
+    let db = kind.fresh().await;
+    store(&db).await;
+    let sql = match kind.speaks_mysql() {
+        true => {
+            "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_comment = ''"
+        }
+        false => {
+            "SELECT COUNT(*) FROM pg_stat_user_tables WHERE obj_description(relid, 'pg_class') IS NULL"
+        }
+    };
+    assert_eq!(number(&db.connection, sql).await, 0);
+}
+
+outbox_tests::test_on!(each_table_has_a_comment: postgres, mariadb, mysql);

@@ -2,7 +2,10 @@
 
 use sea_orm::DbBackend;
 
-use super::tables::{Table, Tables, quote};
+use super::{
+    comments,
+    tables::{Table, Tables, quote},
+};
 use crate::db::dialect::{Dialect, Types};
 
 /// A table with its columns and indexes.
@@ -53,7 +56,7 @@ impl<'a> Definition<'a> {
         lines.filter_map(|line| line.split_whitespace().next())
     }
 
-    /// The statement that creates the table, and those that create its indexes. All can be repeated.
+    /// The statement that creates the table, and those that add its indexes and its comment. All can be repeated.
     pub(super) fn statements(&self, backend: DbBackend) -> (String, Vec<String>) {
         let Self { table, options, .. } = self;
         let mut parts = vec![self.columns.clone()];
@@ -70,7 +73,13 @@ impl<'a> Definition<'a> {
             }
         }
         let parts = parts.join(",\n    ");
-        let create = format!("CREATE TABLE IF NOT EXISTS {table} (\n    {parts}\n){options}");
+        let mut create = format!("CREATE TABLE IF NOT EXISTS {table} (\n    {parts}\n){options}");
+        let comment = comments::of(table);
+        match backend {
+            DbBackend::Postgres => indexes.push(format!("COMMENT ON TABLE {table} IS {comment}")),
+            DbBackend::MySql => create.push_str(&format!("\nCOMMENT = {comment}")),
+            _ => {}
+        }
         (create, indexes)
     }
 }

@@ -1,5 +1,6 @@
 //! The tables: their names and columns, migrations, and the id of the installation.
 
+mod comments;
 mod definitions;
 mod inspect;
 mod installation;

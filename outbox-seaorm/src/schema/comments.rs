@@ -1,0 +1,54 @@
+//! The comments of the tables, for a database administrator who does not know outbox.
+
+use super::tables::Table;
+
+/// The comment as a literal of SQL.
+pub(super) fn of(table: &Table) -> String {
+    let rows = match table.kind {
+        "outbox_migration" => "the version of each table",
+        "outbox_installation" => "the id that tells brokers which database a consumer belongs to",
+        "outbox_process" => "running and recently stopped processes, with their heartbeats",
+        "outbox_event" => {
+            "committed events that are not published yet. Deleting a row loses its event"
+        }
+        "outbox_held" => {
+            "scheduled, retrying, blocked and dead events. Deleting a row loses its event"
+        }
+        "outbox_timer" => "the names of scheduled events",
+        "outbox_schedule" => "recurring events, each with its latest period",
+        "outbox_confirmed" => {
+            "published events, kept for some minutes in case the broker loses them"
+        }
+        "outbox_lease" => "which process publishes the events, and which one fills a queue",
+        "outbox_inbox" => {
+            "handled messages. After a row is deleted, its message can be handled twice"
+        }
+        "outbox_attempt" => "failed and unfinished attempts to handle a message",
+        "outbox_entity_version" => "the last version of each entity that a consumer has applied",
+        "outbox_tombstone" => "the identities of messages that became dead letters",
+        "outbox_stream" => "the message counter of the broker in the database",
+        "outbox_stream_message" => {
+            "recent messages, for consumers that are added later or run on every instance"
+        }
+        "outbox_queue" => "the subjects and the position of each queue",
+        "outbox_queue_backfill" => "how far a queue has copied older messages",
+        "outbox_queue_message" => {
+            "messages that a consumer has not acknowledged. Deleting a row loses its message"
+        }
+        "outbox_queue_claim" => "messages that a consumer has read, and when they are redelivered",
+        "outbox_dead_letter" => {
+            "messages that could not be handled, until an operator replays or discards them"
+        }
+        "outbox_audit_log" => "the actions of operators",
+        "outbox_audit_message" => {
+            "the messages of each action, with copies of discarded and edited ones"
+        }
+        "outbox_pause" => "paused consumers and relays",
+        "outbox_replay" => "the progress of replays that run in the background",
+        "outbox_expiry" => {
+            "how many messages the broker has deleted before a consumer handled them"
+        }
+        _ => return "''".to_owned(),
+    };
+    format!("'outbox (messaging library): {rows}.'")
+}
