@@ -7,6 +7,7 @@ mod provenance;
 mod publishing;
 mod routes;
 mod timer_name;
+mod unread;
 mod wake_relay;
 
 use std::{
@@ -258,10 +259,10 @@ impl<S: Store> Bus<S> {
             self.prepare().record(event, options, &provenance)
         });
         let records: Result<Vec<_>, _> = records.collect();
-        let open = tx.open_tx();
+        let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
         Publishing::new(async move {
             let records = records?;
-            self.insert(open, &records).await?;
+            self.insert(open, notifies, &records).await?;
             Ok(records.iter().map(|record| record.id).collect())
         })
     }
@@ -304,7 +305,7 @@ impl<S: Store> Bus<S> {
         tx: &'a impl OpenTx<S>,
         record: Result<OutboxRecord, PublishError>,
     ) -> Publishing<'a> {
-        let open = tx.open_tx();
+        let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
         Publishing::new(async move {
             let record = record?;
             if record.delay.is_some() {
@@ -316,7 +317,8 @@ impl<S: Store> Bus<S> {
                 let cancelled = self.store().cancel_timer(tx, &name.into()).await;
                 cancelled.map_err(|error| PublishError::store(&record.event_type, error))?;
             }
-            self.insert(open, std::slice::from_ref(&record)).await?;
+            self.insert(open, notifies, std::slice::from_ref(&record))
+                .await?;
             Ok(record.id)
         })
     }
@@ -346,6 +348,7 @@ impl<S: Store> Bus<S> {
     async fn insert(
         &self,
         tx: Result<&S::Tx, StoreError>,
+        notifies: bool,
         records: &[OutboxRecord],
     ) -> Result<(), PublishError> {
         let Some(first) = records.first() else {
@@ -357,7 +360,9 @@ impl<S: Store> Bus<S> {
         let routed = self.routes.divide(records, &self.own).map_err(failed)?;
         for (outlet, records) in routed {
             // Before the INSERT, since this future may be dropped when the row has been written.
-            outlet.signal.touch();
+            outlet
+                .signal
+                .touch(records.iter().map(|record| record.id), notifies);
             let inserted = self.store().insert(tx, &outlet.target, &records);
             inserted.await.map_err(failed)?;
         }

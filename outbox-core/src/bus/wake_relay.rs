@@ -10,13 +10,19 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use uuid::Uuid;
+
+use super::unread::Unread;
 
 /// One target's signal.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     notify: Notify,
     wakes: AtomicU64,
+    /// All writes, and those whose commit does not notify.
     touches: AtomicU64,
+    silent_touches: AtomicU64,
+    pub(crate) unread: Mutex<Unread>,
     /// Whether the relay of this process is the leader.
     is_leader: AtomicBool,
 }
@@ -25,7 +31,7 @@ pub(crate) struct Signal {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) wakes: u64,
-    pub(crate) touches: u64,
+    pub(crate) silent_touches: u64,
 }
 
 impl Signal {
@@ -55,16 +61,22 @@ impl Signal {
         self.notify.notify_one();
     }
 
-    /// Something was written in a transaction whose end is not seen from here.
-    pub(crate) fn touch(&self) {
+    /// These events are written in a transaction. `notifies` says whether its commit wakes the relay.
+    pub(crate) fn touch(&self, ids: impl Iterator<Item = Uuid>, notifies: bool) {
         self.touches.fetch_add(1, Ordering::Release);
-        self.notify.notify_one();
+        if self.is_leader.load(Ordering::Relaxed) {
+            self.unread.lock().add(ids, notifies);
+        }
+        if !notifies {
+            self.silent_touches.fetch_add(1, Ordering::Release);
+            self.notify.notify_one();
+        }
     }
 
     pub(crate) fn seen(&self) -> Seen {
         Seen {
             wakes: self.wakes.load(Ordering::Acquire),
-            touches: self.touches.load(Ordering::Acquire),
+            silent_touches: self.silent_touches.load(Ordering::Acquire),
         }
     }
 

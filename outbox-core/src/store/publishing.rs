@@ -194,12 +194,21 @@ pub trait OpenTx<S: Store> {
     ///
     /// The database has ended it.
     fn open_tx(&self) -> Result<&S::Tx, StoreError>;
+
+    /// Whether its commit notifies the relay. If not, the relay polls more often after an event was written.
+    fn notifies_relay(&self) -> bool {
+        false
+    }
 }
 
 #[diagnostic::do_not_recommend]
 impl<S: Store, T: OpenTx<S> + ?Sized> OpenTx<S> for &T {
     fn open_tx(&self) -> Result<&S::Tx, StoreError> {
         (**self).open_tx()
+    }
+
+    fn notifies_relay(&self) -> bool {
+        (**self).notifies_relay()
     }
 }
 
@@ -256,6 +265,10 @@ impl<S: Store> UnitOfWork<S> {
 impl<S: Store> OpenTx<S> for UnitOfWork<S> {
     fn open_tx(&self) -> Result<&S::Tx, StoreError> {
         Ok(self.tx())
+    }
+
+    fn notifies_relay(&self) -> bool {
+        true
     }
 }
 

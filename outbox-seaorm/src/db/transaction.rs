@@ -110,6 +110,10 @@ impl OpenTx<SeaOrm> for Transaction {
         self.check()
             .map_err(|_| refused(StoreErrorKind::TransactionLost, "write an event", ENDED))
     }
+
+    fn notifies_relay(&self) -> bool {
+        true
+    }
 }
 
 impl From<UnitOfWork<SeaOrm>> for Transaction {

@@ -21,7 +21,7 @@ use crate::{
 const STORE_RETRY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
 /// How often a low watermark is probed while the relay is busy.
-const WATERMARK_EVERY: Duration = Duration::from_millis(500);
+const WATERMARK_EVERY: Duration = Duration::from_secs(1);
 /// When a new candidate is looked at first: most transactions are short.
 const WATERMARK_SOON: Duration = Duration::from_millis(20);
 /// The pause between two statements that delete kept events.
@@ -53,7 +53,10 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
                     self.parts
                         .status
                         .update(|status| status.last_read = Some(std::time::Instant::now()));
-                    self.poll.read(!rows.is_empty(), full, began.at, now);
+                    if !rows.is_empty() {
+                        self.poll.found(&rows, &self.parts.signal, now);
+                    }
+                    self.poll.read(full, began.at, now);
                     self.scheduler.admit(rows, &lowest, &returned);
                 }
             }

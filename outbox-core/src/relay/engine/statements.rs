@@ -187,7 +187,7 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
         }
         self.busy.read_or_move = true;
         self.reads += 1;
-        self.poll.reading(self.parts.signal.seen());
+        self.poll.reading(self.parts.signal.seen(), now);
         let heads = self.returning.take_chosen();
         let returned: HashSet<i64> = heads.iter().filter_map(|head| head.seq).collect();
         self.skip.returned(returned.iter().copied());
