@@ -21,6 +21,7 @@ use crate::{
         monitor::Monitor,
         notify::Notifier,
         pools::{Limits, Pools, is_scattered},
+        single_flight::SingleFlight,
     },
     queue::Subscriptions,
     schema::tables::{Names, Tables},
@@ -246,6 +247,9 @@ impl SeaOrmBuilder {
                 subscriptions: Subscriptions::default(),
                 notifier: Notifier::default(),
                 coalesced: parking_lot::Mutex::default(),
+                single_flight: SingleFlight::default(),
+                renewals: OnceLock::new(),
+                handled: parking_lot::Mutex::default(),
                 #[cfg(feature = "replication")]
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]

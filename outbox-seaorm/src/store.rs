@@ -11,9 +11,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use futures_util::FutureExt;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
+    store::Lease,
 };
 use parking_lot::Mutex;
 use sea_orm::{
@@ -29,6 +31,7 @@ use uuid::Uuid;
 #[cfg(feature = "replication")]
 use crate::replication::Replication;
 use crate::{
+    admin::handled_counts::HandledCounts,
     db::{
         batches::Batches,
         clock::{Clock, ManualClock},
@@ -41,6 +44,7 @@ use crate::{
         retry::retried,
         rollback,
         rows::{Row, read_all},
+        single_flight::SingleFlight,
     },
     queue::{Subscriptions, in_flight::InFlight},
     schema::tables::{Table, Tables},
@@ -87,6 +91,10 @@ pub(crate) struct Inner {
     pub(crate) notifier: Notifier,
     /// One per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
+    pub(crate) single_flight: SingleFlight,
+    /// The leases of idle transfers that wait for one statement.
+    pub(crate) renewals: OnceLock<Batches<(SeaOrm, Lease), bool>>,
+    pub(crate) handled: Mutex<HandledCounts>,
     #[cfg(feature = "replication")]
     pub(crate) replication: Replication,
     #[cfg(feature = "testing")]
@@ -232,12 +240,49 @@ impl SeaOrm {
         Ok(self.fetch(operation, statement, read).await?.pop())
     }
 
+    /// Reads the row with this `name` from a query that all callers of `operation` in this service share.
+    ///
+    /// The query has begun after `after`, at the time that is returned. Callers that poll pass this time to their next
+    /// call, and count their pause from it. So they keep in step.
+    pub(crate) async fn fetch_shared<T>(
+        &self,
+        operation: &'static str,
+        sql: &str,
+        (name, after): (&str, Instant),
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<(Option<T>, Instant), StoreError> {
+        let query = || {
+            let (store, statement) = (self.clone(), self.sql(sql, vec![]));
+            async move {
+                let rows = store.query(operation, statement).await?;
+                let names = read_all(&rows, |row| row.get::<String>("name"));
+                let names = names.map_err(|error| failed(operation, &error))?;
+                Ok(names.into_iter().zip(rows).collect())
+            }
+            .boxed()
+        };
+        let key = (operation, self.service.name().unwrap_or_default());
+        let (rows, began) = self.inner.single_flight.get(key, after, query).await?;
+        let found = read_all(
+            rows.get(name).map(std::slice::from_ref).unwrap_or_default(),
+            read,
+        );
+        Ok((
+            found.map_err(|error| failed(operation, &error))?.pop(),
+            began,
+        ))
+    }
+
     /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a unique key refuses the row.
     pub(crate) async fn insert_new(
         &self,
         operation: &'static str,
-        insert: Statement,
+        mut insert: Statement,
     ) -> Result<bool, StoreError> {
+        // PostgreSQL writes each error to its log.
+        if insert.db_backend == DbBackend::Postgres {
+            insert.sql.push_str(" ON CONFLICT DO NOTHING");
+        }
         match self.execute(operation, insert).await {
             Err(error) if cause(&error).is_some_and(DatabaseError::is_duplicate) => Ok(false),
             done => done.map(|done| done.rows_affected() > 0),

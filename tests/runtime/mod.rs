@@ -3,5 +3,7 @@
 mod formats;
 mod observing;
 mod starting;
+#[cfg(feature = "all")]
+mod statements;
 mod stopping;
 mod tracing;

@@ -6,6 +6,9 @@ use outbox_tests::Database;
 
 use super::support::*;
 
+const ROWS_READ: &str = "SELECT SUM(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class \
+    WHERE relnamespace = 'public'::regnamespace";
+
 /// Runs `work` on PostgreSQL after `fill`. Asserts that it reads less than a tenth of the 20,000 rows.
 async fn assert_cheap(fill: &str, work: impl AsyncFn(&SeaOrm)) {
     let db = Database::Postgres.fresh().await;
@@ -20,9 +23,7 @@ async fn assert_cheap(fill: &str, work: impl AsyncFn(&SeaOrm)) {
     for _ in 0..8 {
         work(&store).await;
     }
-    let sql = "SELECT SUM(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class \
-               WHERE relnamespace = 'public'::regnamespace";
-    let read = number(&only, sql).await;
+    let read = number(&only, ROWS_READ).await;
     assert!(read < 2000, "{read} rows");
 }
 
@@ -76,4 +77,31 @@ async fn counting_dead_events_does_not_read_those_of_other_services() {
         assert_eq!(backlog.expect("backlog").held, []);
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_throughput_reads_the_rows_of_a_past_minute_once() {
+    let db = Database::Postgres.fresh().await;
+    let only = db.connect(1).await;
+    let store = SeaOrm::builder(only.clone()).share_connections();
+    let store = migrated(store.build().expect("a store")).await;
+    let fill = |age| {
+        format!(
+            "{} FROM generate_series(1, 10000); ANALYZE",
+            inbox_rows(age)
+        )
+    };
+    let total = async || {
+        let minutes = store.handled_by_minute().await.expect("count");
+        minutes.iter().map(|minute| minute.count).sum::<u64>()
+    };
+    run(&db.connection, &fill("30 minutes")).await;
+    run(&only, "BEGIN").await;
+    for _ in 0..8 {
+        assert_eq!(total().await, 10_000);
+    }
+    let read = number(&only, ROWS_READ).await;
+    assert!(read < 20_000, "{read} rows");
+    run(&db.connection, &fill("0")).await;
+    assert_eq!([total().await, total().await], [20_000; 2]);
 }

@@ -21,7 +21,8 @@ pub struct Activity {
     pub consumer: Option<String>,
     /// The largest backlog of each minute.
     pub pending: Vec<u64>,
-    /// Handled messages, as the inbox shows. Only the latest 100,000 of all consumers are counted.
+    /// Handled messages, as the inbox shows. A call counts at most 100,000 further rows of all consumers, the latest ones.
+    /// A message whose transaction took more than two minutes can be missing.
     pub handled: Vec<u64>,
     /// Failed attempts.
     pub failed: Vec<u64>,

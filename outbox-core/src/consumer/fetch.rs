@@ -140,7 +140,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
             grouping.size = 1;
         }
         let mut collector = Collector::new(grouping);
-        let mut backlog = BacklogReport::new();
+        let mut backlog = BacklogReport::new(shared.started.into());
         let (mut stopped, mut paused) =
             (pin!(shared.stop.cancelled()), pin!(shared.until_paused()));
         let ended = loop {
@@ -247,9 +247,10 @@ struct BacklogReport {
 }
 
 impl BacklogReport {
-    fn new() -> Self {
-        let mut every = tokio::time::interval(Periods::current().consumer_backlog);
-        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    /// The ticks count from the runtime's start. So all consumers ask at the same time, and can share a statement.
+    fn new(started: Instant) -> Self {
+        let mut every = tokio::time::interval_at(started, Periods::current().consumer_backlog);
+        every.set_missed_tick_behavior(MissedTickBehavior::Skip);
         Self {
             every,
             asking: None,

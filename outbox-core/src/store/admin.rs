@@ -176,7 +176,7 @@ pub struct Throughput {
 }
 
 impl Throughput {
-    /// Only so many messages are counted, the latest ones.
+    /// One call reads at most so many messages, the latest ones.
     pub const LIMIT: u64 = 100_000;
 }
 

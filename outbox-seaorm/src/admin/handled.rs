@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use outbox_core::{error::StoreError, store::Throughput};
+use outbox_core::{
+    error::StoreError,
+    store::{ScheduleStore, Throughput},
+};
 
-use crate::SeaOrm;
+use super::handled_counts::BUCKET;
+use crate::{SeaOrm, db::clock::time_micros};
 
 const HANDLED: &str = "look for handled messages";
 
@@ -23,30 +27,34 @@ pub(super) async fn last(store: &SeaOrm, consumer: &str) -> Result<Option<Durati
 }
 
 pub(super) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
-    const MINUTE: i64 = 60_000_000;
-    let (dialect, now) = (store.dialect(), store.statement_time());
-    // MySQL's division gives a decimal number, so whole minutes are found by the remainder.
+    let now = time_micros(store.current_time().await?);
+    let since = store.inner.handled.lock().incomplete_since(now);
+    // MySQL's division gives a decimal number, so the intervals are found by the remainder.
     let sql = format!(
-        "SELECT consumer, age - age % {MINUTE} AS ago, COUNT(*) AS count FROM (\
-           SELECT consumer, discarded, {} - {} AS age FROM {} WHERE processed_at > {} ORDER BY processed_at DESC LIMIT {}\
+        "SELECT consumer, micros - micros % {BUCKET} AS bucket, COUNT(*) AS count FROM (\
+           SELECT consumer, discarded, {} AS micros FROM {} WHERE processed_at BETWEEN {time} AND {time} \
+           ORDER BY processed_at DESC LIMIT {}\
          ) AS latest WHERE discarded = 0 GROUP BY 1, 2",
-        dialect.micros(&now),
-        dialect.micros("processed_at"),
+        store.dialect().micros("processed_at"),
         store.tables().inbox,
-        dialect.later(&now, &(-60 * MINUTE).to_string()),
         Throughput::LIMIT,
+        time = store.time_parameter(),
     );
-    let found = store.fetch(HANDLED, store.sql(&sql, vec![]), |row| {
-        let consumer: String = row.get("consumer")?;
-        let (ago, count) = (row.get::<Duration>("ago")?, row.get("count")?);
-        Ok(store
-            .service
-            .unqualify(&consumer)
-            .map(|consumer| Throughput {
-                consumer: consumer.to_owned(),
-                minutes_ago: u32::try_from(ago.as_secs() / 60).unwrap_or(u32::MAX),
-                count,
-            }))
+    let statement = store.sql(&sql, vec![since.into(), now.into()]);
+    let read = store.fetch(HANDLED, statement, |row| {
+        Ok((
+            (row.get("consumer")?, row.get("bucket")?),
+            row.get("count")?,
+        ))
     });
-    Ok(found.await?.into_iter().flatten().collect())
+    let read = read.await?;
+    let minutes = store.inner.handled.lock().update(now, read);
+    let own = minutes.into_iter().filter_map(|((consumer, ago), count)| {
+        Some(Throughput {
+            consumer: store.service.unqualify(&consumer)?.to_owned(),
+            minutes_ago: ago.try_into().ok()?,
+            count,
+        })
+    });
+    Ok(own.collect())
 }

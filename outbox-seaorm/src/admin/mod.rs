@@ -5,6 +5,7 @@ mod backlog;
 mod changes;
 mod expiry;
 mod handled;
+pub(crate) mod handled_counts;
 mod obstacles;
 mod processes;
 mod replays;
@@ -62,9 +63,11 @@ impl AdminStore for SeaOrm {
         consumer: &str,
         message: MessageKey,
     ) -> Result<(), StoreError> {
-        for insert in discard::statements(self, consumer, message) {
-            self.insert_new("record a discarded message", insert)
-                .await?;
+        const RECORD: &str = "record a discarded message";
+        let [finish, inserts @ ..] = discard::statements(self, consumer, message);
+        self.execute(RECORD, finish).await?;
+        for insert in inserts {
+            self.insert_new(RECORD, insert).await?;
         }
         Ok(())
     }

@@ -102,14 +102,18 @@ pub(crate) async fn begin_plain(
     most: u32,
     settings: Option<String>,
 ) -> Result<DatabaseTransaction, DbErr> {
-    // PostgreSQL learns it together with the other settings, in one round trip.
+    // READ COMMITTED is PostgreSQL's default, so a statement that sets it is rarely needed there.
     let isolation = match db.get_database_backend() {
         DbBackend::MySql => Some(IsolationLevel::ReadCommitted),
         _ => None,
     };
     let tx = begin_alive(db, most, isolation).await?;
     if let Some(settings) = settings {
-        tx.execute_unprepared(&settings).await?;
+        let rows = tx.execute_unprepared(&settings).await?.rows_affected();
+        if rows == 0 && tx.get_database_backend() == DbBackend::Postgres {
+            let again = format!("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; {settings}");
+            tx.execute_unprepared(&again).await?;
+        }
     }
     Ok(tx)
 }

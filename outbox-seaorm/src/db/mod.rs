@@ -17,6 +17,7 @@ pub(crate) mod retry;
 pub(crate) mod rollback;
 pub(crate) mod row_security;
 pub(crate) mod rows;
+pub(crate) mod single_flight;
 pub(crate) mod system_transaction;
 pub(crate) mod text;
 pub(crate) mod transaction;

@@ -9,7 +9,7 @@ use outbox_core::{
         AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, OperatorRequest, RetryNote,
     },
 };
-use sea_orm::{DbBackend, Statement, Value};
+use sea_orm::{Statement, Value};
 use uuid::Uuid;
 
 use super::coalesce::Step;
@@ -300,11 +300,6 @@ fn insert(
         }
     }
     let (names, places, table) = (names.join(", "), places.join(", "), &store.tables().attempt);
-    // On MySQL a duplicate is an error, which the caller ignores; `INSERT IGNORE` would hide other errors.
-    let unless = match store.dialect().backend() {
-        DbBackend::MySql => "",
-        _ => "ON CONFLICT DO NOTHING",
-    };
-    let sql = format!("INSERT INTO {table} ({names}) VALUES ({places}) {unless}");
+    let sql = format!("INSERT INTO {table} ({names}) VALUES ({places})");
     store.sql(&sql, values)
 }

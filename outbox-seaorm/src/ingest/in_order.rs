@@ -13,7 +13,10 @@ use outbox_core::broker::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::input::{Input, Received};
+use super::{
+    input::{Input, Received},
+    tick::next_tick,
+};
 
 /// How often an idle source asks the broker. A pull waits for a lost connection without an error.
 const ASK_EVERY: Duration = Duration::from_millis(3400);
@@ -164,8 +167,7 @@ impl<S: Subscription> Input for InOrder<S> {
             self.answer = Some((ConsumerBacklog::default(), Instant::now()));
             self.ask_broker().await;
         }
-        let began = Instant::now();
-        let mut heartbeat = began;
+        let (mut heartbeat, end) = (Instant::now(), next_tick(ASK_EVERY));
         loop {
             // Older messages of an added subject come before those that are held.
             if let Some((pending, _)) = self
@@ -184,14 +186,14 @@ impl<S: Subscription> Input for InOrder<S> {
             if self.is_complete {
                 return Ok(self.next_page(max));
             }
-            let due = (heartbeat + self.ack_wait / 3).min(began + ASK_EVERY);
+            let due = (heartbeat + self.ack_wait / 3).min(end);
             if Instant::now() < due {
                 timeout_at(due, self.collect(max)).await.unwrap_or(Ok(()))?;
                 continue;
             }
             heartbeat = Instant::now();
             join_all(self.held.iter().map(|held| held.handle.in_progress())).await;
-            if began.elapsed() >= ASK_EVERY {
+            if Instant::now() >= end {
                 return Ok(self.idle().await);
             }
         }

@@ -10,6 +10,7 @@ mod input;
 mod merged;
 mod queued;
 mod subscription;
+mod tick;
 mod transfer;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};

@@ -12,7 +12,7 @@ use outbox_core::{
 };
 use tokio::{
     runtime::Handle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
@@ -188,7 +188,8 @@ impl Worker {
                 self.keys.apply(message, origin);
             }
             let stored = match messages.as_slice() {
-                [] => lease::renew(&self.store, lease, caught_up).await,
+                [] if caught_up => lease::renew_caught_up(&self.store, lease).await,
+                [] => self.store.renew(lease).await,
                 messages => queue::add(&self.store, &self.queue, messages, lease, caught_up).await,
             };
             if let Err(error) = stored {
@@ -234,8 +235,11 @@ async fn take_lease(
         stop.run_until_cancelled(sleep(STANDBY / 5)).await;
     }
     let (target, owner) = (name.to_owned(), Uuid::new_v4());
+    let mut read_at = Instant::now();
     while !stop.is_cancelled() {
-        if lease::acquire(store, &target, owner, LEASE).await? {
+        let is_taken;
+        (is_taken, read_at) = lease::is_taken(store, name, read_at).await?;
+        if !is_taken && lease::acquire(store, &target, owner, LEASE).await? {
             return Ok(Some(Lease {
                 target,
                 owner,
@@ -244,7 +248,8 @@ async fn take_lease(
                 first_seq: 0,
             }));
         }
-        stop.run_until_cancelled(sleep(STANDBY)).await;
+        stop.run_until_cancelled(sleep_until(read_at + STANDBY))
+            .await;
     }
     Ok(None)
 }

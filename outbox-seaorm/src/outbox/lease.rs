@@ -6,17 +6,47 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Lease, this_host},
 };
-use sea_orm::Statement;
+use sea_orm::{Statement, Value};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, error::refused},
+    db::{
+        batches::Batches,
+        clock::duration_micros,
+        dialect::{binds, padded},
+        error::refused,
+    },
 };
 
 pub(super) const ACQUIRE: &str = "take a lease";
 const RENEW: &str = "renew a lease";
 const RELEASE: &str = "release a lease";
+
+/// The condition that a lease can be taken.
+fn free(store: &SeaOrm) -> String {
+    let now = store.now();
+    let far = store.dialect().later(&now, "(2000 * lease_ms)");
+    format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
+}
+
+/// Whether a lease has an owner, by a query that the standbys of this process [share](SeaOrm::fetch_shared).
+pub(crate) async fn is_taken(
+    store: &SeaOrm,
+    name: &str,
+    after: Instant,
+) -> Result<(bool, Instant), StoreError> {
+    let sql = format!(
+        "SELECT name FROM {} WHERE NOT {}",
+        store.tables().lease,
+        free(store)
+    );
+    let (row, at) = store
+        .fetch_shared(ACQUIRE, &sql, (name, after), |_| Ok(()))
+        .await?;
+    Ok((row.is_some(), at))
+}
 
 /// Looks first, so that the standbys write nothing. What is taken is decided by the
 /// conditional UPDATE, or by the primary key if there is no row yet.
@@ -28,8 +58,7 @@ pub(crate) async fn acquire(
 ) -> Result<bool, StoreError> {
     let lease = &store.tables().lease;
     let now = store.now();
-    let far = store.dialect().later(&now, "(2000 * lease_ms)");
-    let free = format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})");
+    let free = free(store);
 
     let sql =
         format!("SELECT CASE WHEN {free} THEN 1 ELSE 0 END AS free FROM {lease} WHERE name = ?");
@@ -99,19 +128,49 @@ pub(super) fn renewal(store: &SeaOrm, lease: &Lease, caught_up: bool) -> Stateme
     store.sql(&sql, values)
 }
 
-pub(crate) async fn renew(
-    store: &SeaOrm,
-    lease: &Lease,
-    caught_up: bool,
-) -> Result<(), StoreError> {
+pub(crate) async fn renew(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
     match store
-        .execute(RENEW, renewal(store, lease, caught_up))
+        .execute(RENEW, renewal(store, lease, false))
         .await?
         .rows_affected()
     {
         0 => Err(lost(RENEW)),
         _ => Ok(()),
     }
+}
+
+/// Renews the lease of a transfer whose source has no more messages, and counts that. Concurrent calls share a statement.
+pub(crate) async fn renew_caught_up(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
+    const LEASES: usize = 128;
+    const PAUSE: Duration = Duration::from_millis(20);
+    let renewals = || Batches::new(LEASES, PAUSE, renew_all);
+    let renewals = store.inner.renewals.get_or_init(renewals);
+    match renewals.ask((store.clone(), lease.clone())).await {
+        Some(true) => Ok(()),
+        // Finds out whether this lease has failed, and why. The shared statement can have counted already.
+        _ => renew(store, lease).await,
+    }
+}
+
+/// Each result says whether all leases were renewed.
+async fn renew_all(leases: Vec<(SeaOrm, Lease)>) -> Vec<bool> {
+    let Some((store, _)) = leases.first() else {
+        return Vec::new();
+    };
+    let mut values: Vec<Value> = padded(&leases)
+        .map(|(_, it)| it.target.as_str().into())
+        .collect();
+    let list = binds(values.len());
+    // Each lease has another owner.
+    values.extend(padded(&leases).map(|(_, it)| Value::from(it.owner)));
+    let sql = format!(
+        "UPDATE {}{} SET leased_until = {}, times_caught_up = times_caught_up + 1 WHERE name IN ({list}) AND owner IN ({list})",
+        store.tables().lease,
+        store.dialect().by_primary_key(),
+        store.dialect().later(&store.now(), "(1000 * lease_ms)")
+    );
+    let done = store.execute(RENEW, store.sql(&sql, values)).await;
+    vec![done.is_ok_and(|done| done.rows_affected() == leases.len() as u64); leases.len()]
 }
 
 pub(super) fn lost(operation: &'static str) -> StoreError {

@@ -40,7 +40,7 @@ impl Store for SeaOrm {
     }
 
     fn notify(&self) {
-        self.send_notification(Notification::Events);
+        self.send_notification(Notification::Events, &[]);
     }
 
     async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {

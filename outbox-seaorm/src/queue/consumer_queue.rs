@@ -7,10 +7,7 @@ use sea_orm::{Statement, Value};
 
 use crate::{
     SeaOrm,
-    db::{
-        dialect::{binds, padded},
-        notify::Notification,
-    },
+    db::dialect::{binds, padded},
     schema::tables::Table,
 };
 
@@ -40,8 +37,7 @@ impl Queue {
 
     /// Tells the subscriptions of all processes that they may have messages.
     pub(super) fn notify(&self) {
-        self.store.inner.subscriptions.look();
-        self.store.send_notification(Notification::Messages);
+        self.store.notify_queues(&[&self.name]);
     }
 
     pub(super) fn delete(&self, table: &Table, seqs: &[i64]) -> Statement {

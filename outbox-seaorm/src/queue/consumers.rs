@@ -143,6 +143,7 @@ async fn lock_or_create<'a>(
         state: State::Live,
         last_seq,
         delivered_seq,
+        low_seq: delivered_seq + 1,
     };
     Ok((tx, stream, head))
 }

@@ -30,7 +30,6 @@ use crate::{
         clock::moment,
         dialect::{Column, Items},
         error::refused,
-        notify::Notification,
         packet::PacketLimit,
         system_transaction::SystemTransaction,
     },
@@ -171,7 +170,8 @@ async fn publish(
 /// Stores messages, and hands them to subscriptions of this process that ask for some. Returns the number before the first one.
 async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, StoreError> {
     let (tx, stream) = stream::lock(store, STORE).await?;
-    let queues = head::lock_live(&tx).await?;
+    let subjects = messages.iter().map(|message| &*message.subject).collect();
+    let queues = head::lock_live(&tx, &subjects).await?;
     let numbered = || (stream.last_seq + 1..).zip(messages.iter().copied());
     let copy = |queue, seq, (number, message)| Copy {
         queue,
@@ -241,10 +241,10 @@ async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, Store
     for tail in store.inner.subscriptions.tails() {
         tail.read.notify_one();
     }
-    if numbers.iter().any(|(_, last, delivered)| delivered < last) {
-        store.inner.subscriptions.look();
-        store.send_notification(Notification::Messages);
-    }
+    let waiting = numbers
+        .iter()
+        .filter(|(_, last, delivered)| delivered < last);
+    store.notify_queues(&Vec::from_iter(waiting.map(|(name, ..)| *name)));
     Ok(stream.last_seq)
 }
 
@@ -281,8 +281,7 @@ pub(crate) async fn add(
     ));
     tx.execute_all(statements).await?;
     tx.commit().await?;
-    store.inner.subscriptions.look();
-    store.send_notification(Notification::Messages);
+    store.notify_queues(&[queue]);
     Ok(())
 }
 

@@ -39,6 +39,8 @@ pub(super) struct Fetched {
     pub(super) starved: bool,
     /// How long until the first message that is not settled is delivered again.
     pub(super) due_in: Option<Duration>,
+    /// See [`Head::is_drained`].
+    pub(super) is_drained: bool,
 }
 
 /// Fetches up to `demand` messages, or up to `ahead` if many wait.
@@ -67,6 +69,7 @@ pub(super) async fn fetch(
             more: is_backfilling,
             starved: false,
             due_in,
+            is_drained: head.is_drained(),
         });
     }
     let number = |count| i64::try_from(count).unwrap_or(i64::MAX);
@@ -85,7 +88,19 @@ pub(super) async fn fetch(
         claimed,
         more: waiting > limit || is_backfilling,
         due_in,
+        is_drained: false,
     })
+}
+
+/// A time after `after` at which the queue was drained. `None` if it needs a [`fetch`].
+pub(super) async fn drained_at(
+    queue: &Queue,
+    after: Instant,
+) -> Result<Option<Instant>, StoreError> {
+    let (head, at) = head::shared(&queue.store, &queue.name, after, Head::read).await?;
+    Ok(head
+        .is_some_and(|head| head.is_drained() && head.has_all(&queue.subjects))
+        .then_some(at))
 }
 
 /// Reads the queue's row, and how long it is until a claim is due.

@@ -1,15 +1,22 @@
 //! The row of a queue: its subjects, its state and its numbers.
 
+use std::collections::BTreeSet;
+
 use outbox_core::{error::StoreError, subject};
-use sea_orm::{DbErr, Statement, Value};
+use sea_orm::{DbBackend, DbErr, Statement, Value};
+use tokio::time::Instant;
 
 use crate::{
     SeaOrm,
-    db::{dialect::binds, rows::Row, system_transaction::SystemTransaction},
+    db::{
+        dialect::{Items, binds, padded},
+        rows::Row,
+        system_transaction::SystemTransaction,
+    },
 };
 
 /// The columns of a [`Head`].
-pub(super) const COLUMNS: &str = "name, subjects, state, last_seq, delivered_seq";
+pub(super) const COLUMNS: &str = "name, subjects, state, last_seq, delivered_seq, low_seq";
 
 /// Where a queue gets its messages from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +48,8 @@ pub(super) struct Head {
     pub(super) last_seq: i64,
     /// The messages up to this number have a claim, or are settled.
     pub(super) delivered_seq: i64,
+    /// The low watermark: no message has a lower number.
+    pub(super) low_seq: i64,
 }
 
 impl Head {
@@ -58,7 +67,15 @@ impl Head {
             state: state.ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?,
             last_seq: row.get("last_seq")?,
             delivered_seq: row.get("delivered_seq")?,
+            low_seq: row.get("low_seq")?,
         })
+    }
+
+    /// Whether this row proves that the queue has no message, and no older ones to copy.
+    pub(super) fn is_drained(&self) -> bool {
+        self.state == State::Live
+            && self.delivered_seq == self.last_seq
+            && self.low_seq > self.last_seq
     }
 
     pub(super) fn wants(&self, subject: &str) -> bool {
@@ -72,7 +89,7 @@ impl Head {
             .all(|subject| self.subjects.contains(subject))
     }
 
-    /// Writes all columns. The row is locked.
+    /// Writes all columns except the watermark. The row is locked.
     pub(super) fn update(&self, store: &SeaOrm) -> Statement {
         let sql = format!(
             "UPDATE {} SET subjects = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
@@ -104,6 +121,24 @@ pub(super) async fn get(store: &SeaOrm, name: &str) -> Result<Option<Head>, Stor
         .await
 }
 
+/// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](SeaOrm::fetch_shared).
+pub(super) async fn shared<T>(
+    store: &SeaOrm,
+    name: &str,
+    after: Instant,
+    read: fn(Row<'_>) -> Result<T, DbErr>,
+) -> Result<(Option<T>, Instant), StoreError> {
+    let sql = format!(
+        "SELECT {COLUMNS}, {} AS read_at FROM {} WHERE {}",
+        store.dialect().micros(&store.now()),
+        store.tables().queue,
+        store.service.sees("service")
+    );
+    store
+        .fetch_shared("look into the queues", &sql, (name, after), read)
+        .await
+}
+
 /// Reads the queues of all services without a lock.
 pub(super) async fn all(store: &SeaOrm) -> Result<Vec<Head>, StoreError> {
     let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
@@ -121,14 +156,47 @@ pub(super) async fn lock(
     Ok(tx.fetch(statement, Head::read).await?.pop())
 }
 
-/// Locks the queues of all services to which the publisher adds messages.
-pub(super) async fn lock_live(tx: &SystemTransaction<'_>) -> Result<Vec<Head>, StoreError> {
-    let sql = format!(
-        "SELECT {COLUMNS} FROM {} WHERE state = 'live' AND subjects <> '' ORDER BY name{}",
-        tx.store.tables().queue,
-        tx.store.dialect().for_update()
+/// Locks the live queues of all services that may want one of these subjects.
+///
+/// The caller has locked the stream, so no queue becomes live or changes its subjects meanwhile.
+pub(super) async fn lock_live(
+    tx: &SystemTransaction<'_>,
+    subjects: &BTreeSet<&str>,
+) -> Result<Vec<Head>, StoreError> {
+    /// PostgreSQL compares up to so many subjects with each filter, which saves a round trip.
+    const FEW: usize = 8;
+    let (store, dialect) = (tx.store, tx.store.dialect());
+    let live = format!(
+        "SELECT {COLUMNS} FROM {}{} WHERE state = 'live' AND subjects <> ''",
+        store.tables().queue,
+        dialect.by_primary_key()
     );
-    tx.fetch(tx.store.sql(&sql, vec![]), Head::read).await
+    let (condition, values) = if dialect.backend() == DbBackend::Postgres && subjects.len() <= FEW {
+        let (rows, values) = dialect.rows(&[Items::Texts(
+            subjects.iter().map(ToString::to_string).collect(),
+        )]);
+        // As a pattern of LIKE, a filter matches all its subjects and few others.
+        let condition = format!(
+            "EXISTS (SELECT 1 FROM {rows}, unnest(string_to_array(subjects, chr(10))) AS f \
+             WHERE r.a LIKE translate(f, '*>', '%%') ESCAPE '')"
+        );
+        (condition, values)
+    } else {
+        let mut heads = tx.fetch(store.sql(&live, vec![]), Head::read).await?;
+        heads.retain(|head| subjects.iter().any(|subject| head.wants(subject)));
+        if heads.is_empty() || dialect.for_update().is_empty() {
+            return Ok(heads);
+        }
+        let names: Vec<Value> = padded(&heads)
+            .map(|head| head.name.as_str().into())
+            .collect();
+        (format!("name IN ({})", binds(names.len())), names)
+    };
+    let sql = format!(
+        "{live} AND {condition} ORDER BY name{}",
+        dialect.for_update()
+    );
+    tx.fetch(store.sql(&sql, values), Head::read).await
 }
 
 /// Records `last_seq` and `delivered_seq` of locked queues.

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use outbox_core::error::StoreError;
+use tokio::time::Instant;
 
 use super::{
     consumer_queue::Queue,
@@ -19,36 +20,34 @@ pub(crate) struct Level {
     pub(crate) last_seq: u64,
     /// Messages that no process has read yet.
     pub(crate) unread: u64,
+    /// The queue is known to have no message.
+    pub(crate) is_drained: bool,
     /// The time of the database.
     pub(crate) read_at: SystemTime,
 }
 
-/// `None` if the queue does not exist.
-pub(crate) async fn level(store: &SeaOrm, queue: &str) -> Result<Option<Level>, StoreError> {
-    let sql = format!(
-        "SELECT {}, {} AS read_at FROM {} WHERE name = ?",
-        head::COLUMNS,
-        store.dialect().micros(&store.now()),
-        store.tables().queue
-    );
-    let level = store.fetch_one(
-        "look for a queue",
-        store.sql(&sql, vec![queue.into()]),
-        |row| {
-            let head = Head::read(row)?;
-            Ok(Level {
-                last_seq: head.last_seq.max(0).cast_unsigned(),
-                unread: (head.last_seq - head.delivered_seq).max(0).cast_unsigned(),
-                subjects: head.subjects,
-                read_at: row.get("read_at")?,
-            })
-        },
-    );
-    level.await
+/// The level at some time after `after`. `None` if the queue does not exist.
+pub(crate) async fn level(
+    store: &SeaOrm,
+    queue: &str,
+    after: Instant,
+) -> Result<Option<Level>, StoreError> {
+    let asked_at = Instant::now();
+    let found = head::shared(store, queue, after, |row| {
+        Ok((Head::read(row)?, row.get::<SystemTime>("read_at")?))
+    });
+    let (found, began) = found.await?;
+    Ok(found.map(|(head, read_at)| Level {
+        last_seq: head.last_seq.max(0).cast_unsigned(),
+        unread: (head.last_seq - head.delivered_seq).max(0).cast_unsigned(),
+        is_drained: head.is_drained(),
+        subjects: head.subjects,
+        read_at: read_at + asked_at.saturating_duration_since(began),
+    }))
 }
 
 /// Counts the messages that wait for an earlier one of their key. Also returns the number of the queue's first message.
 pub(crate) async fn count_blocked(store: &SeaOrm, queue: &str) -> Result<(u64, i64), StoreError> {
-    let progress = progress::of(&Queue::named(store, queue)).await?;
+    let progress = progress::count(&Queue::named(store, queue)).await?;
     Ok((progress.blocked, progress.first_seq))
 }

@@ -211,10 +211,10 @@ impl SubscribingBroker for DatabaseBroker {
     }
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
-        let mut oldest = None;
+        let (mut oldest, now) = (None, tokio::time::Instant::now());
         let own = self.store.service.qualify(&spec.name);
         for queue in [replays_of(&own), own] {
-            let progress = progress::of(&Queue::named(&self.store, queue)).await;
+            let progress = progress::of(&Queue::named(&self.store, queue), now).await;
             oldest = oldest.max(progress.map_err(broker_error)?.oldest);
         }
         Ok(oldest)

@@ -7,6 +7,7 @@ use outbox_core::{
     error::StoreError,
     store::Backlog,
 };
+use tokio::time::Instant;
 
 use super::{
     claims::{first_due, in_state},
@@ -36,15 +37,30 @@ pub(super) struct Progress {
     watermarks: Option<(Watermark, Watermark)>,
 }
 
-/// All zeros if the queue does not exist.
-pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
+/// The counts at some time after `after`. All zeros if the queue does not exist.
+pub(super) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
+    match head::shared(&queue.store, &queue.name, after, Head::read)
+        .await?
+        .0
+    {
+        None => Ok(Progress::default()),
+        Some(head) if head.is_drained() => Ok(Progress {
+            first_seq: head.low_seq,
+            ..Progress::default()
+        }),
+        Some(_) => count(queue).await,
+    }
+}
+
+/// The present counts, with a statement for this queue alone.
+pub(super) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
     let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
     let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
     let by_key = store.dialect().by_primary_key();
     let dead = in_state(store, "dead");
     let own = format!("queue = ? AND seq >= {}", low_seq(store));
     let sql = format!(
-        "SELECT {}, c.*, low_seq, {} AS low_due, {} AS read_at, \
+        "SELECT {}, c.*, {} AS low_due, {} AS read_at, \
          {} AS next_due, \
          (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
          (SELECT {age} FROM {messages} WHERE {own} ORDER BY seq LIMIT 1) AS oldest, \
@@ -77,13 +93,14 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
         // `first_due` also finds a claim below the watermark, whose transaction has committed very late.
         let due: [Option<i64>; 2] = [row.get("first_due")?, row.get("next_due")?];
         let low = Watermark {
-            seq: row.get("low_seq")?,
+            seq: head.low_seq,
             due_at: row.get("low_due")?,
         };
         let first_seq = first_delivered.unwrap_or(head.delivered_seq + 1);
         let next = low.next(
             first_seq,
             head.delivered_seq,
+            first_seq > head.last_seq && first_claim.is_none(),
             due.into_iter().flatten().min(),
             row.get("read_at")?,
         );
@@ -112,11 +129,13 @@ pub(super) async fn of(queue: &Queue) -> Result<Progress, StoreError> {
     }
 }
 
-/// The same for a subscription, which also moves the queue's watermarks.
-pub(super) async fn track(queue: &Queue) -> Result<Progress, StoreError> {
-    let progress = of(queue).await?;
-    if let Some((old, new)) = progress.watermarks {
-        new.store(queue, old).await?;
+/// As [`of`], for a subscription. Also moves the queue's watermarks.
+pub(super) async fn track(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
+    let progress = of(queue, after).await?;
+    if let Some((old, new)) = progress.watermarks
+        && let Err(error) = new.store(queue, old).await
+    {
+        tracing::debug!(queue = %queue.name, %error, "the low watermark stays until the next count");
     }
     Ok(progress)
 }
@@ -156,12 +175,12 @@ pub(super) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
     let heads = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
         Ok((row.get("consumer")?, Head::read(row)?))
     });
-    let mut consumers = Vec::new();
+    let (mut consumers, now) = (Vec::new(), Instant::now());
     for (consumer, head) in heads.await? {
-        let replays = of(&Queue::named(store, replays_of(&head.name)))
+        let replays = of(&Queue::named(store, replays_of(&head.name)), now)
             .await?
             .pending;
-        let own = of(&Queue::named(store, head.name)).await?;
+        let own = of(&Queue::named(store, head.name), now).await?;
         consumers.push(ConsumerProgress {
             name: consumer,
             stream: "the database".to_owned(),

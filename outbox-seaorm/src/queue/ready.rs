@@ -24,7 +24,8 @@ const AHEAD: usize = 100;
 pub(crate) struct Subscriptions {
     ready: Mutex<Vec<Weak<Ready>>>,
     tails: Mutex<Vec<Weak<Tail>>>,
-    changes: watch::Sender<()>,
+    /// When any queue may last have got messages.
+    changes: watch::Sender<Option<Instant>>,
 }
 
 /// The messages that a subscription has ready.
@@ -35,6 +36,8 @@ pub(super) struct Ready {
     pub(super) ordered: bool,
     state: Mutex<State>,
     changed: Notify,
+    /// Changes when a notification names this queue.
+    pub(super) wakes: watch::Sender<()>,
 }
 
 #[derive(Debug)]
@@ -59,11 +62,20 @@ impl Subscriptions {
 
     /// Tells all subscriptions to look into their queues.
     pub(crate) fn look(&self) {
-        self.changes.send_replace(());
+        self.changes.send_replace(Some(Instant::now()));
+    }
+
+    /// Tells the subscriptions to these queues to look into them.
+    pub(crate) fn wake(&self, queues: &[&str]) {
+        for ready in self.ready().iter().filter_map(Weak::upgrade) {
+            if queues.contains(&&*ready.queue) {
+                ready.wakes.send_replace(());
+            }
+        }
     }
 
     /// Changes when the queues may have new messages.
-    pub(super) fn changes(&self) -> watch::Receiver<()> {
+    pub(super) fn changes(&self) -> watch::Receiver<Option<Instant>> {
         self.changes.subscribe()
     }
 
@@ -93,6 +105,7 @@ impl Subscriptions {
                 used: Instant::now(),
             }),
             changed: Notify::new(),
+            wakes: watch::Sender::default(),
         });
         let mut all = self.ready();
         all.retain(|ready| ready.strong_count() > 0);

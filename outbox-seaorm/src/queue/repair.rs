@@ -14,17 +14,24 @@ const THOROUGHLY: Duration = Duration::from_mins(10);
 
 /// Checks the queue at the start, and then about once per minute.
 pub(super) async fn run(queue: Queue) {
-    let mut thorough = None;
+    let (mut thorough, mut due) = (None, Instant::now());
     loop {
-        if let Err(error) = check(&queue, &mut thorough).await {
+        if let Err(error) = check(&queue, due, &mut thorough).await {
             tracing::debug!(queue = %queue.name, %error, "the queue could not be checked");
         }
-        sleep(Periods::current().queue_repair).await;
+        let period = Periods::current().queue_repair;
+        // The queues of a process are checked at slightly different times, and can still share a statement.
+        due = Instant::now() + period * 19 / 20;
+        sleep(period).await;
     }
 }
 
-async fn check(queue: &Queue, thorough: &mut Option<Instant>) -> Result<(), StoreError> {
-    let progress = progress::track(queue).await?;
+async fn check(
+    queue: &Queue,
+    due: Instant,
+    thorough: &mut Option<Instant>,
+) -> Result<(), StoreError> {
+    let progress = progress::track(queue, due).await?;
     if let Some(first) = progress.unclaimed {
         return deliver_from(queue, first).await;
     }

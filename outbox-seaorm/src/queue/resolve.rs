@@ -91,7 +91,8 @@ impl Locked<'_> {
     async fn commit_with(self, last: Statement) -> Result<bool, StoreError> {
         self.tx.execute(last).await?;
         self.tx.commit().await?;
-        self.queue.notify();
+        let Queue { store, name, .. } = &self.queue;
+        store.notify_queues(&[name, &head::replays_of(name)]);
         Ok(true)
     }
 }

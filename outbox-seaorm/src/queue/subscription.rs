@@ -56,7 +56,11 @@ pub(super) struct QueueSubscription {
     /// The running fetch may bring more than was asked for. The rest is kept for later pulls.
     ahead: bool,
     /// Changes when the queues may have new messages.
-    changes: watch::Receiver<()>,
+    changes: watch::Receiver<Option<Instant>>,
+    /// Changes when a notification names this queue.
+    wakes: watch::Receiver<()>,
+    /// When the queue was last seen drained. While this is set, it shares its polls with the other queues.
+    drained_at: Option<Instant>,
     /// Gives messages back that are not pulled, for example since all handlers are busy.
     _returning: AbortOnDropHandle<()>,
     _repairing: AbortOnDropHandle<()>,
@@ -72,7 +76,19 @@ pub(super) struct QueueSubscription {
 struct Looked {
     more: bool,
     starved: bool,
+    drained_at: Option<Instant>,
     next_look: Instant,
+}
+
+impl Looked {
+    const fn nothing(drained_at: Option<Instant>, next_look: Instant) -> Self {
+        Self {
+            more: false,
+            starved: false,
+            drained_at,
+            next_look,
+        }
+    }
 }
 
 impl QueueSubscription {
@@ -95,6 +111,8 @@ impl QueueSubscription {
                 }
             })),
             _repairing: AbortOnDropHandle::new(tokio::spawn(repair::run(queue.clone()))),
+            wakes: ready.wakes.subscribe(),
+            drained_at: None,
             ready,
             queue,
             more: false,
@@ -138,6 +156,7 @@ impl QueueSubscription {
                 looked = finished(&mut self.fetching) => self.looked(looked).map_err(broker_error)?,
                 () = self.ready.changed() => {}
                 _ = self.changes.changed(), if !fetching => self.next_look = Instant::now(),
+                _ = self.wakes.changed(), if !fetching => (self.next_look, self.drained_at) = (Instant::now(), None),
                 () = sleep_until(until), if !fetching => {
                     if end.is_some_and(|end| Instant::now() >= end) {
                         return Ok(self.deliver(self.ready.close()));
@@ -198,7 +217,9 @@ impl QueueSubscription {
 
     fn start_fetching(&mut self, demand: usize) {
         // First this, then the look: a change in between is not missed.
-        self.changes.mark_unchanged();
+        let changed_at = *self.changes.borrow_and_update();
+        let is_named = self.wakes.borrow_and_update().has_changed();
+        let drained_at = self.drained_at.filter(|_| !is_named);
         let (queue, ready) = (self.queue.clone(), Arc::clone(&self.ready));
         let (began, ahead) = (Instant::now(), ready.ahead());
         self.ahead = ahead > 0;
@@ -210,6 +231,12 @@ impl QueueSubscription {
         };
         let new_only = self.starved >= MAX_STARVED;
         self.fetching = Some(tokio::spawn(async move {
+            if let Some(at) = drained_at
+                && let Some(at) =
+                    fetch::drained_at(&queue, changed_at.unwrap_or(at).max(at)).await?
+            {
+                return Ok(Looked::nothing(Some(at), at + poll));
+            }
             let fetched = fetch::fetch(&queue, demand, ahead, new_only).await?;
             let pause = match fetched {
                 _ if !fetched.messages.is_empty() => Duration::ZERO,
@@ -221,19 +248,17 @@ impl QueueSubscription {
             Ok(Looked {
                 more: fetched.more,
                 starved: fetched.starved && !new_only,
+                drained_at: fetched.is_drained.then_some(began),
                 next_look: began + pause,
             })
         }));
     }
 
     fn looked(&mut self, looked: Option<Result<Looked, StoreError>>) -> Result<(), StoreError> {
-        let failed = Looked {
-            more: false,
-            starved: false,
-            next_look: Instant::now() + PAUSE,
-        };
+        let failed = Looked::nothing(None, Instant::now() + PAUSE);
         let looked = looked.transpose()?.unwrap_or(failed);
         (self.more, self.next_look) = (looked.more, looked.next_look);
+        self.drained_at = looked.drained_at;
         self.starved = if looked.starved {
             self.starved.saturating_add(1)
         } else {
@@ -276,6 +301,7 @@ impl Subscription for QueueSubscription {
     ) -> Result<Vec<Delivered<QueueDelivery>>, BrokerError> {
         if self.fetching.is_none() && self.ready.is_empty() {
             self.ready.ask(demand);
+            self.drained_at = None;
             self.start_fetching(demand);
         }
         self.next(demand, Some(Instant::now())).await
@@ -291,7 +317,12 @@ impl Subscription for QueueSubscription {
     fn pending(
         &self,
     ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
-        let queue = self.queue.clone();
-        async move { Ok(progress::track(&queue).await.map_err(broker_error)?.pending) }
+        let (queue, now) = (self.queue.clone(), Instant::now());
+        async move {
+            Ok(progress::track(&queue, now)
+                .await
+                .map_err(broker_error)?
+                .pending)
+        }
     }
 }

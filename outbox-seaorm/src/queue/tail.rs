@@ -11,7 +11,7 @@ use outbox_core::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -36,7 +36,7 @@ pub(super) struct TailSubscription {
     store: SeaOrm,
     tail: Arc<Tail>,
     /// Changes when a test has moved its clock.
-    changes: watch::Receiver<()>,
+    changes: watch::Receiver<Option<Instant>>,
     _reading: AbortOnDropHandle<()>,
 }
 
@@ -48,7 +48,7 @@ impl TailSubscription {
     ) -> Result<Self, StoreError> {
         let start = match instance.is_late {
             true => last_before(store, instance.started.elapsed()).await?,
-            false => numbers(store).await?.1,
+            false => numbers(store, &mut Instant::now()).await?.1,
         };
         let tail = Arc::new(Tail::new(start, store.inner.clock.clone()));
         store.inner.subscriptions.add_tail(&tail);
@@ -92,9 +92,9 @@ impl TailSubscription {
 
 /// Reads the stream, whenever the consumer has room. After an error, it continues at the same message.
 async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
-    let mut moved_at = Instant::now();
+    let (mut moved_at, mut read_at) = (Instant::now(), Instant::now());
     loop {
-        let read = read(&store, &spec, &tail).await;
+        let read = read(&store, &spec, &tail, &mut read_at).await;
         let error = read.as_ref().err().map(|error| match error.source() {
             Some(cause) => format!("{error}: {cause}"),
             None => error.to_string(),
@@ -111,7 +111,11 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
             Ok(true) => moved_at = Instant::now(),
             Ok(false) => {
                 let pause = (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1);
-                let _ = timeout(pause, tail.read.notified()).await;
+                // Also a slow database gets a pause.
+                let next = (read_at + pause).max(Instant::now() + POLL.0);
+                if timeout_at(next, tail.read.notified()).await.is_ok() {
+                    read_at = Instant::now();
+                }
             }
             Err(_) => sleep(AFTER_ERROR).await,
         }
@@ -119,8 +123,13 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
 }
 
 /// Reads the next page, if there is one and the consumer has room. Returns whether it did.
-async fn read(store: &SeaOrm, spec: &ConsumerSpec, tail: &Tail) -> Result<bool, StoreError> {
-    let (pruned_seq, last_seq) = numbers(store).await?;
+async fn read(
+    store: &SeaOrm,
+    spec: &ConsumerSpec,
+    tail: &Tail,
+    read_at: &mut Instant,
+) -> Result<bool, StoreError> {
+    let (pruned_seq, last_seq) = numbers(store, read_at).await?;
     let after = {
         let mut state = tail.state.lock();
         let possible = state.read_seq.max(pruned_seq).min(last_seq);
@@ -198,24 +207,28 @@ async fn page(
 }
 
 /// The last number that the stream has deleted, and the last one that it has given.
-async fn numbers(store: &SeaOrm) -> Result<(i64, i64), StoreError> {
+///
+/// The consumers of a process share this query. The result is later than `read_at`, which gets the result's time.
+async fn numbers(store: &SeaOrm, read_at: &mut Instant) -> Result<(i64, i64), StoreError> {
     let tables = store.tables();
     // Without its row, the stream continues after its last message.
     let sql = format!(
-        "SELECT COALESCE((SELECT pruned_seq FROM {stream} WHERE singleton = 1), 0) AS pruned_seq, \
+        "SELECT 'stream' AS name, COALESCE((SELECT pruned_seq FROM {stream} WHERE singleton = 1), 0) AS pruned_seq, \
          COALESCE((SELECT last_seq FROM {stream} WHERE singleton = 1), (SELECT MAX(seq) FROM {}), 0) AS last_seq",
         tables.stream_message,
         stream = tables.stream
     );
-    let numbers = store.fetch_one(READ, store.sql(&sql, vec![]), |row| {
+    let numbers = store.fetch_shared(READ, &sql, ("stream", *read_at), |row| {
         Ok((row.get("pruned_seq")?, row.get("last_seq")?))
     });
-    Ok(numbers.await?.unwrap_or_default())
+    let (numbers, at) = numbers.await?;
+    *read_at = at;
+    Ok(numbers.unwrap_or_default())
 }
 
 /// The number of the last message that is older than `age`.
 async fn last_before(store: &SeaOrm, age: Duration) -> Result<i64, StoreError> {
-    let (pruned_seq, _) = numbers(store).await?;
+    let (pruned_seq, _) = numbers(store, &mut Instant::now()).await?;
     let sql = format!(
         "SELECT seq FROM {} WHERE {} > ? ORDER BY seq DESC LIMIT 1",
         store.tables().stream_message,

@@ -218,6 +218,8 @@ pub(crate) trait Dialect: Sync {
 
     /// The settings of one of outbox's transactions, right after its beginning. The server ends it if its client sends nothing for
     /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
+    ///
+    /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
     fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
 
     /// Undoes those settings, if they outlast the transaction.

@@ -23,15 +23,28 @@ use crate::SeaOrm;
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl SeaOrm {
+    /// Tells the subscriptions to these queues, in all processes, that they may have messages.
+    pub(crate) fn notify_queues(&self, queues: &[&str]) {
+        if !queues.is_empty() {
+            self.inner.subscriptions.wake(queues);
+            self.send_notification(Notification::Messages, queues);
+        }
+    }
+
     /// Tells other processes that something was committed.
-    pub(crate) fn send_notification(&self, notification: Notification) {
+    pub(crate) fn send_notification(&self, notification: Notification, queues: &[&str]) {
         let Some(runtime) = Handle::try_current()
             .ok()
             .filter(|_| self.dialect().backend() == DbBackend::Postgres)
         else {
             return;
         };
-        let waiting = Arc::clone(&self.inner.notifier.sending(notification).waiting);
+        let sending = self.inner.notifier.sending(notification);
+        sending
+            .queues
+            .lock()
+            .extend(queues.iter().map(ToString::to_string));
+        let waiting = Arc::clone(&sending.waiting);
         let Ok(waiting) = waiting.try_acquire_owned() else {
             // The notification that waits will tell of this commit, too.
             return;

@@ -16,10 +16,20 @@ const ANSWER: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_secs(60);
 /// The pause before it listens again.
 const RETRY: Duration = Duration::from_secs(10);
+/// PostgreSQL refuses a payload of so many bytes.
+const PAYLOAD_LIMIT: usize = 8000;
 
+/// The payload is the sender's id, and one line per queue. Without a queue, it concerns all queues.
 pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(), StoreError> {
-    let sender = store.inner.notifier.sender.as_str();
-    let values = vec![notification.channel().into(), sender.into()];
+    let notifier = &store.inner.notifier;
+    let queues = std::mem::take(&mut *notifier.sending(notification).queues.lock());
+    let mut payload = queues
+        .iter()
+        .fold(notifier.sender.clone(), |lines, queue| lines + "\n" + queue);
+    if payload.len() >= PAYLOAD_LIMIT {
+        payload.truncate(notifier.sender.len());
+    }
+    let values = vec![notification.channel().into(), payload.into()];
     let statement = store.sql("SELECT pg_notify(?, ?)", values);
     store.query(SEND, statement).await.map(drop)
 }
@@ -89,13 +99,15 @@ async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
         store.heard(Notification::Events);
         store.heard(Notification::Messages);
         while let Ok(heard) = timeout(SILENCE, listener.receive()).await {
-            match heard {
-                None => return Ok(End::Disconnected),
-                Some(notification) if notification.payload() == store.inner.notifier.sender => {}
-                Some(notification) if notification.channel() == Notification::Events.channel() => {
-                    store.heard(Notification::Events);
-                }
-                Some(_) => store.heard(Notification::Messages),
+            let Some(notification) = heard else {
+                return Ok(End::Disconnected);
+            };
+            let is_of_events = notification.channel() == Notification::Events.channel();
+            match Vec::from_iter(notification.payload().lines()).as_slice() {
+                [sender, ..] if *sender == store.inner.notifier.sender => {}
+                _ if is_of_events => store.heard(Notification::Events),
+                [] | [_] => store.heard(Notification::Messages),
+                [_, queues @ ..] => store.inner.subscriptions.wake(queues),
             }
         }
     }

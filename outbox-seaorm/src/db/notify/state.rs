@@ -1,8 +1,11 @@
 //! The state of the notifications that a process sends and receives.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use parking_lot::Mutex;
@@ -48,6 +51,8 @@ pub(crate) struct Notifier {
 pub(super) struct Sending {
     pub(super) waiting: Arc<Semaphore>,
     pub(super) in_flight: tokio::sync::Mutex<()>,
+    /// The queues that the waiting notification will name.
+    pub(super) queues: Mutex<BTreeSet<String>>,
 }
 
 impl Default for Sending {
@@ -55,6 +60,7 @@ impl Default for Sending {
         Self {
             waiting: Arc::new(Semaphore::new(1)),
             in_flight: tokio::sync::Mutex::default(),
+            queues: Mutex::default(),
         }
     }
 }

@@ -38,7 +38,7 @@ impl Bound {
         if level.unread + count as u64 > LIMIT {
             return Ok(false);
         }
-        if !is_ordered {
+        if !is_ordered || level.is_drained {
             return Ok(true);
         }
         // An ordered consumer reads past the messages of busy keys, so few of its messages are unread.

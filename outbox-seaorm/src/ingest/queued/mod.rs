@@ -130,7 +130,7 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
             source.start = spec.start;
         } else if self.has_read(&source.name).await? {
             let handled = self.store.handled(&spec.name).await.map_err(broker_error)?;
-            let level = queue::level(&self.store, &source.name)
+            let level = queue::level(&self.store, &source.name, tokio::time::Instant::now())
                 .await
                 .map_err(broker_error)?;
             // No message of a new subject was handled.
@@ -161,7 +161,7 @@ impl<B: SourceBroker> SubscribingBroker for QueuedBroker<B> {
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
         let mut removed = self.spec(&spec.name, Vec::new());
-        let level = queue::level(&self.store, &removed.name).await;
+        let level = queue::level(&self.store, &removed.name, tokio::time::Instant::now()).await;
         let subjects = level
             .map_err(broker_error)?
             .into_iter()

@@ -11,7 +11,7 @@ use outbox_core::{
     foreign,
     periods::Periods,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     answer::{answer, no_answer},
@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    ingest::input::{Input, Received},
+    ingest::{
+        input::{Input, Received},
+        tick::next_tick,
+    },
     queue::{self, Level, broker_error},
 };
 
@@ -54,6 +57,8 @@ pub(super) struct Reader<B: SourceBroker> {
     /// The next `receive` returns it.
     ack_error: Option<BrokerError>,
     full_since: Option<Instant>,
+    /// When the source last had no message. Nothing was added since, so a level of that time is recent enough.
+    idle_at: Option<Instant>,
 }
 
 impl<B: SourceBroker> Reader<B> {
@@ -71,12 +76,14 @@ impl<B: SourceBroker> Reader<B> {
             sequence: 0,
             ack_error: None,
             full_since: None,
+            idle_at: None,
         }
     }
 
     /// Reads the queue's row, and adopts its subjects. A newer build in another process can have added some.
     async fn level(&mut self) -> Result<Level, BrokerError> {
-        let level = queue::level(&self.store, &self.spec.name).await;
+        let after = self.idle_at.unwrap_or_else(Instant::now);
+        let level = queue::level(&self.store, &self.spec.name, after).await;
         let level = level.map_err(broker_error)?.ok_or_else(|| {
             let message = format!(
                 "the queue `{}` was deleted, and is created again",
@@ -105,6 +112,7 @@ impl<B: SourceBroker> Reader<B> {
                 self.full_since = None;
                 return Ok(Some(level));
             }
+            self.idle_at = None;
             let full_for = self.full_since.get_or_insert_with(Instant::now).elapsed();
             if full_for > CLOSE_AFTER {
                 self.close_source().await;
@@ -150,7 +158,8 @@ impl<B: SourceBroker> Reader<B> {
                 empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
             }
         };
-        let received = timeout(IDLE, source.receive(max)).await;
+        let received = timeout_at(next_tick(IDLE), source.receive(max)).await;
+        self.idle_at = received.is_err().then(Instant::now);
         match received {
             Ok(_) => self.watch.active(),
             Err(_) => self.watch.idle(),
@@ -229,6 +238,6 @@ impl<B: SourceBroker> Input for Reader<B> {
         self.close_source().await;
         self.watch.reset();
         self.arrivals = Arrivals::default();
-        (self.ack_error, self.full_since) = (None, None);
+        (self.ack_error, self.full_since, self.idle_at) = (None, None, None);
     }
 }

@@ -167,9 +167,13 @@ impl Dialect for Postgres {
 
     fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
         let (numbers, ids): (Vec<i64>, Vec<Uuid>) = rows.iter().copied().unzip();
-        let (rows, values) = self.rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        // Without the range, PostgreSQL reads all deleted rows if its statistics say that the table is empty.
+        let range =
+            [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
+        let (rows, mut values) = self.rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        values.extend(range);
         let sql = format!(
-            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b"
+            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b AND t.seq BETWEEN ? AND ?"
         );
         portable(DbBackend::Postgres, &sql, values)
     }
@@ -255,12 +259,12 @@ impl Dialect for Postgres {
         let flush = if durable {
             ""
         } else {
-            "; SET LOCAL synchronous_commit = off"
+            ", set_config('synchronous_commit', 'off', true)"
         };
         // A plan that was made while a table was nearly empty would read the whole table later.
         Some(format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off; \
-             SET LOCAL idle_in_transaction_session_timeout = {}{flush}",
+            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', '{}', true){flush} \
+             WHERE current_setting('transaction_isolation') = 'read committed'",
             idle.as_millis()
         ))
     }

@@ -11,7 +11,7 @@ use crate::schema::tables::Table;
 
 /// As many excluded numbers in a row are passed over in the index, and not looked at one by one: what is left
 /// of deleted rows stays for as long as a transaction is open that is older.
-const PASSED_OVER: i64 = 4_000;
+const PASSED_OVER: i64 = 1_000;
 
 /// The multirange is cast in a subquery, so that it is parsed once and not for each row.
 /// Payloads pass through the window as references: those that are not sent are not read. A row
@@ -60,14 +60,14 @@ fn spans(query: &ReadQuery) -> (Vec<i64>, Vec<i64>) {
     let mut low = query.low_watermark;
     let (mut lows, mut highs) = (Vec::new(), Vec::new());
     for &(first, last) in query.exclude.as_slice() {
-        if last.saturating_sub(first.max(low)) < PASSED_OVER {
-            continue;
-        }
         if first > low.saturating_add(1) {
+            if last.saturating_sub(first) < PASSED_OVER {
+                continue;
+            }
             lows.push(low);
             highs.push(first);
         }
-        low = last;
+        low = low.max(last);
     }
     lows.push(low);
     highs.push(i64::MAX);
@@ -119,8 +119,8 @@ mod tests {
         );
         assert_eq!(
             spans(9, run(7).collect()),
-            (vec![9], vec![end]),
-            "what is left is short"
+            (vec![7 + PASSED_OVER], vec![end]),
+            "a short one at the low watermark needs no further span"
         );
     }
 }

@@ -1,0 +1,12 @@
+//! Lets the idle transfers of a process wake at the same time, so that they can share their statements.
+
+use std::{sync::LazyLock, time::Duration};
+
+use tokio::time::Instant;
+
+/// The first multiple of `period` that is at least half a period away.
+pub(super) fn next_tick(period: Duration) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let periods = (ORIGIN.elapsed() + period / 2).div_duration_f64(period);
+    *ORIGIN + period.mul_f64(periods.ceil())
+}
