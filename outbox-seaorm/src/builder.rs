@@ -18,7 +18,6 @@ use crate::{
     db::{
         clock::Clock,
         dialect::{self, Dialect},
-        monitor::Monitor,
         notify::Notifier,
         pools::{Limits, Pools, is_scattered},
         single_flight::SingleFlight,
@@ -130,7 +129,7 @@ impl SeaOrmBuilder {
     /// One connection detects outages and receives notifications. A third of the others, from 1 to 3, are for the relay
     /// and for outbox's own statements. The rest is for handlers: by default 10. Logical replication needs one more.
     ///
-    /// Idle connections are closed within a minute, down to at most 4. On SQLite they stay open.
+    /// Idle connections are closed within a minute, down to 2. Closing your pool closes these, too. On SQLite they stay open.
     pub fn max_connections(mut self, connections: u32) -> Self {
         let pooled = connections.max(3) - 1;
         self.limits.system = (pooled / 3).clamp(1, 3);
@@ -144,8 +143,9 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// The time-out of outbox's own statements. Default 30 seconds. After a time-out, outbox opens new connections. A
-    /// COMMIT that times out returns the error [`CommitUnknown`](StoreErrorKind::CommitUnknown). SQLite has no such
+    /// The time-out of outbox's own statements. Default 30 seconds. After a time-out, outbox cancels the statement,
+    /// except behind a pooler and on connections of your pool. A COMMIT is never cancelled. If it times out, it
+    /// returns the error [`CommitUnknown`](StoreErrorKind::CommitUnknown). SQLite has no such
     /// time-out.
     pub fn statement_timeout(mut self, timeout: Duration) -> Self {
         self.limits.statement_timeout = timeout;
@@ -241,8 +241,7 @@ impl SeaOrmBuilder {
                 installation: tokio::sync::OnceCell::new(),
                 clock: self.clock,
                 message_retention: self.message_retention,
-                connections: Pools::new(self.db, self.limits),
-                monitor: Monitor::default(),
+                connections: Arc::new(Pools::new(self.db, self.limits)),
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
                 notifier: Notifier::default(),

@@ -38,7 +38,6 @@ use crate::{
         dialect::{self, Dialect},
         error::{DatabaseError, cause, failed, is_outdated, refused},
         guard,
-        monitor::Monitor,
         notify::Notifier,
         pools::Pools,
         retry::retried,
@@ -82,8 +81,7 @@ pub(crate) struct Inner {
     pub(crate) installation: OnceCell<(Uuid, String)>,
     pub(crate) clock: Clock,
     pub(crate) message_retention: Duration,
-    pub(crate) connections: Pools,
-    pub(crate) monitor: Monitor,
+    pub(crate) connections: Arc<Pools>,
     /// Rows that this process has moved to the held table.
     pub(crate) held: AtomicU64,
     /// Those to the broker in the database.
@@ -305,6 +303,17 @@ impl SeaOrm {
             || update().await?)
     }
 
+    /// Runs `work` even if the caller is cancelled. See [`Pools::limited`] for `limit`.
+    pub(crate) async fn uncancelled<T: Send + 'static>(
+        &self,
+        operation: &'static str,
+        limit: Option<Duration>,
+        work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let work = self.inner.connections.limited(limit, work);
+        self.bounded(operation, guard::uncancelled(work)).await
+    }
+
     /// Waits for an answer, but not for ever.
     pub(crate) async fn bounded<T>(
         &self,
@@ -350,8 +359,8 @@ impl SeaOrm {
         isolation: Option<IsolationLevel>,
     ) -> Result<DatabaseTransaction, StoreError> {
         let connections = &self.inner.connections;
-        let (db, most) = (connections.consumers(), connections.most_consumers());
-        let begin = move || guard::begin_unguarded(db.clone(), most, isolation);
+        let pools = Arc::clone(connections);
+        let begin = move || guard::begin_unguarded(Arc::clone(&pools), isolation);
         let begun = async {
             if connections.handlers_must_queue() {
                 self.in_turn(begin).await
@@ -420,11 +429,10 @@ impl SeaOrm {
     pub(crate) async fn roll_back(
         &self,
         tx: DatabaseTransaction,
+        limit: Option<Duration>,
     ) -> Result<rollback::State, StoreError> {
         const ROLLBACK: &str = "roll a transaction back";
-        let state = self
-            .bounded(ROLLBACK, guard::uncancelled(rollback::end(tx)))
-            .await?;
+        let state = self.uncancelled(ROLLBACK, limit, rollback::end(tx)).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)
     }

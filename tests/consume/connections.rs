@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, handlers};
-use outbox_tests::{Database, Proxy, connect, eventually, test_on};
+use outbox_tests::{Database, Periods, Proxy, connect, eventually, set_periods, test_on};
 use sea_orm::{ConnectOptions, ConnectionTrait};
 use tokio::time::sleep;
 use tower::timeout::TimeoutLayer;
@@ -76,7 +76,14 @@ test_on!(waiting_for_a_connection_uses_no_time_of_the_handler: postgres, sqlite)
 /// After a burst, one process is idle, and the other handles a message every half second.
 #[tokio::test(flavor = "multi_thread")]
 async fn spare_connections_are_closed_within_a_minute() {
-    join_all([(false, 4), (true, 6)].map(async |(trickles, left)| {
+    // With short periods, a process is never idle.
+    set_periods(|it| {
+        *it = Periods {
+            idle_connection: it.idle_connection,
+            ..Periods::DEFAULT
+        }
+    });
+    join_all([(false, 2), (true, 5)].map(async |(trickles, left)| {
         let world = World::open(Cell::of(Mode::Plain, Database::Postgres)).await;
         let jobs = jobs(200, |_| vec![Step::Hang]);
         world.publish(&jobs[..20]).await;

@@ -4,6 +4,7 @@ mod auto_rollback;
 mod broker_outages;
 #[cfg(feature = "all")]
 mod clocks;
+mod connection_limit;
 #[cfg(feature = "all")]
 mod crash_points;
 mod database_faults;

@@ -301,6 +301,11 @@ pub(crate) fn was_answered(error: &DbErr) -> bool {
     database_error(error).is_some()
 }
 
+/// Whether the server has refused a query, and the connection still works.
+pub(crate) fn is_refusal(error: &DbErr) -> bool {
+    matches!(error, DbErr::Query(_)) && kind(error) != Some(StoreErrorKind::Unavailable)
+}
+
 /// The database's own code of the error.
 pub(crate) fn code(error: &DbErr) -> Option<Code> {
     database_error(error).map(Code::of)

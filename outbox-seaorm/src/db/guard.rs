@@ -13,8 +13,12 @@
 //! | a nested transaction is still alive | RELEASE takes its savepoint along, so SeaORM's `commit()`, which would release that one, fails |
 //!
 //! Begin and commit run to their end even if their caller is cancelled: a cancelled BEGIN leaves a
-//! pooled connection inside a transaction (sqlx 0.9.0), and a time-out must not cut a COMMIT.
+//! pooled connection inside a transaction (sqlx 0.9.0), and a caller's time-out must not cut a COMMIT. Only the
+//! store's statement time-out ends the wait for them, and outbox's pools then close the connection.
 
+use std::sync::Arc;
+
+use futures_util::FutureExt;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
@@ -27,6 +31,7 @@ use sea_orm::{
 use crate::db::{
     auto_rollback,
     error::{Code, DatabaseError, code, failed, kind, was_answered},
+    pools::{Pools, Role},
     rollback::end,
     uncancelled::{Panicked, persistent},
 };
@@ -50,33 +55,30 @@ pub(crate) async fn begin(
 
 /// Begins a transaction whose first statement will set the guard.
 pub(crate) async fn begin_unguarded(
-    db: DatabaseConnection,
-    most: u32,
+    pools: Arc<Pools>,
     isolation: Option<IsolationLevel>,
 ) -> Result<DatabaseTransaction, StoreError> {
-    let begun = begin_alive(db, most, isolation).await;
+    let begun = begin_alive(pools, Role::Handlers, isolation).await;
     let tx = begun.map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
     Ok(tx)
 }
 
-/// Begins a transaction. A connection that turns out to be dead is passed over for the next one; there are `most` at
-/// most.
+/// Begins a transaction. A connection that turns out to be dead is passed over for the next one.
 async fn begin_alive(
-    db: DatabaseConnection,
-    most: u32,
+    pools: Arc<Pools>,
+    role: Role,
     isolation: Option<IsolationLevel>,
 ) -> Result<DatabaseTransaction, DbErr> {
-    let begun = persistent(async move {
-        let mut dead = 0;
-        loop {
-            match db.begin_with_options(options(&db, isolation)).await {
-                Err(error) if dead < most && lost_its_connection(&error) => dead += 1,
-                begun => return begun,
-            }
+    let (mut dead, most) = (0, pools.size(role));
+    loop {
+        let db = pools.acquire(role).await?;
+        let begin = async move { db.begin_with_options(options(&db, isolation)).await };
+        match uncancelled(pools.limited(None, begin)).await {
+            Err(error) if dead < most && lost_its_connection(&error) => dead += 1,
+            begun => return begun,
         }
-    });
-    ended(begun.await)
+    }
 }
 
 /// Sets the guard of a transaction that has just begun.
@@ -98,16 +100,15 @@ pub(crate) fn lost_its_connection(error: &DbErr) -> bool {
 
 /// A transaction of the framework's own, without a guard as nobody else uses it.
 pub(crate) async fn begin_plain(
-    db: DatabaseConnection,
-    most: u32,
+    pools: Arc<Pools>,
     settings: Option<String>,
 ) -> Result<DatabaseTransaction, DbErr> {
     // READ COMMITTED is PostgreSQL's default, so a statement that sets it is rarely needed there.
-    let isolation = match db.get_database_backend() {
+    let isolation = match pools.user().get_database_backend() {
         DbBackend::MySql => Some(IsolationLevel::ReadCommitted),
         _ => None,
     };
-    let tx = begin_alive(db, most, isolation).await?;
+    let tx = begin_alive(pools, Role::System, isolation).await?;
     if let Some(settings) = settings {
         let rows = tx.execute_unprepared(&settings).await?.rows_affected();
         if rows == 0 && tx.get_database_backend() == DbBackend::Postgres {
@@ -141,23 +142,27 @@ fn options(db: &DatabaseConnection, isolation_level: Option<IsolationLevel>) -> 
 }
 
 /// Runs `last`, which begins with [`RELEASE`], and commits.
-pub(crate) async fn commit(tx: DatabaseTransaction, last: String) -> Result<(), StoreError> {
-    let work = persistent(async move {
+pub(crate) async fn commit(
+    pools: &Arc<Pools>,
+    tx: DatabaseTransaction,
+    last: String,
+) -> Result<(), StoreError> {
+    let work = async move {
         let tx = release(tx, &last).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
         finish(tx).await?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
         Ok(())
-    });
-    match work.await {
-        Ok(result) => result,
-        // The driver panicked: nobody knows.
-        Err(error) => Err(StoreError::new(
+    };
+    // After a time-out or a panic of the driver, the outcome is unknown.
+    let done = uncancelled(pools.limited(None, work.map(Ok))).await;
+    done.map_err(|error| {
+        StoreError::new(
             StoreErrorKind::CommitUnknown,
             COMMIT,
-            error,
-        )),
-    }
+            DatabaseError::from(&error),
+        )
+    })?
 }
 
 /// Releases the guard: fails if the transaction is not the open one that was begun.

@@ -53,20 +53,19 @@ impl Listener {
         }
     }
 
-    async fn responds(&self) -> bool {
+    /// Whether `sql` returns a row. `None` if it fails.
+    async fn query(&self, sql: &str) -> Option<bool> {
         // In this order, so that this task is the next one to get the lock.
         let wanted = async { self.wanted.notify_one() };
         let locking = tokio::task::unconstrained(self.connection.lock());
         let (mut slot, ()) = futures_util::future::join(locking, wanted).await;
         // Taken, so that a time-out drops the connection.
-        let Some(mut connection) = slot.take() else {
-            return false;
-        };
-        let responds = sqlx::Executor::execute(&mut connection, "SELECT 1")
+        let mut connection = slot.take()?;
+        let done = sqlx::Executor::execute(&mut connection, sqlx::AssertSqlSafe(sql))
             .await
-            .is_ok();
-        *slot = responds.then_some(connection);
-        responds
+            .ok()?;
+        *slot = Some(connection);
+        Some(done.rows_affected() > 0)
     }
 }
 
@@ -76,30 +75,29 @@ impl Monitor {
         self.connects.load(Ordering::Acquire)
     }
 
-    /// Checks that the database responds, over a new connection if the old one is dead.
-    pub(crate) async fn ask(
+    /// Runs `sql`, over a new connection if the old one is dead. Returns whether it has found a row.
+    pub(crate) async fn query(
         &self,
         user: &DatabaseConnection,
         timeout: Duration,
-    ) -> Result<u64, DbErr> {
+        sql: &str,
+    ) -> Result<bool, DbErr> {
         let asking = async {
             #[cfg(feature = "postgres")]
             let slot = self.listener.lock().await;
             #[cfg(feature = "postgres")]
             if let Some(listener) = slot.upgrade()
-                && listener.responds().await
+                && let Some(found) = listener.query(sql).await
             {
-                return Ok(None);
+                return Ok(found);
             }
             let pool = self.pool(user, timeout);
-            pool.query_one_raw(Statement::from_string(
-                pool.get_database_backend(),
-                "SELECT 1",
-            ))
-            .await
+            let statement = Statement::from_string(pool.get_database_backend(), sql);
+            Ok(!pool.query_all_raw(statement).await?.is_empty())
         };
         match tokio::time::timeout(timeout, asking).await {
-            Ok(Ok(_)) => Ok(self.epoch()),
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(error)) if super::error::is_refusal(&error) => Err(error),
             Ok(Err(error)) => {
                 self.forget();
                 Err(error)

@@ -8,7 +8,7 @@ use sea_orm::{DatabaseConnection, DbErr};
 use crate::db::{
     error::{is_outdated, kind},
     guard::lost_its_connection,
-    pools::Pools,
+    pools::{Pools, Role},
 };
 
 /// How often one is tried in all.
@@ -27,14 +27,14 @@ where
     let (mut tries, mut dead) = (0, 0);
     loop {
         tries += 1;
-        match run(connections.system()).await {
+        match run(connections.acquire(Role::System).await?).await {
             Err(error) if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) => {
                 if is_outdated(&error) {
                     connections.renew();
                 }
                 tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
             }
-            Err(error) if dead < connections.most_system() && lost_its_connection(&error) => {
+            Err(error) if dead < connections.size(Role::System) && lost_its_connection(&error) => {
                 dead += 1
             }
             result => return result,

@@ -1,6 +1,6 @@
 //! Transactions of the framework's own, on the system's connections.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use outbox_core::{error::StoreError, failpoint::Failpoint};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, QueryResult, Statement};
@@ -16,13 +16,14 @@ use crate::{
         dialect::{Query, Task, together},
         error::failed,
         guard,
+        pools::Pools,
     },
     store::step,
 };
 
 /// A process that sends nothing for so long loses its transaction.
 const IDLE: Duration = Duration::from_secs(5);
-/// How long a dropped transaction waits for its connection. A cancelled statement can wait 50 s for a lock.
+/// How long a dropped transaction waits for a connection of a shared pool. A cancelled statement can wait 50 s for a lock.
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct SystemTransaction<'a> {
@@ -59,18 +60,20 @@ impl<'a> SystemTransaction<'a> {
     ) -> Result<Self, StoreError> {
         let connections = &store.inner.connections;
         let writer = connections.writer().await;
-        let (db, most) = (connections.system(), connections.most_system());
+        let pools = Arc::clone(connections);
         let dialect = store.dialect();
         let begin = async move {
-            let tx = guard::begin_plain(db, most, dialect.settings(idle, durable)).await?;
+            let tx =
+                guard::begin_plain(Arc::clone(&pools), dialect.settings(idle, durable)).await?;
             Ok(Session {
                 tx: Some(tx),
+                pools,
                 reset: dialect.reset_settings(),
             })
         };
         Ok(Self {
             store,
-            session: store.bounded(operation, guard::uncancelled(begin)).await?,
+            session: store.uncancelled(operation, None, begin).await?,
             operation,
             _writer: writer,
         })
@@ -117,7 +120,7 @@ impl<'a> SystemTransaction<'a> {
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {
         self.store
-            .bounded(self.operation, guard::uncancelled(self.session.commit()))
+            .uncancelled(self.operation, None, self.session.commit())
             .await?;
         Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
         Ok(())
@@ -127,7 +130,7 @@ impl<'a> SystemTransaction<'a> {
     pub(crate) async fn rollback(self) {
         let _ = self
             .store
-            .bounded(self.operation, guard::uncancelled(self.session.rollback()))
+            .uncancelled(self.operation, None, self.session.rollback())
             .await;
     }
 }
@@ -142,6 +145,7 @@ impl Query for SystemTransaction<'_> {
 struct Session {
     /// `None` once the transaction ends.
     tx: Option<DatabaseTransaction>,
+    pools: Arc<Pools>,
     reset: Option<&'static str>,
 }
 
@@ -170,7 +174,8 @@ impl Drop for Session {
         if let (Some(tx), Ok(runtime)) = (self.tx.take(), Handle::try_current())
             && (self.reset.is_some() || auto_rollback::is_possible(&tx))
         {
-            runtime.spawn(timeout(RESET_TIMEOUT, rollback(tx, self.reset)));
+            let rollback = self.pools.limited(Some(IDLE), rollback(tx, self.reset));
+            runtime.spawn(timeout(RESET_TIMEOUT, rollback));
         }
     }
 }

@@ -121,9 +121,13 @@ async fn count(
     operation: &'static str,
     statement: Statement,
 ) -> Result<u64, StoreError> {
-    let found = match store.inner.connections.overflow() {
+    let overflow = match statement.db_backend {
         // Without autocommit, a query would leave a transaction open.
-        Some(pool) if statement.db_backend != DbBackend::MySql => {
+        DbBackend::MySql => None,
+        _ => store.inner.connections.overflow().await,
+    };
+    let found = match overflow {
+        Some(pool) => {
             store
                 .bounded(operation, pool.query_all_raw(statement))
                 .await?
@@ -142,7 +146,7 @@ async fn write(
     operation: &'static str,
     statement: Statement,
 ) -> Result<ExecResult, StoreError> {
-    if let Some(pool) = store.inner.connections.overflow() {
+    if let Some(pool) = store.inner.connections.overflow().await {
         if statement.db_backend != DbBackend::MySql {
             return store.bounded(operation, pool.execute_raw(statement)).await;
         }

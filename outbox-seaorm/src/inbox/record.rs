@@ -63,7 +63,8 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
         let last = handler_commit::before_commit(self, writer);
-        self.committed(guard::commit(tx, last)).await
+        self.committed(guard::commit(&self.inner.connections, tx, last))
+            .await
     }
 
     async fn abort(
@@ -71,7 +72,9 @@ impl InboxStore for SeaOrm {
         tx: DatabaseTransaction,
         failure: CallFailure,
     ) -> Result<bool, StoreError> {
-        Ok(match (self.roll_back(tx).await?, failure) {
+        // The rollback waits behind the handler's last statement. After this time, the pool cancels that statement.
+        let limit = matches!(failure, CallFailure::Cancelled).then_some(Duration::from_secs(5));
+        Ok(match (self.roll_back(tx, limit).await?, failure) {
             (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
             // The other databases end a transaction at some errors.
             (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,

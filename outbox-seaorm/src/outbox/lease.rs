@@ -128,9 +128,13 @@ pub(super) fn renewal(store: &SeaOrm, lease: &Lease, caught_up: bool) -> Stateme
     store.sql(&sql, values)
 }
 
-pub(crate) async fn renew(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
+pub(crate) async fn renew(
+    store: &SeaOrm,
+    lease: &Lease,
+    caught_up: bool,
+) -> Result<(), StoreError> {
     match store
-        .execute(RENEW, renewal(store, lease, false))
+        .execute(RENEW, renewal(store, lease, caught_up))
         .await?
         .rows_affected()
     {
@@ -147,8 +151,9 @@ pub(crate) async fn renew_caught_up(store: &SeaOrm, lease: &Lease) -> Result<(),
     let renewals = store.inner.renewals.get_or_init(renewals);
     match renewals.ask((store.clone(), lease.clone())).await {
         Some(true) => Ok(()),
-        // Finds out whether this lease has failed, and why. The shared statement can have counted already.
-        _ => renew(store, lease).await,
+        // Finds out whether this lease has failed, and why. It must not be counted twice.
+        Some(false) => renew(store, lease, false).await,
+        None => renew(store, lease, true).await,
     }
 }
 
@@ -161,7 +166,7 @@ async fn renew_all(leases: Vec<(SeaOrm, Lease)>) -> Vec<bool> {
         .map(|(_, it)| it.target.as_str().into())
         .collect();
     let list = binds(values.len());
-    // Each lease has another owner.
+    // No two leases have the same owner, so two lists are as exact as pairs.
     values.extend(padded(&leases).map(|(_, it)| Value::from(it.owner)));
     let sql = format!(
         "UPDATE {}{} SET leased_until = {}, times_caught_up = times_caught_up + 1 WHERE name IN ({list}) AND owner IN ({list})",

@@ -45,7 +45,7 @@ impl LeaseStore for SeaOrm {
     }
 
     async fn renew(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::renew(self, lease).await
+        lease::renew(self, lease, false).await
     }
 
     async fn release(&self, lease: &Lease) -> Result<(), StoreError> {

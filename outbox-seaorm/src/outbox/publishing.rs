@@ -107,12 +107,16 @@ impl Store for SeaOrm {
     }
 
     async fn commit(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        self.committed(guard::commit(tx, guard::RELEASE.to_owned()))
-            .await
+        self.committed(guard::commit(
+            &self.inner.connections,
+            tx,
+            guard::RELEASE.to_owned(),
+        ))
+        .await
     }
 
     async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        self.roll_back(tx).await.map(drop)
+        self.roll_back(tx, None).await.map(drop)
     }
 
     async fn ping(&self) -> Result<u64, StoreError> {
@@ -130,15 +134,12 @@ impl Store for SeaOrm {
                 )),
             };
         }
-        let answer = self.inner.monitor.ask(connections.user(), TIMEOUT).await;
-        answer.map_err(|error| {
-            connections.abandon();
-            failed(OPERATION, &error)
-        })
+        let answer = connections.ping(TIMEOUT).await;
+        answer.map_err(|error| failed(OPERATION, &error))
     }
 
     fn epoch(&self) -> u64 {
-        self.inner.monitor.epoch()
+        self.inner.connections.monitor.epoch()
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {

@@ -111,7 +111,7 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
             Ok(true) => moved_at = Instant::now(),
             Ok(false) => {
                 let pause = (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1);
-                // Also a slow database gets a pause.
+                // If the query took longer than the pause, the shortest pause still follows.
                 let next = (read_at + pause).max(Instant::now() + POLL.0);
                 if timeout_at(next, tail.read.notified()).await.is_ok() {
                     read_at = Instant::now();
@@ -208,7 +208,7 @@ async fn page(
 
 /// The last number that the stream has deleted, and the last one that it has given.
 ///
-/// The consumers of a process share this query. The result is later than `read_at`, which gets the result's time.
+/// The consumers of a process share this query. It began after `read_at`, and `read_at` is set to its start.
 async fn numbers(store: &SeaOrm, read_at: &mut Instant) -> Result<(i64, i64), StoreError> {
     let tables = store.tables();
     // Without its row, the stream continues after its last message.

@@ -1,6 +1,9 @@
 //! Creates and updates the tables. A lock makes sure that only one process does this at a time.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{ConnectionTrait, DbBackend, DbErr, RuntimeErr};
@@ -16,6 +19,7 @@ use crate::{
         dialect::{self, Dialect},
         error::{failed, refused},
         guard,
+        pools::Role,
         retry::retried,
         row_security,
     },
@@ -66,21 +70,26 @@ impl SeaOrm {
 
     async fn migrate_now(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
         let (dialect, tables) = (self.dialect(), self.tables());
-        let system = self.inner.connections.system();
+        let pools = &self.inner.connections;
         if pending(self, MIGRATE, upgrades).await?.is_empty() {
             return Ok(());
         }
         if let Some(prepare) = dialect.prepare() {
-            system
-                .execute_unprepared(prepare)
-                .await
-                .map_err(|error| failed(MIGRATE, &error))?;
+            async {
+                pools
+                    .acquire(Role::System)
+                    .await?
+                    .execute_unprepared(prepare)
+                    .await
+            }
+            .await
+            .map_err(|error| failed(MIGRATE, &error))?;
         }
         // Only settings that end with the transaction. MySQL commits each DDL statement, so it keeps no table locked.
         let settings = dialect
             .settings(TIMEOUT, true)
             .filter(|_| dialect.reset_settings().is_none());
-        let tx = guard::begin_plain(system, self.inner.connections.most_system(), settings)
+        let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
         let migrated = async {
@@ -200,7 +209,6 @@ async fn pending<'a>(
 pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     store.check_connection(CHECK)?;
     let (dialect, tables) = (store.dialect(), store.tables());
-    let system = store.inner.connections.system();
     // First, because hidden versions would look like missing tables.
     if let Some(message) = row_security::check(store).await? {
         return Err(refused(StoreErrorKind::Configuration, CHECK, message));
@@ -216,6 +224,8 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
     store.is_one_database(CHECK).await?;
+    let system = store.inner.connections.acquire(Role::System).await;
+    let system = system.map_err(|error| failed(CHECK, &error))?;
     match dialect
         .requirements(&system, tables)
         .await

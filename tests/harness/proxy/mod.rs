@@ -27,6 +27,8 @@ pub enum Direction {
 struct Faults {
     /// Connections that were accepted before the last reset end.
     resets: u64,
+    /// Connections that were accepted before the last loss stay open, and forward nothing.
+    losses: u64,
     refusing: bool,
     paused: bool,
     delay: Duration,
@@ -123,6 +125,11 @@ impl Proxy {
         self.faults.send_modify(|faults| faults.paused = true);
     }
 
+    /// Forwards nothing more on the present connections, as a firewall that has forgotten them. New ones are served.
+    pub fn lose_connections(&self) {
+        self.faults.send_modify(|faults| faults.losses += 1);
+    }
+
     /// Forwards everything later by `delay`, in each direction.
     pub fn delay(&self, delay: Duration) {
         self.faults.send_modify(|faults| faults.delay = delay);
@@ -152,6 +159,7 @@ impl Proxy {
         self.faults.send_modify(|faults| {
             *faults = Faults {
                 resets: faults.resets,
+                losses: faults.losses,
                 other: faults.other,
                 ..Faults::default()
             };

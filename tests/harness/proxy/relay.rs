@@ -51,7 +51,7 @@ pub(super) async fn accept(
                 let (faults, status) = (faults.clone(), status.clone());
                 let target = now.other.unwrap_or(target);
                 tokio::spawn(async move {
-                    connect(client, target, faults, now.resets).await;
+                    connect(client, target, faults, now).await;
                     status.send_modify(|status| {
                         status.connections -= 1;
                         status.ended += 1;
@@ -67,7 +67,7 @@ async fn connect(
     mut client: TcpStream,
     target: SocketAddr,
     mut faults: watch::Receiver<Faults>,
-    resets: u64,
+    Faults { resets, losses, .. }: Faults,
 ) {
     let Ok(mut server) = TcpStream::connect(target).await else {
         let _ = client.set_zero_linger();
@@ -98,11 +98,15 @@ async fn connect(
             &holed,
         );
         tokio::select! {
-            _ = faults.wait_for(is_over) => true,
+            biased;
+            _ = faults.wait_for(|faults| is_over(faults) || faults.losses != losses) => true,
             _ = join(upstream, downstream) => false,
         }
     };
     if is_reset {
+        if faults.borrow().losses != losses {
+            let _ = faults.wait_for(is_over).await;
+        }
         let _ = client
             .set_zero_linger()
             .and_then(|()| server.set_zero_linger());

@@ -75,7 +75,7 @@ async fn is_direct(listener: &mut PgListener, name: &str) -> Result<bool, sqlx::
 
 /// Returns when notifications do not arrive any more.
 async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
-    let monitor = &store.inner.monitor;
+    let monitor = &store.inner.connections.monitor;
     let listener = monitor
         .listener(store.inner.connections.user(), ANSWER)
         .await?;

@@ -1,0 +1,276 @@
+//! The store's own connections, derived from the user's.
+
+mod demand;
+mod driver;
+mod pool;
+mod session;
+mod settings;
+
+use std::{
+    io,
+    pin::pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use sea_orm::{DatabaseConnection, DbErr, RuntimeErr};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, timeout},
+};
+
+#[cfg(feature = "postgres")]
+pub(crate) use self::driver::postgres_options;
+pub(crate) use self::{
+    driver::is_scattered,
+    settings::{Limits, Role},
+};
+use self::{
+    driver::{is_private_memory, is_sqlite, state},
+    pool::Pool,
+};
+use super::monitor::Monitor;
+
+/// The user's connections, the monitor, and one pool per [`Role`]. A pool is created when it is first needed, since it
+/// needs a tokio runtime.
+pub(crate) struct Pools {
+    user: DatabaseConnection,
+    limits: Limits,
+    pub(crate) monitor: Arc<Monitor>,
+    /// The monitor's epoch at the last [`ping`](Self::ping).
+    epoch: AtomicU64,
+    pools: [OnceLock<Arc<Pool>>; 2],
+    /// SQLite has no server and no network, so sqlx's pools are enough.
+    sqlite: [OnceLock<DatabaseConnection>; 2],
+    writer: Option<tokio::sync::Mutex<()>>,
+    /// When a handler last waited for `writer`.
+    handlers_turn: Mutex<Option<Instant>>,
+    /// The idle connections of a shared pool are to be closed.
+    outdated: AtomicBool,
+}
+
+impl Pools {
+    pub(crate) fn new(user: DatabaseConnection, mut limits: Limits) -> Self {
+        limits.shared |= is_private_memory(&user);
+        let writer = is_sqlite(&user).then(tokio::sync::Mutex::default);
+        Self {
+            user,
+            limits,
+            monitor: Arc::default(),
+            epoch: AtomicU64::new(0),
+            pools: Default::default(),
+            sqlite: Default::default(),
+            writer,
+            handlers_turn: Mutex::default(),
+            outdated: AtomicBool::new(false),
+        }
+    }
+
+    /// The connections that the user gave.
+    pub(crate) const fn user(&self) -> &DatabaseConnection {
+        &self.user
+    }
+
+    /// Whether the user's connections serve for all.
+    pub(crate) const fn shared(&self) -> bool {
+        self.limits.shared
+    }
+
+    /// A connection for one statement or one transaction. Others wait for it until it is dropped.
+    pub(crate) async fn acquire(&self, role: Role) -> Result<DatabaseConnection, DbErr> {
+        let (user, limits) = (&self.user, self.limits);
+        // A connection without a pool returns errors.
+        if limits.shared || state(user).max == 0 {
+            // SQLite prepares statements again automatically, and a database in memory ends with its last connection.
+            if self.outdated.swap(false, Ordering::AcqRel) && !is_sqlite(user) {
+                driver::close_idle(user);
+            }
+            return Ok(user.clone());
+        }
+        if is_sqlite(user) {
+            let derive =
+                || driver::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
+            return Ok(self.sqlite[role as usize].get_or_init(derive).clone());
+        }
+        let start = || Pool::start(user.clone(), Arc::clone(&self.monitor), role, limits);
+        let acquiring: BoxFuture<'_, _> =
+            Box::pin(self.pools[role as usize].get_or_init(start).acquire());
+        acquiring.await
+    }
+
+    /// The open and the idle connections of a pool. Zeros with SQLite and with shared connections.
+    fn counts(&self, role: Role) -> (usize, usize) {
+        self.pools[role as usize]
+            .get()
+            .map_or((0, 0), |pool| pool.counts())
+    }
+
+    /// A connection of the handlers, if the system's pool is exhausted and handlers use less than half of theirs.
+    ///
+    /// On MySQL, it can have autocommit off.
+    pub(crate) async fn overflow(&self) -> Option<DatabaseConnection> {
+        let in_use = |role| {
+            let (open, idle) = self.counts(role);
+            open.saturating_sub(idle)
+        };
+        if in_use(Role::System) < self.limits.system as usize
+            || in_use(Role::Handlers) >= self.limits.consumers as usize / 2
+        {
+            return None;
+        }
+        self.acquire(Role::Handlers).await.ok()
+    }
+
+    /// Checks that the database responds to the monitor, and returns the monitor's epoch.
+    pub(crate) async fn ping(&self, limit: Duration) -> Result<u64, DbErr> {
+        self.monitor.query(&self.user, limit, "SELECT 1").await?;
+        let epoch = self.monitor.epoch();
+        // What has broken the monitor's connection has probably broken the others.
+        if (1..epoch).contains(&self.epoch.fetch_max(epoch, Ordering::AcqRel)) {
+            self.renew_own();
+        }
+        Ok(epoch)
+    }
+
+    /// How many connections handlers can have at the same time.
+    pub(crate) fn handler_budget(&self) -> u32 {
+        if self.limits.shared {
+            (state(&self.user).max / 2).max(1)
+        } else {
+            self.limits.consumers
+        }
+    }
+
+    /// How many connections this process has, and how many it can need. Both include the user's pool.
+    pub(crate) fn usage(&self) -> (u32, u32) {
+        const MONITOR: u32 = 1;
+        let user = state(&self.user);
+        if self.limits.shared {
+            return (user.open, user.max);
+        }
+        let open = |role| u32::try_from(self.counts(role).0).unwrap_or_default();
+        (
+            user.open + open(Role::Handlers) + open(Role::System) + MONITOR,
+            user.max
+                .saturating_add(self.limits.consumers + self.limits.system + MONITOR),
+        )
+    }
+
+    /// The most connections of a pool.
+    pub(crate) const fn size(&self, role: Role) -> u32 {
+        self.limits.size(role)
+    }
+
+    /// The right to write on the system's connections, or to begin a transaction on the user's. Only SQLite has just one
+    /// writer: there, statements that wait for it must not take all connections, as the writer itself may be waiting for
+    /// one to read. And those that wait here are served in order, which SQLite does not do.
+    pub(crate) async fn writer(&self) -> Option<MutexGuard<'_, ()>> {
+        match &self.writer {
+            Some(writer) => Some(writer.lock().await),
+            None => None,
+        }
+    }
+
+    /// Whether the next handler has to wait behind the other writers of SQLite. Changing the writer takes a millisecond or
+    /// more, so quick handlers keep their turn for a while.
+    pub(crate) fn handlers_must_queue(&self) -> bool {
+        const TIME_SLICE: Duration = Duration::from_millis(100);
+        let mut turn = self.handlers_turn.lock();
+        let is_over = turn.is_none_or(|since| since.elapsed() > TIME_SLICE);
+        if is_over {
+            *turn = Some(Instant::now());
+        }
+        is_over
+    }
+
+    /// Waits for `work` as long as a statement may take, and `longer`. On SQLite for ever: it has no
+    /// network to lose an answer in.
+    ///
+    /// `None` if the answer is overdue. The connections may be dead then without the operating
+    /// system knowing, on Linux for a quarter of an hour, so what comes next gets new ones.
+    pub(crate) async fn bounded<T>(
+        &self,
+        longer: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        if self.writer.is_some() {
+            return Some(work.await);
+        }
+        self.within(
+            self.limits.statement_timeout.saturating_add(longer),
+            pin!(work),
+        )
+        .await
+    }
+
+    /// Limits work that continues after its caller was cancelled, to `limit` or the statement time-out. Dropping the
+    /// work lets the pool end its statement. SQLite and a shared pool cannot do that, so there the work has no limit.
+    pub(crate) fn limited<T, F>(
+        self: &Arc<Self>,
+        limit: Option<Duration>,
+        work: F,
+    ) -> BoxFuture<'static, Result<T, DbErr>>
+    where
+        F: Future<Output = Result<T, DbErr>> + Send + 'static,
+    {
+        let (pools, work) = (Arc::clone(self), Box::pin(work));
+        if self.limits.shared || self.writer.is_some() {
+            return work;
+        }
+        Box::pin(async move {
+            let done = pools
+                .within(limit.unwrap_or(pools.limits.statement_timeout), work)
+                .await;
+            done.unwrap_or_else(|| {
+                let error = io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "no answer within the statement time-out",
+                );
+                Err(DbErr::Conn(RuntimeErr::SqlxError(
+                    sqlx::Error::Io(error).into(),
+                )))
+            })
+        })
+    }
+
+    async fn within<T>(
+        &self,
+        limit: Duration,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        let began = Instant::now();
+        let answer = timeout(limit, &mut work).await.ok();
+        // `work` is dropped afterwards, so the pool knows of the time-out when the connection returns.
+        if answer.is_none() {
+            for pool in self.pools.iter().filter_map(OnceLock::get) {
+                pool.timed_out(began);
+            }
+        }
+        answer
+    }
+
+    /// How long the store waits for a free connection.
+    pub(crate) fn acquire_timeout(&self) -> Duration {
+        self.limits
+            .acquire_timeout
+            .unwrap_or(Duration::from_secs(30))
+    }
+
+    /// Gives later callers new connections: the present ones hold prepared statements that no longer fit a table, and
+    /// refuse them until they are closed.
+    pub(crate) fn renew(&self) {
+        self.outdated.store(true, Ordering::Release);
+        self.renew_own();
+    }
+
+    fn renew_own(&self) {
+        for pool in self.pools.iter().filter_map(OnceLock::get) {
+            pool.renew();
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The sizes and time-outs of the pools.
+
+use std::time::Duration;
+
+/// How many separate connections a store may open, and how long it waits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) consumers: u32,
+    pub(crate) system: u32,
+    pub(crate) acquire_timeout: Option<Duration>,
+    pub(crate) statement_timeout: Duration,
+    pub(crate) shared: bool,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            consumers: 10,
+            system: 3,
+            acquire_timeout: None,
+            statement_timeout: Duration::from_secs(30),
+            shared: false,
+        }
+    }
+}
+
+impl Limits {
+    pub(super) const fn size(&self, role: Role) -> u32 {
+        match role {
+            Role::Handlers => self.consumers,
+            Role::System => self.system,
+        }
+    }
+}
+
+/// What a pool is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Handlers,
+    /// The relay, the attempt log, probes and pruning.
+    System,
+}
+
+impl Role {
+    /// The word in PostgreSQL's `application_name`.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Handlers => "handlers",
+            Self::System => "system",
+        }
+    }
+}
