@@ -101,7 +101,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// # Cancel safety
     ///
-    /// Once polled, the commit runs to its end even if the future is dropped.
+    /// Once polled, the commit continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
     ///
     /// # Errors
     ///
@@ -241,7 +241,7 @@ impl<S: Store> UnitOfWork<S> {
     ///
     /// # Cancel safety
     ///
-    /// A commit that has begun runs to its end even if the future is dropped.
+    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
     pub async fn commit(self) -> Result<(), StoreError> {
         let store = self.tx.store.clone();
         self.tx.end(|tx| store.commit(tx)).await?;
@@ -327,7 +327,7 @@ impl<S: Store> TxGuard<S> {
 
     /// # Cancel safety
     ///
-    /// The rollback runs to its end even if the future is dropped.
+    /// The rollback continues even if the future is dropped.
     pub(crate) async fn rollback(mut self) -> Result<(), StoreError> {
         let Some(tx) = self.tx.take() else {
             return Ok(());

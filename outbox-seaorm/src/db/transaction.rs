@@ -73,7 +73,7 @@ impl Transaction {
     ///
     /// # Cancel safety
     ///
-    /// A commit that has begun runs to its end even if the future is dropped.
+    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
     pub async fn commit(self) -> Result<(), StoreError> {
         self.unit.commit().await
     }

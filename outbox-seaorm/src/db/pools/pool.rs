@@ -32,7 +32,7 @@ use crate::db::{error::DatabaseError, monitor::Monitor};
 const TICK: Duration = Duration::from_millis(25);
 /// The pause before the next attempt to connect, after one that has failed or has not ended.
 const RECONNECT: Duration = Duration::from_secs(1);
-/// The shortest and the longest pause before the server is asked about a statement that no caller waits for.
+/// The shortest and the longest pause between two checks of an abandoned statement.
 const ORPHAN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 /// The server counts a closed connection for a moment.
 const EXIT: Duration = Duration::from_millis(50);
