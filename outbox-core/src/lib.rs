@@ -6,19 +6,13 @@
 extern crate self as outbox_core;
 
 pub mod admin;
-pub mod binding;
 pub mod broker;
-pub mod codec;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 pub mod error;
-pub mod foreign;
-pub mod media_type;
 pub mod middleware;
 pub mod store;
-pub mod subject;
-pub mod wire;
 
 /// No part of the public interface.
 #[doc(hidden)]
@@ -28,39 +22,41 @@ pub mod failpoint;
 pub mod periods;
 
 mod bus;
+mod component;
 mod consumer;
 #[cfg(feature = "sea-orm")]
 mod db_err;
-mod envelope;
-mod event;
 mod expiry;
 mod handler;
-mod headers;
+mod message;
 mod name;
 mod pauses;
 mod policy;
 mod problem;
 mod relay;
-mod route;
 mod runtime;
 mod schedule;
 mod serde_time;
 mod telemetry;
 mod text;
+mod wake;
 
 pub use broker::Broker;
 pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};
-pub use envelope::{Envelope, TraceContext};
 pub use error::BoxError;
-pub use event::{IntegrationEvent, OrderingKey};
 pub use handler::{
     Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, Json,
     MissingVersions, Payload, Rejection, Requirements, State, Unavailable, VersionError,
 };
-pub use headers::Headers;
+pub use message::{binding, codec, foreign, media_type, subject, wire};
+pub use message::{
+    envelope::{Envelope, TraceContext},
+    event::{IntegrationEvent, OrderingKey},
+    headers::Headers,
+};
 pub use middleware::{
     Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, HandledDelivery, InboxLayer,
     TransactionalDelivery,
@@ -95,22 +91,24 @@ pub mod __private {
     pub use tower::Service;
 
     pub use crate::{
-        codec::{Codec, Json},
-        envelope::Envelope,
         error::{DecodeError, PublishError},
-        event::{IntegrationEvent, OrderingKey},
-        foreign::UserFunction,
         handler::{
             AnyTransaction as TransactionArgument, EventArgument, FromDelivery, Handler,
             HandlerCall, HandlerError, HandlerFuture, HandlerInfo, HandlerOptions, HandlerReturn,
             Requirements, check, with_decoded,
+        },
+        message::{
+            codec::{Codec, Json},
+            envelope::Envelope,
+            event::{IntegrationEvent, OrderingKey},
+            foreign::UserFunction,
         },
         middleware::{
             DeliveryError, HandledDelivery, ServiceFuture, TransactionalDelivery, call_handler,
         },
     };
 
-    pub use crate::{subject::with_fields, wire::decode_payload as decode};
+    pub use crate::message::{subject::with_fields, wire::decode_payload as decode};
 
     /// For `handlers!`.
     pub fn consumer() -> crate::Consumer {

@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use crate::{
     broker::DeadLetterId,
+    component::Component,
     serde_time,
-    store::component::Component,
     text::{counted, rough},
 };
 

@@ -14,6 +14,7 @@ use crate::{
     connection::{Client, ConnectSettings},
     consumer::{JetStreamSubscription, Reader},
     dead_letter::{DeadLetterOptions, DeadLetters, REPLAY_SUFFIX},
+    durable::position::{Positions, oldest_unsettled},
     inspect::{
         permissions,
         progress::{merge, of_durable, progress},
@@ -21,12 +22,13 @@ use crate::{
         streams::{event_streams, has_consumer},
         warnings::losses,
     },
+    ownership,
     provision::Provision,
     publisher::JetStreamPublisher,
-    recovery::position::{Positions, oldest_unsettled},
     scope::Scope,
+    stream::spec::StreamSpec,
     subscription::{Changed, Delivery, JetStreamDelivery, StreamSubscription},
-    topology::{StreamSpec, Topology, ownership},
+    topology::Topology,
 };
 
 /// The longest name of a durable that NATS accepts, less room for the suffixes of replays, stand-ins and instances.

@@ -10,13 +10,14 @@ use crate::{
     connection::{Client, ConnectSettings},
     credentials::Credentials,
     dead_letter::DeadLetterOptions,
+    durable::position::Positions,
     namespace::Namespace,
     provision::Provision,
-    recovery::position::Positions,
     scope::Scope,
     servers::Servers,
+    stream::spec::StreamSpec,
     text::chain,
-    topology::{StreamSpec, Topology},
+    topology::Topology,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,24 +13,25 @@ mod dead_letter;
 #[allow(missing_docs, reason = "for `tests/fuzz` only")]
 pub mod fuzzing;
 
+mod durable;
 mod inspect;
 mod namespace;
+mod ownership;
 mod provision;
 mod publisher;
-mod recovery;
 mod scope;
 mod servers;
+mod stream;
 mod subscription;
 mod text;
 mod topology;
 mod version;
 mod wire;
 
-pub use self::{
-    broker::JetStream,
-    builder::JetStreamBuilder,
-    consumer::JetStreamSubscription,
-    publisher::JetStreamPublisher,
-    subscription::JetStreamDelivery,
-    topology::{StreamSpec, Topology},
-};
+pub use broker::JetStream;
+pub use builder::JetStreamBuilder;
+pub use consumer::JetStreamSubscription;
+pub use publisher::JetStreamPublisher;
+pub use stream::spec::StreamSpec;
+pub use subscription::JetStreamDelivery;
+pub use topology::Topology;

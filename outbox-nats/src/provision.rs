@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use crate::{
     api::{Api, Settings},
     inspect::warnings::warn_of_losses,
+    stream::spec::StreamSpec,
     text::chain,
-    topology::{Topology, stream::StreamSpec},
+    topology::Topology,
 };
 
 /// At most so often is a missing stream created again.

@@ -7,7 +7,6 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, Owner};
 use crate::{
     api::{Api, ApiError, Settings, metadata},
     namespace::{self, Namespace},
-    topology::consumer_settings::is_ours,
 };
 
 const INSTALLATION: &str = "outbox.installation";
@@ -164,4 +163,9 @@ fn names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> Stri
         consumer.unwrap_or_default(),
         namespace.unwrap_or_default()
     )
+}
+
+/// Whether the framework has made a consumer with these settings.
+fn is_ours(settings: &Settings) -> bool {
+    metadata::get(settings, "outbox") == Some("1")
 }

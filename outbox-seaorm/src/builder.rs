@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{Arc, Once, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -16,15 +16,14 @@ use crate::{
 };
 use crate::{
     db::{
+        Db,
         clock::Clock,
         dialect::{self, Dialect},
-        notify::Notifier,
         pools::{Limits, Pools, is_scattered},
-        single_flight::SingleFlight,
+        service::Service,
+        tables::{Names, Tables},
     },
-    queue::Subscriptions,
-    schema::tables::{Names, Tables},
-    service::Service,
+    state::{notifier::Notifier, ready::Subscriptions},
     store::{Inner, SeaOrm},
 };
 
@@ -129,7 +128,7 @@ impl SeaOrmBuilder {
     /// One connection detects outages and receives notifications. A third of the others, from 1 to 3, are for the relay
     /// and for outbox's own statements. The rest is for handlers: by default 10. Logical replication needs one more.
     ///
-    /// Idle connections are closed within a minute, down to 2. Closing your pool closes these, too. On SQLite they stay open.
+    /// Idle connections are closed within a minute, down to 2. Closing your pool closes these, too.
     pub fn max_connections(mut self, connections: u32) -> Self {
         let pooled = connections.max(3) - 1;
         self.limits.system = (pooled / 3).clamp(1, 3);
@@ -143,10 +142,9 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// The time-out of outbox's own statements. Default 30 seconds. After a time-out, outbox cancels the statement,
-    /// except behind a pooler and on connections of your pool. A COMMIT is never cancelled. If it times out, it
-    /// returns the error [`CommitUnknown`](StoreErrorKind::CommitUnknown). SQLite has no such
-    /// time-out.
+    /// The time-out of outbox's own statements. Default 30 seconds. After a time-out, outbox cancels the statement.
+    /// A COMMIT is never cancelled. If it times out, it returns the error
+    /// [`CommitUnknown`](StoreErrorKind::CommitUnknown). SQLite has no such time-out.
     pub fn statement_timeout(mut self, timeout: Duration) -> Self {
         self.limits.statement_timeout = timeout;
         self
@@ -233,28 +231,31 @@ impl SeaOrmBuilder {
             None
         };
         SeaOrm {
-            service: Service::default(),
-            inner: Arc::new(Inner {
+            db: Arc::new(Db {
                 dialect: self.dialect(),
-                is_mariadb: OnceLock::new(),
-                tables,
-                installation: tokio::sync::OnceCell::new(),
+                tables: Arc::new(tables),
                 clock: self.clock,
-                message_retention: self.message_retention,
+                service: Service::default(),
                 connections: Arc::new(Pools::new(self.db, self.limits)),
+                single_flight: Arc::default(),
+                problem,
+            }),
+            inner: Arc::new(Inner {
+                is_mariadb: OnceLock::new(),
+                installation: tokio::sync::OnceCell::new(),
+                message_retention: self.message_retention,
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
                 notifier: Notifier::default(),
                 coalesced: parking_lot::Mutex::default(),
-                single_flight: SingleFlight::default(),
                 renewals: OnceLock::new(),
                 handled: parking_lot::Mutex::default(),
                 #[cfg(feature = "replication")]
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]
-                faults: crate::testing::faults::Faults::default(),
-                in_flight: crate::queue::in_flight::InFlight::default(),
-                problem,
+                faults: crate::state::faults::Faults::default(),
+                in_flight: crate::state::in_flight::InFlight::default(),
+                limit_warning: Once::new(),
             }),
         }
     }

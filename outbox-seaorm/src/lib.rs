@@ -20,12 +20,13 @@ mod db;
 pub mod fuzzing;
 mod inbox;
 mod ingest;
+mod notify;
 mod outbox;
 mod queue;
 #[cfg(feature = "replication")]
 mod replication;
 mod schema;
-mod service;
+mod state;
 mod store;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
@@ -35,12 +36,12 @@ pub use builder::SeaOrmBuilder;
 pub use db::{
     clock::{Clock, ManualClock},
     error::DatabaseError,
-    in_transaction::InTransaction,
-    transaction::Transaction,
+    tables::NameError,
 };
 pub use ingest::{
     OrderedBroker, OrderedDelivery, OrderedSubscription, QueuedBroker, QueuedSubscription,
 };
+pub use outbox::{in_transaction::InTransaction, transaction::Transaction};
 pub use queue::{DatabaseBroker, DatabaseDelivery, DatabasePublisher, DatabaseSubscription};
-pub use schema::{migration_sql, tables::NameError};
+pub use schema::migration_sql;
 pub use store::SeaOrm;

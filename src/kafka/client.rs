@@ -5,9 +5,10 @@ use std::{ops::Deref, sync::Arc, thread};
 use outbox_core::broker::BrokerError;
 use rdkafka::{
     ClientContext,
-    config::RDKafkaLogLevel,
+    config::{FromClientConfigAndContext, RDKafkaLogLevel},
     consumer::ConsumerContext,
     error::{KafkaError, RDKafkaErrorCode as Code},
+    types::RDKafkaConfRes,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -15,6 +16,38 @@ use tokio::{
 };
 
 use super::settings::Settings;
+
+impl Settings {
+    /// Creates a client. It connects in the background.
+    pub(super) fn create<T>(
+        &self,
+        group: Option<&str>,
+        context: &Context,
+    ) -> Result<Detached<T>, BrokerError>
+    where
+        T: FromClientConfigAndContext<Context> + Send + Sync + 'static,
+    {
+        // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
+        openssl_sys::init();
+        let mut config = self.config.clone();
+        if let Some(group) = group {
+            config.set("group.id", group);
+        }
+        let created = config.create_with_context(context.clone());
+        created.map(Detached::new).map_err(|error| {
+            BrokerError::configuration(match error {
+                // The error and its description have the value.
+                KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
+                    format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")
+                }
+                KafkaError::ClientConfig(_, _, name, _) => {
+                    format!("this build of librdkafka does not accept the Kafka setting `{name}` with its value")
+                }
+                other => self.redact(&format!("the settings of Kafka are wrong: {other}")),
+            })
+        })
+    }
+}
 
 /// The errors of a client's connections since a broker last answered.
 #[derive(Debug, Clone, Default)]

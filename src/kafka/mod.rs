@@ -12,12 +12,10 @@ use std::{
     collections::{BTreeSet, HashMap},
     fmt,
     sync::Arc,
-    time::Duration,
 };
 
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, ReconnectingPublisher,
-    SourceBacklog, SourceBroker, SourceSpec, StartAt,
 };
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -26,9 +24,6 @@ pub use self::source::KafkaSource;
 use self::{
     client::blocking, group::Group, session::KafkaSession, settings::Settings, topics::Topics,
 };
-
-/// Kafka forgets the offsets of a group without members after 7 days by default, and after one day before version 2.0.
-const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 
 /// A Kafka cluster as the broker. Cheap to clone.
 ///
@@ -196,47 +191,5 @@ impl PublishingBroker for Kafka {
             namespace: self.topics.describe(),
             ..BrokerInfo::new("Kafka")
         }
-    }
-}
-
-impl SourceBroker for Kafka {
-    type Source = KafkaSource;
-
-    fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        self.topics.validate(spec)
-    }
-
-    async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
-        self.on_group(spec, move |group, topics| group.claim(topics, installation))
-            .await
-    }
-
-    async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        if spec.idle_for > Some(SHORTEST_EXPIRY) {
-            self.on_group(spec, Group::refuse_expired).await?;
-        }
-        // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
-        if spec.start != StartAt::Now {
-            return Ok(());
-        }
-        self.on_group(spec, Group::start_at_end).await
-    }
-
-    async fn open(&self, spec: &SourceSpec) -> Result<KafkaSource, BrokerError> {
-        KafkaSource::open(self, spec)
-    }
-
-    async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
-        self.on_group(spec, Group::backlog).await
-    }
-
-    async fn remove(&self, name: &str) -> Result<(), BrokerError> {
-        let (group, listed) = (self.group(name), self.group(name));
-        // librdkafka 2.16 aborts the process if it is to delete a group on a server without the API for groups.
-        if blocking(move || listed.is_listed()).await?? {
-            group.delete().await?;
-        }
-        self.groups.lock().remove(name);
-        Ok(())
     }
 }

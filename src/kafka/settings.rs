@@ -1,14 +1,7 @@
 //! The properties of librdkafka: defaults, those that the guarantees need, and the user's.
 
 use outbox_core::broker::BrokerError;
-use rdkafka::{
-    ClientConfig,
-    config::{FromClientConfigAndContext, RDKafkaLogLevel},
-    error::KafkaError,
-    types::RDKafkaConfRes,
-};
-
-use super::client::{Context, Detached};
+use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
 /// The user can change these.
 const DEFAULTS: [(&str, &str); 12] = [
@@ -80,7 +73,7 @@ const SECRET: [&str; 5] = ["password", "passphrase", "secret", "pem", ".config"]
 /// It has secrets, and so is not `Debug`.
 pub(super) struct Settings {
     pub(super) servers: Vec<String>,
-    config: ClientConfig,
+    pub(super) config: ClientConfig,
     secrets: Vec<String>,
 }
 
@@ -125,36 +118,6 @@ impl Settings {
             servers,
             config,
             secrets,
-        })
-    }
-
-    /// Creates a client. It connects in the background.
-    pub(super) fn create<T>(
-        &self,
-        group: Option<&str>,
-        context: &Context,
-    ) -> Result<Detached<T>, BrokerError>
-    where
-        T: FromClientConfigAndContext<Context> + Send + Sync + 'static,
-    {
-        // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
-        openssl_sys::init();
-        let mut config = self.config.clone();
-        if let Some(group) = group {
-            config.set("group.id", group);
-        }
-        let created = config.create_with_context(context.clone());
-        created.map(Detached::new).map_err(|error| {
-            BrokerError::configuration(match error {
-                // The error and its description have the value.
-                KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
-                    format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")
-                }
-                KafkaError::ClientConfig(_, _, name, _) => {
-                    format!("this build of librdkafka does not accept the Kafka setting `{name}` with its value")
-                }
-                other => self.redact(&format!("the settings of Kafka are wrong: {other}")),
-            })
         })
     }
 

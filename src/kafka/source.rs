@@ -6,7 +6,9 @@
 use std::{collections::HashMap, fmt, mem, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt};
-use outbox_core::broker::{BrokerError, Source, SourceSpec, WireMessage};
+use outbox_core::broker::{
+    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage,
+};
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},
@@ -21,6 +23,8 @@ use super::{
     record::{self, Skipped},
 };
 
+/// Kafka forgets the offsets of a group without members after 7 days by default, and after one day before version 2.0.
+const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 /// `receive` returns after it has skipped records for so long, so that the store does not take it for idle.
 const SKIP_FOR: Duration = Duration::from_secs(1);
 
@@ -52,6 +56,48 @@ impl KafkaSource {
             error: None,
             has_warned: false,
         })
+    }
+}
+
+impl SourceBroker for Kafka {
+    type Source = KafkaSource;
+
+    fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        self.topics.validate(spec)
+    }
+
+    async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
+        self.on_group(spec, move |group, topics| group.claim(topics, installation))
+            .await
+    }
+
+    async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        if spec.idle_for > Some(SHORTEST_EXPIRY) {
+            self.on_group(spec, Group::refuse_expired).await?;
+        }
+        // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
+        if spec.start != StartAt::Now {
+            return Ok(());
+        }
+        self.on_group(spec, Group::start_at_end).await
+    }
+
+    async fn open(&self, spec: &SourceSpec) -> Result<KafkaSource, BrokerError> {
+        KafkaSource::open(self, spec)
+    }
+
+    async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
+        self.on_group(spec, Group::backlog).await
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), BrokerError> {
+        let (group, listed) = (self.group(name), self.group(name));
+        // librdkafka 2.16 aborts the process if it is to delete a group on a server without the API for groups.
+        if blocking(move || listed.is_listed()).await?? {
+            group.delete().await?;
+        }
+        self.groups.lock().remove(name);
+        Ok(())
     }
 }
 

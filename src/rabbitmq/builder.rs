@@ -28,6 +28,22 @@ pub struct RabbitMqBuilder {
     client_certificate: Option<(PathBuf, PathBuf)>,
 }
 
+impl RabbitMq {
+    /// Connects with default settings. [`RabbitMqBuilder::connect`] describes the URL.
+    ///
+    /// # Errors
+    ///
+    /// As [`RabbitMqBuilder::connect`].
+    pub async fn connect(url: impl Into<String>) -> Result<Self, BrokerError> {
+        Self::builder().connect(url).await
+    }
+
+    /// Creates a builder, to set the exchange and certificates.
+    pub fn builder() -> RabbitMqBuilder {
+        RabbitMqBuilder::default()
+    }
+}
+
 impl RabbitMqBuilder {
     /// The name of the topic exchange. The names of the queues begin with it. Default: `events`.
     pub fn exchange(mut self, name: impl Into<String>) -> Self {

@@ -39,20 +39,6 @@ pub struct RabbitMq {
 }
 
 impl RabbitMq {
-    /// Connects with default settings. [`RabbitMqBuilder::connect`] describes the URL.
-    ///
-    /// # Errors
-    ///
-    /// As [`RabbitMqBuilder::connect`].
-    pub async fn connect(url: impl Into<String>) -> Result<Self, BrokerError> {
-        Self::builder().connect(url).await
-    }
-
-    /// Creates a builder, to set the exchange and certificates.
-    pub fn builder() -> RabbitMqBuilder {
-        RabbitMqBuilder::default()
-    }
-
     /// Opens a channel for one operation, because an error closes its channel.
     async fn channel(&self) -> lapin::Result<(Arc<Connection>, lapin::Channel)> {
         let mut control = self.control.lock().await;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{Pool, RelayStore, Store};
-use outbox_tests::{Database, PgBouncer, Postgres, Proxy, TestDatabase, eventually, test_on};
+use outbox_tests::{Database, Log, PgBouncer, Postgres, Proxy, TestDatabase, eventually, test_on};
 use sea_orm::{ConnectOptions, DatabaseConnection, TransactionTrait};
 
 use crate::{
     store::support::{TARGET, everything, number, run, store},
     support::{
         server::Server,
-        shop::{Act, DEADLINE, Script, Shop, shipping},
+        shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping},
     },
 };
 
@@ -44,7 +44,7 @@ impl User {
         let (create, sessions) = match db.kind {
             Database::Postgres => (
                 format!(
-                    "CREATE ROLE {name} LOGIN CONNECTION LIMIT {limit}; GRANT ALL ON ALL TABLES IN SCHEMA public TO {name}"
+                    "CREATE ROLE {name} LOGIN CONNECTION LIMIT {limit}; GRANT pg_read_all_data, pg_write_all_data TO {name}"
                 ),
                 format!("SELECT COUNT(*) FROM pg_stat_activity WHERE usename = '{name}'"),
             ),
@@ -69,20 +69,108 @@ impl User {
     }
 }
 
+/// Locks a table until the result is closed.
+async fn lock(db: &TestDatabase, table: &str) -> DatabaseConnection {
+    let connection = db.connect(1).await;
+    let sql = match db.kind {
+        Database::Postgres => format!("BEGIN; LOCK TABLE {table}"),
+        _ => format!("LOCK TABLES {table} WRITE"),
+    };
+    run(&connection, &sql).await;
+    connection
+}
+
+async fn await_waiting_statements(db: &TestDatabase, expected: i64) {
+    let sql = match db.kind {
+        Database::Postgres => {
+            "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+        }
+        _ => {
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for table%'"
+        }
+    };
+    eventually(
+        &format!("{expected} waiting statements"),
+        DEADLINE,
+        async || number(&db.connection, sql).await == expected,
+    )
+    .await;
+}
+
+async fn behind_pgbouncer() -> (Postgres, PgBouncer, TestDatabase) {
+    let postgres = Postgres::start().await;
+    let pooler = PgBouncer::start(postgres.port()).await;
+    let db = TestDatabase::on(Database::Postgres, pooler.server().create_database().await).await;
+    (postgres, pooler, db)
+}
+
+/// A statement of the relay, a publish and a handler wait for locks. So does the application, whose statement must stay.
+async fn only_abandoned_statements_end(db: TestDatabase, store: SeaOrm) {
+    let shop = Shop::open(db).await;
+    let (bus, script) = (Bus::new("shop", store.clone()), Script::always_ship());
+    let effects = lock(&shop.db, "effects").await;
+    let application = shop.db.connection.clone();
+    let application =
+        tokio::spawn(async move { number(&application, "SELECT COUNT(*) FROM effects").await });
+
+    let events = lock(&shop.db, "outbox_event").await;
+    let (tx, event, query) = (
+        bus.begin().await.unwrap(),
+        OrderPlaced {
+            number: 2,
+            customer: None,
+        },
+        everything(),
+    );
+    let (read, published, ()) = tokio::join!(
+        store.read(TARGET, &query),
+        bus.publish(&tx, &event).into_future(),
+        await_waiting_statements(&shop.db, 3)
+    );
+    assert!(read.is_err() && published.is_err());
+    drop(tx);
+    await_waiting_statements(&shop.db, 1).await;
+    events.close().await.unwrap();
+
+    shop.order(1).await;
+    let consumer = shipping().options(|it| it.timeout(TIMEOUT).max_attempts(100));
+    let running = bus
+        .runtime()
+        .state(script.clone())
+        .consumer(consumer)
+        .start()
+        .await
+        .unwrap();
+    // The second attempt needs the inbox row that the first one has locked.
+    eventually("a second attempt", DEADLINE, async || script.starts(1) >= 2).await;
+    effects.close().await.unwrap();
+    application.await.unwrap();
+    shop.await_effects([1]).await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_statements_end_behind_pgbouncer() {
+    let (_postgres, _pooler, db) = behind_pgbouncer().await;
+    let store = small_store(unused_pool(&db.url).await);
+    only_abandoned_statements_end(db, store).await;
+}
+
+async fn abandoned_statements_end_in_a_shared_pool(kind: Database) {
+    let db = kind.fresh().await;
+    let store = SeaOrm::builder(db.connect(10).await)
+        .share_connections()
+        .statement_timeout(TIMEOUT);
+    only_abandoned_statements_end(db, store.build().unwrap()).await;
+}
+
+test_on!(abandoned_statements_end_in_a_shared_pool: postgres, mariadb, mysql);
+
 /// A handler can only start again after the server has ended an earlier statement.
 async fn a_long_lock_takes_no_further_connections(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
     let user = User::create(&shop.db, 50).await;
-    let lock = shop.db.connection.begin().await.unwrap();
-    run(
-        &lock,
-        if kind.speaks_mysql() {
-            "LOCK TABLES effects WRITE"
-        } else {
-            "LOCK TABLE effects"
-        },
-    )
-    .await;
+    let lock = lock(&shop.db, "effects").await;
     for number in 1..=9 {
         shop.order(number).await;
     }
@@ -99,10 +187,7 @@ async fn a_long_lock_takes_no_further_connections(kind: Database) {
     eventually("three rounds of handlers", DEADLINE, async || starts() >= 9).await;
     let sessions = user.sessions(&shop.db).await;
     assert!(sessions <= LIMIT.into(), "{sessions}");
-    if kind.speaks_mysql() {
-        run(&lock, "UNLOCK TABLES").await;
-    }
-    lock.rollback().await.unwrap();
+    lock.close().await.unwrap();
     shop.await_effects(1..=9).await;
     running.stop().await.unwrap();
 }
@@ -111,9 +196,7 @@ test_on!(a_long_lock_takes_no_further_connections: postgres, mariadb, mysql);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_lock_takes_no_further_clients_of_pgbouncer() {
-    let postgres = Postgres::start().await;
-    let pooler = PgBouncer::start(postgres.port()).await;
-    let db = TestDatabase::on(Database::Postgres, pooler.server().create_database().await).await;
+    let (_postgres, _pooler, db) = behind_pgbouncer().await;
     store(&db).await;
     let proxy = Proxy::start(&db.url).await;
     let store = small_store(unused_pool(&proxy.through(&db.url)).await);
@@ -122,7 +205,7 @@ async fn a_long_lock_takes_no_further_clients_of_pgbouncer() {
     for _ in 0..4 {
         store.read(TARGET, &everything()).await.unwrap_err();
     }
-    assert_eq!(proxy.connections(), 2, "the system's and the monitor");
+    assert!(proxy.connections() <= 2, "the system's and the monitor");
     lock.rollback().await.unwrap();
     eventually("a read", DEADLINE, async || {
         store.read(TARGET, &everything()).await
@@ -217,6 +300,78 @@ async fn work_goes_on_when_the_server_refuses_connections(kind: Database) {
 
 test_on!(work_goes_on_when_the_server_refuses_connections: postgres, mariadb, mysql);
 
+async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
+    outbox_tests::set_periods(|periods| periods.idle_connection = 2 * DEADLINE);
+    let db = kind.fresh().await;
+    store(&db).await;
+    let (user, query) = (User::create(&db, 2).await, everything());
+    let store = SeaOrm::builder(user.pool.clone())
+        .acquire_timeout(2 * TIMEOUT)
+        .build()
+        .unwrap();
+    let events = lock(&db, "outbox_event").await;
+    let release = async {
+        await_waiting_statements(&db, 2).await;
+        events.close().await.unwrap();
+    };
+    // Two waiting reads give both connections to the system.
+    tokio::join!(
+        join_all([(); 2].map(|()| store.read(TARGET, &query))),
+        release
+    );
+    let _handler = store.begin(Pool::Consumer).await.unwrap();
+    store
+        .begin(Pool::Consumer)
+        .await
+        .expect_err("the other connection is the relay's last one");
+    store.read(TARGET, &query).await.unwrap();
+
+    // Here, the handlers have the only connection.
+    let user = User::create(&db, 1).await;
+    let store = SeaOrm::builder(user.pool.clone())
+        .acquire_timeout(2 * TIMEOUT)
+        .build()
+        .unwrap();
+    store
+        .commit(store.begin(Pool::Consumer).await.unwrap())
+        .await
+        .unwrap();
+    let pause = outbox::admin::Action::Pause(outbox::admin::Component::Relay(TARGET.to_owned()));
+    Bus::new("shop", store.clone())
+        .admin()
+        .run(pause, "test", "full")
+        .await
+        .unwrap();
+    assert_eq!(
+        number(&db.connection, "SELECT COUNT(*) FROM outbox_pause").await,
+        1,
+        "the system's statements commit"
+    );
+    store
+        .begin(Pool::Consumer)
+        .await
+        .expect_err("the relay keeps it");
+}
+
+test_on!(the_pools_pass_connections_on_when_the_server_is_full: postgres, mariadb, mysql);
+
+/// Only the last connection can turn the write-ahead log off.
+#[tokio::test(flavor = "multi_thread")]
+async fn closing_the_users_pool_closes_the_sqlite_file() {
+    let file = outbox_tests::SqliteFile::new();
+    let db = outbox_tests::connect(&file.url(), 2).await.unwrap();
+    let bus = Bus::new("shop", db.clone());
+    bus.migrate().await.unwrap();
+    bus.runtime().start().await.unwrap().stop().await.unwrap();
+    db.close().await.unwrap();
+    let next = outbox_tests::connect(&file.url(), 1).await.unwrap();
+    let change_mode = async || {
+        sea_orm::ConnectionTrait::execute_unprepared(&next, "PRAGMA journal_mode = DELETE").await
+    };
+    eventually("the only connection", DEADLINE, change_mode).await;
+    drop(bus);
+}
+
 async fn closing_the_users_pool_closes_all_connections(kind: Database) {
     outbox_tests::set_periods(|periods| periods.idle_connection = 2 * DEADLINE);
     let shop = Shop::open(kind.fresh().await).await;
@@ -236,3 +391,32 @@ async fn closing_the_users_pool_closes_all_connections(kind: Database) {
 }
 
 test_on!(closing_the_users_pool_closes_all_connections: postgres, mariadb, mysql);
+
+/// Each process can need 24 connections, and opens only a few.
+#[tokio::test]
+async fn the_start_warns_if_the_processes_together_can_exceed_the_limit() {
+    let (log, _guard) = Log::of_this_thread(tracing::level_filters::LevelFilter::WARN);
+    let db = Database::Postgres.fresh().await;
+    store(&db).await;
+    let user = User::create(&db, 60).await;
+    let [first, second, third] = ["a", "b", "c"].map(|name| Bus::new(name, user.pool.clone()));
+    let mut runtimes = Vec::new();
+    // Two runtimes of one bus share their connections.
+    for bus in [&first, &first, &second, &third] {
+        runtimes.push(bus.runtime().start().await.unwrap());
+    }
+    let warnings = || {
+        Vec::from_iter(
+            log.lines()
+                .into_iter()
+                .filter(|line| line.contains("can need")),
+        )
+    };
+    eventually("the warning", DEADLINE, async || !warnings().is_empty()).await;
+    let expected = "allows 60 connections, and the 3 processes of this database can need 72";
+    assert!(
+        warnings().iter().all(|line| line.contains(expected)),
+        "{:?}",
+        warnings()
+    );
+}

@@ -13,7 +13,9 @@ use crate::support::server::Server;
 
 const RAGE: Duration = Duration::from_secs(12);
 /// So short a storm has few faults. These follow each storm, while the messages of a killed node wait for their time-out.
-const ALWAYS: [Fault; 5] = [
+const ALWAYS: [Fault; 7] = [
+    Fault::LockTable,
+    Fault::FillDatabase,
     Fault::RepeatMessage,
     Fault::KillPooler,
     Fault::DiscardAll,

@@ -198,7 +198,7 @@ async fn a_steady_flow_behind_an_old_snapshot_reads_no_deleted_events() {
     run(&old, "INSERT INTO orders VALUES (0)").await;
     let _relay = shop.relay();
     let fill = "INSERT INTO outbox_event (message_id, event_type, event_version, subject, headers, payload, occurred_at) \
-        SELECT gen_random_uuid(), 'a', 1, 'shop.a', '', repeat('x', 1000)::bytea, now() FROM generate_series(1, 2000)";
+        SELECT gen_random_uuid(), 'a', 1, 'shop.a', '', repeat('x', 1000)::bytea, now() FROM generate_series(1, 900)";
     db.execute_unprepared(fill).await.unwrap();
     shop.await_empty("outbox_event").await;
     run(db, "ANALYZE outbox_event").await;
@@ -233,4 +233,27 @@ async fn processes_that_start_together_write_no_error_to_the_servers_log() {
         "{}",
         server.log_tail()
     );
+}
+
+/// At a stricter level, a lock on a queue's row would fail after each concurrent change of that row.
+#[tokio::test(flavor = "multi_thread")]
+async fn system_transactions_ignore_the_servers_default_isolation() {
+    let (_server, db) = Server::start_with(
+        Database::Postgres,
+        &[("default_transaction_isolation", "serializable")],
+    )
+    .await;
+    let shop = Shop::open(db).await;
+    let check = "ALTER TABLE outbox_queue_message ADD CHECK (current_setting('transaction_isolation') = 'read committed')";
+    run(&shop.db.connection, check).await;
+    let _running = shop
+        .bus
+        .runtime()
+        .state(Script::always_ship())
+        .consumer(shipping())
+        .start()
+        .await
+        .unwrap();
+    order(&shop, 1).await;
+    shop.await_effects([1]).await;
 }

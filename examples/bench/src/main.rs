@@ -11,6 +11,7 @@ mod crowded_queue;
 mod dashboard;
 mod drain;
 mod event;
+mod full_server;
 mod growth;
 mod handling;
 mod idle;
@@ -47,7 +48,7 @@ outbox-bench [SCENARIO..] [--database postgres|mariadb|sqlite] [--rounds N] [--r
 
 Scenarios, all by default:
     rabbitmq (needs `--features rabbitmq`) publish drain consume ordered crowded-queue backfill
-    libraries (needs --peers) latency stop idle statements replication growth dashboard traces
+    libraries (needs --peers) latency stop idle statements full-server replication growth dashboard traces
 For a profiler: profile-relay profile-handlers
 
 --database  may be given several times. By default, all scenarios run on PostgreSQL, and publish, drain
@@ -61,7 +62,7 @@ For a profiler: profile-relay profile-handlers
 --page      replaces all tables of a page such as docs/benchmarks.md. Needs all scenarios";
 
 /// The first one measures the memory of this process. The last one installs a `tracing` subscriber.
-const SCENARIOS: [&str; 16] = [
+const SCENARIOS: [&str; 17] = [
     "rabbitmq",
     "publish",
     "drain",
@@ -74,6 +75,7 @@ const SCENARIOS: [&str; 16] = [
     "stop",
     "idle",
     "statements",
+    "full-server",
     "replication",
     "growth",
     "dashboard",
@@ -256,6 +258,7 @@ async fn measure(scenario: &str, world: &World, plan: &Plan, report: &mut Report
         "stop" => stop::measure(world, plan, report).await,
         "idle" => idle::measure(world, plan, report).await,
         "statements" => statements::measure(world, report).await,
+        "full-server" => full_server::measure(world, plan, report).await,
         "replication" => replication::measure(world, plan, report).await,
         "growth" => growth::measure(world, plan, report).await,
         "dashboard" => dashboard::measure(world, plan, report).await,

@@ -31,11 +31,19 @@ async fn idle(_: Unused) -> Result<(), HandlerError> {
 }
 
 #[derive(Clone, Copy)]
+enum Broker {
+    Database,
+    JetStream,
+    #[cfg(feature = "rabbitmq")]
+    RabbitMq,
+}
+
+#[derive(Clone, Copy)]
 struct Case {
     name: &'static str,
     /// The consumers of each process. The first process publishes, and leads the relay.
     consumers: &'static [usize],
-    nats: bool,
+    broker: Broker,
     ordered: bool,
     per_second: u32,
     /// The publisher uses `db.begin()`, so the relay is not notified of the commit.
@@ -45,7 +53,7 @@ struct Case {
 const IDLE: Case = Case {
     name: "idle, 5 processes of 20 consumers, broker in the database",
     consumers: &[20; 5],
-    nats: false,
+    broker: Broker::Database,
     ordered: false,
     per_second: 0,
     plain_transaction: false,
@@ -56,11 +64,18 @@ const FLOW: Case = Case {
     per_second: 5,
     ..IDLE
 };
-const CASES: [Case; 6] = [
+const CASES: &[Case] = &[
     IDLE,
     Case {
         name: "idle, 5 processes of 20 ordered consumers, JetStream",
-        nats: true,
+        broker: Broker::JetStream,
+        ordered: true,
+        ..IDLE
+    },
+    #[cfg(feature = "rabbitmq")]
+    Case {
+        name: "idle, 5 processes of 20 ordered consumers, RabbitMQ",
+        broker: Broker::RabbitMq,
         ordered: true,
         ..IDLE
     },
@@ -73,19 +88,22 @@ const CASES: [Case; 6] = [
     FLOW,
     Case {
         name: "5 messages per second, JetStream",
-        nats: true,
+        broker: Broker::JetStream,
         ..FLOW
     },
     Case {
         name: "5 messages per second, JetStream, `db.begin()`",
-        nats: true,
+        broker: Broker::JetStream,
         plain_transaction: true,
         ..FLOW
     },
 ];
 
 pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
-    for (case, rate) in CASES.iter().zip(try_join_all(CASES.map(per_second)).await?) {
+    for (case, rate) in CASES
+        .iter()
+        .zip(try_join_all(CASES.iter().copied().map(per_second)).await?)
+    {
         let (unit, value) = match case.per_second {
             0 => ("/s", rate),
             messages => ("per message", rate / f64::from(messages)),
@@ -98,6 +116,8 @@ pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
 async fn per_second(case: Case) -> Outcome<f64> {
     let world = World::start(Database::Postgres).await?;
     let counter = Counter::start(&world.url).await?;
+    #[cfg(feature = "rabbitmq")]
+    let rabbitmq = tokio::sync::OnceCell::new();
     let mut processes = Vec::new();
     for &consumers in case.consumers {
         let db = connect(&counter.url, 1).await?;
@@ -114,9 +134,19 @@ async fn per_second(case: Case) -> Outcome<f64> {
                 consumer
             });
         }
-        let running = match case.nats {
-            true => runtime.broker(world.broker.clone()).start().await?,
-            false => runtime.start().await?,
+        let running = match case.broker {
+            Broker::JetStream => runtime.broker(world.broker.clone()).start().await?,
+            Broker::Database => runtime.start().await?,
+            #[cfg(feature = "rabbitmq")]
+            Broker::RabbitMq => {
+                let server = rabbitmq
+                    .get_or_init(outbox_tests::RabbitMqServer::start)
+                    .await;
+                runtime
+                    .broker(outbox::RabbitMq::connect(&server.url()).await?)
+                    .start()
+                    .await?
+            }
         };
         processes.push((db, bus, running));
     }

@@ -13,12 +13,12 @@ use super::{
 };
 use crate::{
     broker::{Broker, DeadLetter, DeadLetterBroker, DeadReason, WireMessage},
+    message::wire,
     serde_time,
     store::{
         AdminStore, AuditKey, Backup, BackupKind, HeldChange, HeldReason, HeldRow, MessageKey,
         OrderedStore, OutboxRow,
     },
-    wire,
 };
 
 /// How long a discarded message can be restored, and how long the old payload of an edited one is kept. A runtime deletes the

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{error::AdminError, handle::Admin, summary::Stored};
 use crate::{
     broker::{Broker, DeadLetterBroker, DeadLetterId},
-    media_type,
+    message::media_type,
     store::{AdminStore, HeldChange, OrderedStore},
     telemetry::one_line,
 };

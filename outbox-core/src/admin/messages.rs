@@ -12,10 +12,10 @@ use super::{
 };
 use crate::{
     broker::{BlockedMessage, Broker, DeadLetterId, SubscribingBroker},
+    message::wire,
     serde_time,
     store::{AdminStore, HeldReason, HeldRow, OrderedStore, Process, RetryingMessage},
     telemetry::one_line,
-    wire,
 };
 
 /// The most messages of consumers that are searched for those that match.

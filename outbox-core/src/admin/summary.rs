@@ -8,11 +8,10 @@ use uuid::Uuid;
 
 use crate::{
     broker::{DeadLetter, DeadLetterId, StreamPosition},
-    headers::Headers,
-    media_type, serde_time,
+    message::{headers::Headers, media_type, wire},
+    serde_time,
     store::{HeldRow, in_source},
     telemetry::one_line,
-    wire,
 };
 
 /// A dead letter without its headers and payload. All texts are on one line, and have no control characters.

@@ -5,9 +5,9 @@ use std::{fmt, future::Future, time::SystemTime};
 use super::{
     error::BrokerError,
     finding::MessageQuery,
-    message::{StreamPosition, WireMessage},
     subscribing::{ConsumerSpec, SubscribingBroker},
 };
+use crate::message::wire_message::{StreamPosition, WireMessage};
 
 /// Dead letters from this number on are in the store's database, and the others in the broker. Such a dead letter is of an
 /// ordered consumer, and later messages of its key can wait for it.

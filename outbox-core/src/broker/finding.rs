@@ -3,8 +3,10 @@
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::message::{ORDERING_KEY, StreamPosition};
-use crate::wire::encode;
+use crate::message::{
+    wire::encode,
+    wire_message::{ORDERING_KEY, StreamPosition},
+};
 
 /// A database or broker server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

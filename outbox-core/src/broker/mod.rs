@@ -5,23 +5,18 @@ mod dead_letters;
 mod error;
 mod finding;
 mod identity;
-mod into_broker;
-mod message;
 mod progress;
 mod publishing;
 mod reconnecting;
 mod source;
 mod subscribing;
 
-pub(crate) use message::{ORDERING_KEY, SPEC_VERSION};
-pub use {
+pub use self::{
     dead_letter_id::{DeadLetterId, InvalidDeadLetterId},
     dead_letters::{DeadLetter, DeadLetterBroker, DeadReason, FIRST_OF_ORDERED},
     error::{BrokerError, BrokerErrorKind},
     finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::{BrokerInfo, Owner},
-    into_broker::IntoBroker,
-    message::{StreamPosition, WireMessage},
     progress::{BlockedMessage, ConsumerProgress, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},
@@ -30,6 +25,10 @@ pub use {
         ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, Instance, StartAt,
         SubscribingBroker, Subscription,
     },
+};
+pub use crate::{
+    message::wire_message::{StreamPosition, WireMessage},
+    store::into_broker::IntoBroker,
 };
 
 /// A broker that stores messages in streams, delivers them to named consumers, and keeps dead letters.

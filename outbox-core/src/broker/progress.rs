@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::message::WireMessage;
-use crate::serde_time;
+use crate::{message::wire_message::WireMessage, serde_time};
 
 /// How far a consumer is, in all of its processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

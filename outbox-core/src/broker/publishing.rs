@@ -4,7 +4,8 @@ use std::{fmt, future::Future, sync::Arc};
 
 use uuid::Uuid;
 
-use super::{error::BrokerError, identity::BrokerInfo, message::WireMessage};
+use super::{error::BrokerError, identity::BrokerInfo};
+use crate::message::wire_message::WireMessage;
 
 /// A broker that a relay can publish to. Cheap to clone.
 pub trait PublishingBroker: Clone + Send + Sync + 'static {

@@ -17,10 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     error::{BrokerError, BrokerErrorKind},
-    message::WireMessage,
     publishing::{FailureKind, PublishAck, PublishFailure, Publisher},
 };
-use crate::policy::Backoff;
+use crate::{message::wire_message::WireMessage, policy::Backoff};
 
 /// The pause before the next attempt to connect.
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration::from_secs(1));

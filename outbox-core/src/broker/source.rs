@@ -4,9 +4,8 @@ use std::{future::Future, time::Duration};
 
 use uuid::Uuid;
 
-use super::{
-    error::BrokerError, message::WireMessage, publishing::PublishingBroker, subscribing::StartAt,
-};
+use super::{error::BrokerError, publishing::PublishingBroker, subscribing::StartAt};
+use crate::message::wire_message::WireMessage;
 
 /// A broker that only has to keep messages until they are acknowledged. The store moves them into its queues, and provides retries,
 /// order, dead letters and replay.
@@ -99,7 +98,7 @@ pub trait SourceBroker: PublishingBroker {
 pub trait Source: Send + 'static {
     /// Waits for a message, and returns it with those that have arrived after it: at most `max`, in the broker's order.
     ///
-    /// The headers must come from [`binding::import`](crate::binding::import). Set [`WireMessage::id`] if the broker identifies the
+    /// The headers must come from [`binding::import`](crate::message::binding::import). Set [`WireMessage::id`] if the broker identifies the
     /// message in the same way at each delivery. A message without an id and without CloudEvents attributes needs a handler
     /// with an `id` function.
     ///

@@ -11,10 +11,15 @@ use super::{
     error::{BrokerError, BrokerErrorKind},
     finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::Owner,
-    message::{StreamPosition, WireMessage},
     progress::{BlockedMessage, ConsumerProgress},
 };
-use crate::{foreign::KeyFunctions, policy::DeadKeyPolicy};
+use crate::{
+    message::{
+        foreign::KeyFunctions,
+        wire_message::{StreamPosition, WireMessage},
+    },
+    policy::DeadKeyPolicy,
+};
 
 /// A broker that delivers messages to named consumers. Cheap to clone.
 pub trait SubscribingBroker: Clone + Send + Sync + 'static {

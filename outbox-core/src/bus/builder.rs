@@ -6,12 +6,12 @@ use super::{
     Bus, Inner,
     prepare::{DEFAULT_MAX_MESSAGE_BYTES, Prepare, TraceSource},
     routes::Routes,
-    wake_relay::Signals,
 };
 use crate::{
-    envelope::TraceContext,
-    headers, name,
+    message::{envelope::TraceContext, headers},
+    name,
     store::{DEFAULT_TARGET, Store},
+    wake::signal::Signals,
 };
 
 impl<S: Store> Bus<S> {

@@ -7,8 +7,6 @@ mod provenance;
 mod publishing;
 mod routes;
 mod timer_name;
-mod unread;
-mod wake_relay;
 
 use std::{
     fmt,
@@ -18,23 +16,24 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use uuid::Uuid;
 
-pub use builder::BusBuilder;
-pub use options::PublishOptions;
-pub(crate) use prepare::{MAX_KEY, Prepare};
-pub(crate) use provenance::Provenance;
-pub use publishing::Publishing;
-use routes::Routes;
-use wake_relay::{Outlet, Signals};
-pub(crate) use wake_relay::{Seen, Signal, Written};
-
+use self::routes::Routes;
+pub(crate) use self::{
+    prepare::{MAX_KEY, Prepare},
+    provenance::Provenance,
+};
+pub(crate) use crate::wake::signal::{Seen, Signal, Written};
 use crate::{
     error::{PublishError, StoreError, StoreErrorKind},
-    event::IntegrationEvent,
+    message::event::IntegrationEvent,
     store::{
         Cancellation, ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, TimerRef,
         UnitOfWork,
     },
+    wake::signal::{Outlet, Signals},
 };
+pub use builder::BusBuilder;
+pub use options::PublishOptions;
+pub use publishing::Publishing;
 
 /// Publishes events through the outbox, and starts relay and consumers.
 ///

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use uuid::Uuid;
 
-use crate::envelope::TraceContext;
+use crate::message::envelope::TraceContext;
 
 /// Options of one published event.
 ///

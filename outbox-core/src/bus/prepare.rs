@@ -5,16 +5,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::timer_name;
-use super::{options::PublishOptions, provenance::Provenance};
+use super::{options::PublishOptions, provenance::Provenance, timer_name};
 use crate::{
-    codec::{Codec, Reason},
-    envelope::TraceContext,
     error::{PublishError, PublishErrorKind},
-    event::IntegrationEvent,
-    headers, media_type,
-    store::{OutboxRecord, SUBJECT_FILTER},
-    subject, telemetry, wire,
+    message::{
+        codec::{Codec, Reason},
+        envelope::TraceContext,
+        event::IntegrationEvent,
+        headers, media_type,
+        row::SUBJECT_FILTER,
+        subject, wire,
+    },
+    store::OutboxRecord,
+    telemetry,
 };
 
 /// The longest ordering key in bytes: the narrowest column of the databases.
@@ -246,7 +249,7 @@ mod tests {
     use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
     use super::*;
-    use crate::{envelope::Envelope, error::numbers_are_buffered_as_maps};
+    use crate::{error::numbers_are_buffered_as_maps, message::envelope::Envelope};
 
     #[derive(Serialize, Deserialize)]
     struct Event {
@@ -256,7 +259,7 @@ mod tests {
     }
 
     impl IntegrationEvent for Event {
-        type Codec = crate::codec::Json;
+        type Codec = crate::message::codec::Json;
 
         const TYPE: &'static str = "test.event";
         const VERSION: u16 = 1;
@@ -337,7 +340,7 @@ mod tests {
     struct Of<T>(T);
 
     impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> IntegrationEvent for Of<T> {
-        type Codec = crate::codec::Json;
+        type Codec = crate::message::codec::Json;
 
         const TYPE: &'static str = "test.shape";
         const VERSION: u16 = 1;

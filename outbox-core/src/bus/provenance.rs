@@ -8,8 +8,8 @@ use std::sync::{
 use bytes::Bytes;
 
 use crate::{
-    envelope::Envelope,
     error::{PublishError, PublishErrorKind},
+    message::envelope::Envelope,
 };
 
 tokio::task_local! {

@@ -2,11 +2,11 @@
 
 use std::{borrow::Cow, slice, sync::Arc};
 
-use super::wake_relay::{Outlet, Signals};
 use crate::{
     error::{StoreError, StoreErrorKind},
+    message::subject,
     store::OutboxRecord,
-    subject,
+    wake::signal::{Outlet, Signals},
 };
 
 /// The outboxes for the events of some subjects.

@@ -20,7 +20,7 @@ use crate::{
         ConsumerSpec, Delivered, History, PublishAck, Publisher, PublishingBroker, StartAt,
         SubscribingBroker, Subscription, WireMessage,
     },
-    headers::Headers,
+    message::headers::Headers,
 };
 
 pub mod dead_letters;

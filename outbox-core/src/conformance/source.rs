@@ -8,8 +8,9 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use super::{MOMENT, Setup, headers, unique};
-use crate::broker::{
-    ORDERING_KEY, Publisher, Source, SourceBroker, SourceSpec, StartAt, WireMessage,
+use crate::{
+    broker::{Publisher, Source, SourceBroker, SourceSpec, StartAt, WireMessage},
+    message::wire_message::ORDERING_KEY,
 };
 
 /// A broker can take long to give a consumer to its next reader.

@@ -14,14 +14,12 @@ use super::{
 };
 use crate::{
     broker::{DeadLetterBroker, DeadReason, DeliveryHandle},
-    envelope::Envelope,
     error::DecodeError,
-    foreign,
     handler::Message,
+    message::{envelope::Envelope, foreign, wire},
     middleware::InboxMode,
     policy::Backoff,
     store::{AttemptLog, AttemptStart, InboxStore, OperatorRequest},
-    wire,
 };
 
 /// The delay while another handler keeps a message from running.

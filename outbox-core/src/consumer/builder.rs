@@ -9,6 +9,7 @@ use crate::{
     broker::StartAt,
     bus::{Bus, BusId},
     handler::{Handler, HandlerInfo, HandlerOptions, Missing, Requirements, StateMap},
+    message::subject,
     middleware::{
         BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack, TransactionLayer,
         TransactionService, call_handler, inboxes_of, without_inbox,
@@ -16,7 +17,6 @@ use crate::{
     name,
     policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
-    subject,
 };
 
 /// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.

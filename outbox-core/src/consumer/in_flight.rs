@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use crate::{
     broker::Delivered,
-    foreign,
     handler::Message,
+    message::foreign,
     store::{AttemptLog, AttemptStart},
 };
 

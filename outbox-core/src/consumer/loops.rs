@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::{envelope::Envelope, periods::Periods, problem::Problem, telemetry::one_line};
+use crate::{message::envelope::Envelope, periods::Periods, problem::Problem, telemetry::one_line};
 
 /// The counts start again after this time.
 const WINDOW: Duration = Duration::from_secs(15);

@@ -31,6 +31,7 @@ mod shared;
 mod status;
 mod unhandled;
 
+pub(crate) use builder::Built;
 pub use builder::Consumer;
 pub(crate) use database_watch::DatabaseWatch;
 pub(crate) use lifecycle::Group;

@@ -5,12 +5,14 @@ use std::{sync::Arc, time::Duration};
 use super::decide::Limits;
 use crate::{
     broker::{ConsumerSpec, History, StartAt},
-    envelope::Envelope,
-    foreign::{KeyFunctions, UserFunction},
     handler::{HandlerInfo, HandlerOptions},
+    message::{
+        envelope::Envelope,
+        foreign::{KeyFunctions, UserFunction},
+        route::{Route, Routes},
+    },
     middleware::InboxMode,
     policy::DeadKeyPolicy,
-    route::{Route, Routes},
     store::{ConsumerDescription, HandlerDescription},
 };
 

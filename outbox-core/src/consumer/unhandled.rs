@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
     broker::{BrokerErrorKind, DeadLetterBroker, DeadReason, DeliveryHandle},
-    envelope::Envelope,
+    message::envelope::Envelope,
     policy::Backoff,
     store::{InboxStore, Process},
     telemetry::{Chain, one_line},

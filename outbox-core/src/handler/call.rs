@@ -5,7 +5,7 @@ use std::{any::Any, fmt};
 use bytes::Bytes;
 
 use super::{Context, HandlerError, Message, Payload, StateMap};
-use crate::envelope::Envelope;
+use crate::message::envelope::Envelope;
 
 /// The call of a handler. [`FromDelivery`](crate::FromDelivery) creates the handler's arguments from it.
 pub struct HandlerCall<'a> {

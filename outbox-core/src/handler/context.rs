@@ -23,12 +23,14 @@ use super::{
 use crate::{
     broker::StreamPosition,
     bus::{Bus, Prepare, Provenance, PublishOptions, Publishing},
-    envelope::{Envelope, TraceContext},
     error::{PublishError, StoreError, StoreErrorKind},
-    event::IntegrationEvent,
-    headers::Headers,
+    message::{
+        envelope::{Envelope, TraceContext},
+        event::IntegrationEvent,
+        headers::Headers,
+        wire,
+    },
     store::{self, Cancellation, OpenTx, OutboxRecord, Store, TimerRef},
-    wire,
 };
 
 /// Metadata of the handled message, and [`publish`](Self::publish). Cheap to clone.

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::{Context, HandlerCall, HandlerError, Payload, Requirements};
-use crate::envelope::Envelope;
+use crate::message::envelope::Envelope;
 
 /// An argument of a handler that is created from the delivery.
 ///

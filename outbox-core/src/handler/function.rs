@@ -3,7 +3,7 @@
 use std::{future::Future, pin::Pin};
 
 use super::{HandlerCall, HandlerError, HandlerOptions, Payload, Requirements};
-use crate::{foreign::UserFunction, route::Route};
+use crate::message::{foreign::UserFunction, route::Route};
 
 /// A boxed future that borrows from the call.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send + 'a>>;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{broker::StreamPosition, envelope::Envelope, store::MessageKey};
+use crate::{broker::StreamPosition, message::envelope::Envelope, store::MessageKey};
 
 /// A message with the facts of its delivery. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -5,7 +5,10 @@ use std::{any::type_name, ops::Deref};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::{envelope::Envelope, error::DecodeError, event::IntegrationEvent, wire};
+use crate::{
+    error::DecodeError,
+    message::{envelope::Envelope, event::IntegrationEvent, wire},
+};
 
 /// A payload that a handler can take: an [`IntegrationEvent`], [`Json`] or [`Bytes`].
 #[diagnostic::on_unimplemented(

@@ -8,10 +8,9 @@ use super::{TransactionEnded, progress::Progress};
 use crate::{
     broker::StreamPosition,
     bus::{Prepare, Provenance, PublishOptions},
-    envelope::Envelope,
     error::PublishError,
-    event::IntegrationEvent,
     handler::{HandlerOptions, Message, StateMap},
+    message::{envelope::Envelope, event::IntegrationEvent},
     store::{MessageKey, Recorded},
 };
 

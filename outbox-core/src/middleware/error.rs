@@ -5,9 +5,9 @@ use std::{error::Error, fmt, time::Duration};
 use bytes::Bytes;
 
 use crate::{
-    envelope::Envelope,
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{HandlerError, HandlerErrorKind},
+    message::envelope::Envelope,
     telemetry::one_line,
 };
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     error::BoxError,
     handler::{Handler, HandlerCall},
-    route::Routes,
+    message::route::Routes,
 };
 
 /// The future of a handler's service.

@@ -1,6 +1,7 @@
 //! The runtime: starts and stops the relay and the consumers of one process.
 
 mod backlog;
+mod check;
 mod conflict;
 mod consumer_watch;
 mod copy;
@@ -9,9 +10,10 @@ mod health;
 mod operators;
 mod periodic;
 mod registration;
-mod run;
 mod running;
 mod samples;
+mod start;
+mod stop;
 mod upkeep;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -21,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use conflict::BrokerConflict;
 pub use health::{Health, HealthReport};
-pub use run::ShutdownReport;
 pub use running::Running;
+pub use stop::ShutdownReport;
 
 use crate::{
     broker::{BrokerError, BrokerInfo, IntoBroker, PublishingBroker},
@@ -256,7 +258,7 @@ impl<S: Store, B> Runtime<S, B> {
     pub fn schedule(
         mut self,
         schedule: crate::schedule::Schedule,
-        event: impl crate::event::IntegrationEvent,
+        event: impl crate::message::event::IntegrationEvent,
     ) -> Self {
         self.schedules.push(schedule.with_event(&self.bus, &event));
         self

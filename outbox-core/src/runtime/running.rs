@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Health, Runtime, RuntimeError,
-    run::{ShutdownReport, Signals},
+    stop::{ShutdownReport, Signals},
 };
 use crate::{
     broker::Broker,

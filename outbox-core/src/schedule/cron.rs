@@ -12,8 +12,7 @@ use uuid::Uuid;
 use super::recurring::{Recurring, ScheduleError};
 use crate::{
     bus::{Bus, Provenance, PublishOptions},
-    envelope::TraceContext,
-    event::IntegrationEvent,
+    message::{envelope::TraceContext, event::IntegrationEvent},
     name,
     store::Store,
     telemetry::Chain,

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{Store, component::Component};
-use crate::{error::StoreError, serde_time};
+use super::Store;
+use crate::{component::Component, error::StoreError, serde_time};
 
 /// An action of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

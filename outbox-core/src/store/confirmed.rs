@@ -4,8 +4,11 @@ use std::{future::Future, time::Duration};
 
 use uuid::Uuid;
 
-use super::{Store, lease::Lease, row::Settled};
-use crate::error::{StoreError, StoreErrorKind};
+use super::{Store, lease::Lease};
+use crate::{
+    error::{StoreError, StoreErrorKind},
+    message::row::Settled,
+};
 
 /// Keeps confirmed events for [`RelayOptions::keep_confirmed`](crate::RelayOptions::keep_confirmed).
 ///

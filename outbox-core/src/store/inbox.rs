@@ -107,6 +107,7 @@ pub trait InboxStore:
     fn abort(
         &self,
         tx: Self::Tx,
+        writer: &InboxWriter,
         failure: CallFailure,
     ) -> impl Future<Output = Result<bool, StoreError>> + Send;
 

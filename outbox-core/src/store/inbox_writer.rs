@@ -10,6 +10,7 @@ use uuid::Uuid;
 pub struct InboxWriter {
     consumer: Arc<str>,
     unfinished: Mutex<Vec<Uuid>>,
+    session: Mutex<Option<String>>,
 }
 
 impl InboxWriter {
@@ -18,12 +19,23 @@ impl InboxWriter {
         Self {
             consumer: consumer.into(),
             unfinished: Mutex::default(),
+            session: Mutex::default(),
         }
     }
 
     /// The consumer's name.
     pub fn consumer(&self) -> &str {
         &self.consumer
+    }
+
+    /// Notes how the store finds the transaction's session on the server, to cancel a statement of the handler.
+    pub fn set_session(&self, session: Option<String>) {
+        *self.session.lock() = session;
+    }
+
+    /// The last value of [`set_session`](Self::set_session).
+    pub fn session(&self) -> Option<String> {
+        self.session.lock().clone()
     }
 
     /// Notes that the row with this message id was inserted as [unfinished](super::Recorded::Unfinished).

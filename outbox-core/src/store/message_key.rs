@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::envelope::Envelope;
+use crate::message::envelope::Envelope;
 
 /// Identifies a message.
 ///

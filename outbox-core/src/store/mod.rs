@@ -21,12 +21,12 @@ mod admin;
 mod attempts;
 mod audit;
 mod budget;
-pub(crate) mod component;
 mod confirmed;
 mod expiry;
 mod held;
 mod inbox;
 mod inbox_writer;
+pub(crate) mod into_broker;
 mod lease;
 mod message_key;
 mod ordering;
@@ -35,18 +35,13 @@ mod processes;
 mod publishing;
 mod relay;
 mod replays;
-mod row;
 mod schedules;
 mod shared_transaction;
 mod timers;
 mod tombstones;
 mod versions;
 
-pub(crate) use budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share};
-pub(crate) use message_key::in_source;
-pub(crate) use publishing::{AnyTxGuard, TxGuard};
-pub(crate) use row::SUBJECT_FILTER;
-pub use {
+pub use self::{
     admin::{
         AdminStore, Backlog, ConsumerTrace, DatabaseObstacles, Leader, LockWait, MessageTrace,
         RetryingMessage, Throughput, WaitingMessage,
@@ -58,7 +53,6 @@ pub use {
         AuditEntry, AuditKey, AuditState, AuditStore, AuditedMessage, Backup, BackupKind,
         ChangeState, DiscardedBackup,
     },
-    component::Component,
     confirmed::ConfirmedStore,
     expiry::{Expiry, ExpiryStore},
     held::{HeldChange, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
@@ -75,10 +69,18 @@ pub use {
     publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     replays::{Replay, ReplayProgress, ReplayState, ReplayStore},
-    row::{OutboxRecord, OutboxRow, Settled},
     schedules::{PeriodState, ScheduleStore, StoredSchedule},
     shared_transaction::SharedTransactionStore,
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     tombstones::TombstoneStore,
     versions::VersionStore,
+};
+pub(crate) use self::{
+    budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
+    message_key::in_source,
+    publishing::{AnyTxGuard, TxGuard},
+};
+pub use crate::{
+    component::Component,
+    message::row::{OutboxRecord, OutboxRow, Settled},
 };

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Store, process_status::ProcessStatus};
-use crate::{broker::BrokerInfo, error::StoreError, route::Route, serde_time};
+use crate::{broker::BrokerInfo, error::StoreError, message::route::Route, serde_time};
 
 /// A runtime that runs, or that ran.
 ///

@@ -6,12 +6,12 @@ use tokio::runtime::Handle;
 
 use super::{
     budget::ConnectionPermit,
-    row::OutboxRecord,
     timers::{Cancellation, TimerRef},
 };
 use crate::{
     bus::Written,
     error::{StoreError, StoreErrorKind},
+    message::row::OutboxRecord,
 };
 
 /// The target that a bus writes to by default.

@@ -6,9 +6,11 @@ use super::{
     confirmed::ConfirmedStore,
     held::{HeldFrom, HeldHead, HoldMove},
     lease::{Lease, LeaseStore},
-    row::{OutboxRow, Settled},
 };
-use crate::error::StoreError;
+use crate::{
+    error::StoreError,
+    message::row::{OutboxRow, Settled},
+};
 
 /// Sorted, disjoint, inclusive runs of sequence numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::{
 
 use uuid::Uuid;
 
-use super::{Store, row::OutboxRecord};
-use crate::error::StoreError;
+use super::Store;
+use crate::{error::StoreError, message::row::OutboxRecord};
 
 /// A schedule, and the latest period for which a timer was set.
 #[derive(Debug, Clone, PartialEq, Eq)]

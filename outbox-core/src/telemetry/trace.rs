@@ -6,7 +6,7 @@ use tracing::Span;
 use super::short;
 use crate::{
     broker::WireMessage,
-    envelope::{Envelope, TraceContext},
+    message::envelope::{Envelope, TraceContext},
 };
 
 /// The span of a handler's attempt. The handler's own log lines stand inside.
@@ -109,8 +109,10 @@ mod otel {
     use super::super::{Chain, one_line};
     use crate::{
         broker::WireMessage,
-        envelope::{Envelope, TraceContext},
-        wire,
+        message::{
+            envelope::{Envelope, TraceContext},
+            wire,
+        },
     };
 
     const SYSTEM: &str = "outbox";

@@ -27,9 +27,9 @@ use self::{
     watch::Watch,
 };
 use crate::{
+    stream::locate::no_stream,
     subscription::{BacklogQuery, Changed, JetStreamDelivery, StreamSubscription},
     text::chain,
-    topology::locate::no_stream,
 };
 
 /// How long several streams have to deliver the messages that wait in them.

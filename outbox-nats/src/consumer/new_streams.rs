@@ -9,8 +9,8 @@ use outbox_core::{
 
 use super::reader::Reader;
 use crate::{
+    stream::{ensure::subjects, locate::Carriers},
     subscription::Changed,
-    topology::{ensure::subjects, locate::Carriers},
 };
 
 pub(super) struct NewStreams {

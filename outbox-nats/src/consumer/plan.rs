@@ -16,14 +16,12 @@ use tokio::time::timeout;
 use super::reader::{Part, Reader};
 use crate::{
     api::{ApiError, ConsumerInfo, StreamInfo},
-    recovery::{
+    durable::{
         moved::{carries, is_left, left_behind, moved_at},
         position::server_time,
+        settings::{recorded_subjects, subscribed},
     },
-    topology::{
-        consumer_settings::{recorded_subjects, subscribed},
-        locate::Carriers,
-    },
+    stream::locate::Carriers,
 };
 
 /// How long the start waits for a stream that may have nothing to do with the consumer.

@@ -7,19 +7,19 @@ use time::OffsetDateTime;
 
 use crate::{
     api::{Api, Settings},
+    durable::{
+        old_filters::conflict, position::Positions, settings::filters, spec::Durable,
+        transform::stored_filter,
+    },
     provision::Provision,
-    recovery::{position::Positions, transform::stored_filter},
     scope::{Scope, holds_dead_letters},
-    subscription::{Changed, StreamSubscription},
-    topology::{
-        Topology,
-        consumer::Durable,
-        consumer_settings::filters,
+    stream::{
         ensure::subjects,
         locate::{Carriers, locate},
-        old_filters::conflict,
         sources::without_copies,
     },
+    subscription::{Changed, StreamSubscription},
+    topology::Topology,
     version::Version,
 };
 

@@ -14,7 +14,7 @@ use super::{
     reader::{Part, Reader},
 };
 use crate::{
-    recovery::moved::is_left, subscription::Changed, text::chain, topology::locate::no_stream,
+    durable::moved::is_left, stream::locate::no_stream, subscription::Changed, text::chain,
 };
 
 /// How often the server is asked for streams while the consumer waits for one.

@@ -13,7 +13,6 @@ mod letter;
 mod owner;
 mod place;
 mod read;
-mod replay;
 mod replay_copy;
 mod resolve;
 mod store;
@@ -25,8 +24,10 @@ use self::place::{Place, Subjects};
 pub(crate) use self::replay_copy::ReplayCopy;
 use crate::{
     api::{Api, ApiError},
+    durable::spec::Durable,
     scope::Scope,
-    topology::{Topology, consumer::Durable, stream::StreamSpec},
+    stream::spec::StreamSpec,
+    topology::Topology,
 };
 
 /// Reads a dead letter, for fuzzing. Other programs can write to the stream, too.

@@ -12,9 +12,11 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use crate::{
     api::{Api, ConsumerInfo},
     dead_letter::DeadLetters,
-    recovery::position::{Positions, oldest_unsettled},
+    durable::{
+        position::{Positions, oldest_unsettled},
+        settings::subscribed,
+    },
     scope::Scope,
-    topology::consumer_settings::subscribed,
 };
 
 /// The progress of the scope's consumers in all streams. Replayed dead letters count for their consumer.

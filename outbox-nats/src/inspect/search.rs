@@ -16,10 +16,9 @@ use uuid::Uuid;
 use super::streams::event_streams;
 use crate::{
     api::{Api, ApiError, ConsumerInfo, Stored, origin},
+    durable::{position::floor, settings::filters},
     namespace::{self, Namespace},
-    recovery::position::floor,
     scope::Scope,
-    topology::consumer_settings::filters,
 };
 
 /// How many messages of a stream are read at least and at most, and how many of them at once.

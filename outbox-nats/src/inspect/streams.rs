@@ -4,8 +4,8 @@ use outbox_core::{broker::BrokerError, subject::covers};
 
 use crate::{
     api::{Api, ApiError, StreamInfo},
+    durable::settings::filters,
     scope::{Scope, holds_dead_letters},
-    topology::consumer_settings::filters,
 };
 
 /// The streams of the scope's namespace, without dead-letter streams. `letters` is the scope's own one.

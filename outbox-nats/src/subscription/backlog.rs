@@ -9,8 +9,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerBacklog};
 
 use crate::{
     api::Api,
-    recovery::{backfill_state::BackfillState, position::Position},
-    topology::consumer::Durable,
+    durable::{backfill_state::BackfillState, position::Position, spec::Durable},
 };
 
 /// Set when a consumer has to subscribe again. Its next pull returns this error.

@@ -20,6 +20,7 @@ mod backlog;
 mod deliver;
 mod demand;
 mod pull_requests;
+pub(crate) mod replay;
 mod reply;
 mod status;
 mod steps;
@@ -49,8 +50,7 @@ use self::{
 use crate::{
     api::{Api, ConsumerInfo},
     dead_letter::DeadLetters,
-    recovery::{backfill::Backfill, compare::Comparison, position::Position},
-    topology::consumer::Durable,
+    durable::{backfill::Backfill, compare::Comparison, position::Position, spec::Durable},
 };
 
 /// Short, since a request that outlives its silent network swallows a message until the ack wait.

@@ -18,7 +18,7 @@ use outbox_core::broker::Delivered;
 use super::JetStreamDelivery;
 use crate::{
     api::{Api, ApiError, ConsumerInfo, Stored, origin},
-    topology::consumer::Durable,
+    durable::spec::Durable,
     wire,
 };
 

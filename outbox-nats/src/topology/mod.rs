@@ -1,18 +1,6 @@
-//! Streams and durables: created, compared, changed, or only verified.
+//! Whether streams and durables are created, changed, or only verified, and how they are compared.
 
-pub(crate) mod consumer;
-pub(crate) mod consumer_settings;
 pub(crate) mod diff;
-mod disjoint;
-pub(crate) mod ensure;
-pub(crate) mod locate;
-pub(crate) mod old_filters;
-pub(crate) mod ownership;
-pub(crate) mod sources;
-pub(crate) mod start;
-pub(crate) mod stream;
-
-pub use self::stream::StreamSpec;
 
 /// The policy for streams or consumers on the server that are missing, or have other settings than in the code.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

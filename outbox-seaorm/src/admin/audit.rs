@@ -14,8 +14,7 @@ use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, error::refused, rows::Row},
-    store::Upsert,
+    db::{Upsert, clock::duration_micros, error::refused, rows::Row},
 };
 
 const WRITE: &str = "write to the audit log";

@@ -7,8 +7,7 @@ use outbox_core::{
     store::{ScheduleStore, Throughput},
 };
 
-use super::handled_counts::BUCKET;
-use crate::{SeaOrm, db::clock::time_micros};
+use crate::{SeaOrm, db::clock::time_micros, state::handled_counts::BUCKET};
 
 const HANDLED: &str = "look for handled messages";
 

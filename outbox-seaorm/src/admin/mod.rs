@@ -5,7 +5,6 @@ mod backlog;
 mod changes;
 mod expiry;
 mod handled;
-pub(crate) mod handled_counts;
 mod obstacles;
 mod processes;
 mod replays;

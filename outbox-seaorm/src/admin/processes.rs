@@ -7,7 +7,10 @@ use outbox_core::{
 use sea_orm::{DbErr, Value};
 use uuid::Uuid;
 
-use crate::{Clock, SeaOrm, db::text::clip, store::Upsert};
+use crate::{
+    Clock, SeaOrm,
+    db::{Upsert, text::clip},
+};
 
 const WRITE: &str = "record a runtime";
 const READ: &str = "list the runtimes";
@@ -25,12 +28,15 @@ impl ProcessStore for SeaOrm {
             "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
         );
         let insert = format!(
-            "INSERT INTO {table} (last_error, status, id, service, description, started_at, heartbeat_at) \
-             VALUES (?, ?, ?, ?, ?, {now}, {now})"
+            "INSERT INTO {table} (last_error, status, id, service, description, pool_id, max_connections, started_at, heartbeat_at) \
+             VALUES (?, ?, ?, ?, ?, ?, ?, {now}, {now})"
         );
         let mut values: Vec<Value> = vec![clip(error.as_deref()).into(), json(status)?, id.into()];
         let update = self.sql(&update, values.clone());
         values.extend([self.service.name().into(), json(description)?]);
+        let pools = &self.connections;
+        let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().1));
+        values.extend([pools.id.into(), at_server.into()]);
         let insert = self.sql(&insert, values);
         self.upsert(WRITE, &Upsert { update, insert })
             .await

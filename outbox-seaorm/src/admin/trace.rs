@@ -10,9 +10,8 @@ use uuid::Uuid;
 use super::audit;
 use crate::{
     SeaOrm,
-    db::{dialect::binds, rows::Row},
+    db::{dialect::binds, rows::Row, tables::Tables},
     outbox::held,
-    schema::tables::Tables,
 };
 
 const TRACE: &str = "look for a message";

@@ -306,6 +306,14 @@ pub(crate) fn is_refusal(error: &DbErr) -> bool {
     matches!(error, DbErr::Query(_)) && kind(error) != Some(StoreErrorKind::Unavailable)
 }
 
+pub(crate) fn overdue(operation: &'static str) -> StoreError {
+    refused(
+        StoreErrorKind::Unavailable,
+        operation,
+        "no answer within the statement time-out",
+    )
+}
+
 /// The database's own code of the error.
 pub(crate) fn code(error: &DbErr) -> Option<Code> {
     database_error(error).map(Code::of)

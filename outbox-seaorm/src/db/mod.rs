@@ -1,4 +1,6 @@
 //! Access to the database: connections, transactions, errors, and the SQL that differs by database.
+//!
+//! This folder imports no other folder of the crate.
 
 mod auto_rollback;
 pub(crate) mod batches;
@@ -8,17 +10,19 @@ pub(crate) mod connection_limit;
 pub(crate) mod dialect;
 pub(crate) mod error;
 pub(crate) mod guard;
-pub(crate) mod in_transaction;
-pub(crate) mod monitor;
-pub(crate) mod notify;
+mod handle;
+mod handler_transaction;
 pub(crate) mod packet;
 pub(crate) mod pools;
 pub(crate) mod retry;
 pub(crate) mod rollback;
 pub(crate) mod row_security;
 pub(crate) mod rows;
+pub(crate) mod service;
 pub(crate) mod single_flight;
 pub(crate) mod system_transaction;
+pub(crate) mod tables;
 pub(crate) mod text;
-pub(crate) mod transaction;
 mod uncancelled;
+
+pub(crate) use handle::{Db, Upsert};

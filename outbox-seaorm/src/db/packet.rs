@@ -2,7 +2,7 @@
 
 use sea_orm::DbErr;
 
-use crate::{SeaOrm, db::dialect::Query};
+use crate::db::{Db, dialect::Query};
 
 /// One statement carries at most this many bytes, or one row.
 const MAX_BYTES: usize = 4 << 20;
@@ -15,15 +15,11 @@ pub(crate) struct PacketLimit(pub(crate) Option<usize>);
 
 impl PacketLimit {
     /// The limit for writing rows that have `bytes` together.
-    pub(crate) async fn read(
-        store: &SeaOrm,
-        connection: &dyn Query,
-        bytes: usize,
-    ) -> Result<Self, DbErr> {
+    pub(crate) async fn read(db: &Db, connection: &dyn Query, bytes: usize) -> Result<Self, DbErr> {
         if bytes <= SMALL {
             return Ok(Self(None));
         }
-        store.dialect().packet(connection).await.map(Self)
+        db.dialect().packet(connection).await.map(Self)
     }
 
     pub(crate) fn per_statement(self) -> usize {

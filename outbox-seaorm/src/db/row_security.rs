@@ -3,24 +3,24 @@
 use outbox_core::error::StoreError;
 use sea_orm::DbBackend;
 
-use crate::SeaOrm;
+use crate::db::Db;
 
 const READ: &str = "look for row-level security";
 
 /// Returns the problem if row-level security applies to this user in one of the tables.
-pub(crate) async fn check(store: &SeaOrm) -> Result<Option<String>, StoreError> {
-    if store.dialect().backend() != DbBackend::Postgres {
+pub(crate) async fn check(db: &Db) -> Result<Option<String>, StoreError> {
+    if db.dialect().backend() != DbBackend::Postgres {
         return Ok(None);
     }
     let sql = "SELECT name FROM unnest(string_to_array(?, ',')) AS name \
                WHERE row_security_active(to_regclass(name)::oid) LIMIT 1";
-    let names: Vec<_> = store
+    let names: Vec<_> = db
         .tables()
         .all()
         .map(|(table, _)| table.to_string())
         .collect();
-    let statement = store.sql(sql, vec![names.join(",").into()]);
-    let table = store.fetch_one(READ, statement, |row| row.get::<String>("name"));
+    let statement = db.sql(sql, vec![names.join(",").into()]);
+    let table = db.fetch_one(READ, statement, |row| row.get::<String>("name"));
     Ok(table.await?.map(|table| {
         format!(
             "row-level security can hide messages in the table {table} from this user: run `ALTER TABLE {table} DISABLE ROW \

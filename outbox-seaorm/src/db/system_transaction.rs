@@ -10,15 +10,13 @@ use super::{
     auto_rollback,
     rows::{Row, read_all},
 };
-use crate::{
-    SeaOrm,
-    db::{
-        dialect::{Query, Task, together},
-        error::failed,
-        guard,
-        pools::Pools,
-    },
-    store::step,
+use crate::db::{
+    Db,
+    dialect::{Query, Task, together},
+    error::failed,
+    guard,
+    handle::step,
+    pools::Pools,
 };
 
 /// A process that sends nothing for so long loses its transaction.
@@ -27,41 +25,38 @@ const IDLE: Duration = Duration::from_secs(5);
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct SystemTransaction<'a> {
-    pub(crate) store: &'a SeaOrm,
+    pub(crate) db: &'a Db,
     session: Session,
     pub(crate) operation: &'static str,
     _writer: Option<MutexGuard<'a, ()>>,
 }
 
 impl<'a> SystemTransaction<'a> {
-    pub(crate) async fn begin(
-        store: &'a SeaOrm,
-        operation: &'static str,
-    ) -> Result<Self, StoreError> {
-        Self::begin_with(store, operation, IDLE, true).await
+    pub(crate) async fn begin(db: &'a Db, operation: &'static str) -> Result<Self, StoreError> {
+        Self::begin_with(db, operation, IDLE, true).await
     }
 
     /// Begins a transaction whose commit may return before it is on the disk, on databases that can do so for a single
     /// transaction. For changes that may be lost when the database crashes.
     pub(crate) async fn begin_volatile(
-        store: &'a SeaOrm,
+        db: &'a Db,
         operation: &'static str,
     ) -> Result<Self, StoreError> {
-        Self::begin_with(store, operation, IDLE, false).await
+        Self::begin_with(db, operation, IDLE, false).await
     }
 
     /// The server ends the transaction if this process sends nothing for as long as `idle`. Otherwise a frozen process
     /// would keep all others waiting for its locks.
     pub(crate) async fn begin_with(
-        store: &'a SeaOrm,
+        db: &'a Db,
         operation: &'static str,
         idle: Duration,
         durable: bool,
     ) -> Result<Self, StoreError> {
-        let connections = &store.inner.connections;
+        let connections = &db.connections;
         let writer = connections.writer().await;
         let pools = Arc::clone(connections);
-        let dialect = store.dialect();
+        let dialect = db.dialect();
         let begin = async move {
             let tx =
                 guard::begin_plain(Arc::clone(&pools), dialect.settings(idle, durable)).await?;
@@ -72,8 +67,8 @@ impl<'a> SystemTransaction<'a> {
             })
         };
         Ok(Self {
-            store,
-            session: store.uncancelled(operation, None, begin).await?,
+            db,
+            session: db.uncancelled(operation, None, begin).await?,
             operation,
             _writer: writer,
         })
@@ -82,9 +77,12 @@ impl<'a> SystemTransaction<'a> {
     pub(crate) async fn execute(&self, statement: Statement) -> Result<u64, StoreError> {
         let point = Failpoint::after(|| step(self.operation, &statement));
         let done = self
-            .store
+            .db
             .bounded(self.operation, async {
-                self.session.tx()?.execute_raw(statement).await
+                self.session
+                    .tx()?
+                    .execute_raw(self.db.connections.tagged(statement))
+                    .await
             })
             .await?;
         point.passed();
@@ -105,9 +103,16 @@ impl<'a> SystemTransaction<'a> {
         statement: Statement,
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
-        self.store
+        self.db
             .bounded(self.operation, async {
-                read_all(&self.session.tx()?.query_all_raw(statement).await?, read)
+                read_all(
+                    &self
+                        .session
+                        .tx()?
+                        .query_all_raw(self.db.connections.tagged(statement))
+                        .await?,
+                    read,
+                )
             })
             .await
     }
@@ -119,7 +124,7 @@ impl<'a> SystemTransaction<'a> {
     }
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {
-        self.store
+        self.db
             .uncancelled(self.operation, None, self.session.commit())
             .await?;
         Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
@@ -129,7 +134,7 @@ impl<'a> SystemTransaction<'a> {
     /// If this fails, the database rolls back when the connection closes.
     pub(crate) async fn rollback(self) {
         let _ = self
-            .store
+            .db
             .uncancelled(self.operation, None, self.session.rollback())
             .await;
     }

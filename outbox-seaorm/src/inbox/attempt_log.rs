@@ -15,8 +15,7 @@ use uuid::Uuid;
 use super::coalesce::Step;
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, text::clip},
-    store::Upsert,
+    db::{Upsert, clock::duration_micros, text::clip},
 };
 
 const LOG: &str = "read the attempts at a message";

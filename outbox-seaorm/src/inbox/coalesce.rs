@@ -124,12 +124,15 @@ async fn count(
     let overflow = match statement.db_backend {
         // Without autocommit, a query would leave a transaction open.
         DbBackend::MySql => None,
-        _ => store.inner.connections.overflow().await,
+        _ => store.connections.overflow().await,
     };
     let found = match overflow {
         Some(pool) => {
             store
-                .bounded(operation, pool.query_all_raw(statement))
+                .bounded(
+                    operation,
+                    pool.query_all_raw(store.connections.tagged(statement)),
+                )
                 .await?
         }
         _ => store.query(operation, statement).await?,
@@ -146,9 +149,14 @@ async fn write(
     operation: &'static str,
     statement: Statement,
 ) -> Result<ExecResult, StoreError> {
-    if let Some(pool) = store.inner.connections.overflow().await {
+    if let Some(pool) = store.connections.overflow().await {
         if statement.db_backend != DbBackend::MySql {
-            return store.bounded(operation, pool.execute_raw(statement)).await;
+            return store
+                .bounded(
+                    operation,
+                    pool.execute_raw(store.connections.tagged(statement)),
+                )
+                .await;
         }
         if let Some(sql) = literal::inline(&statement) {
             // The guard of the next handler turns autocommit off again.

@@ -11,8 +11,8 @@ use crate::{
     db::{
         clock::{duration_micros, time_micros},
         dialect::{binds, padded},
+        tables::{Table, Tables},
     },
-    schema::tables::{Table, Tables},
 };
 
 const PRUNE: &str = "prune the inbox";

@@ -25,6 +25,7 @@ use crate::{
         dialect::{Column, Items, binds, literal},
         error::{DatabaseError, cause, failed, is_duplicate},
         guard,
+        pools::Sessions,
         rollback::State,
         row_security,
         rows::read_all,
@@ -63,18 +64,30 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
         let last = handler_commit::before_commit(self, writer);
-        self.committed(guard::commit(&self.inner.connections, tx, last))
+        self.committed(guard::commit(&self.connections, tx, last))
             .await
     }
 
     async fn abort(
         &self,
         tx: DatabaseTransaction,
+        writer: &InboxWriter,
         failure: CallFailure,
     ) -> Result<bool, StoreError> {
         // The rollback waits behind the handler's last statement. After this time, the pool cancels that statement.
         let limit = matches!(failure, CallFailure::Cancelled).then_some(Duration::from_secs(5));
-        Ok(match (self.roll_back(tx, limit).await?, failure) {
+        let state = match writer.session().map(Sessions) {
+            Some(session) => {
+                Box::pin(
+                    self.connections
+                        .watchdog
+                        .cancel_until(&session, self.roll_back(tx, None)),
+                )
+                .await?
+            }
+            None => self.roll_back(tx, limit).await?,
+        };
+        Ok(match (state, failure) {
             (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
             // The other databases end a transaction at some errors.
             (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
@@ -105,7 +118,7 @@ impl InboxStore for SeaOrm {
     }
 
     fn handler_connections(&self) -> usize {
-        self.inner.connections.handler_budget() as usize
+        self.connections.handler_budget() as usize
     }
 
     fn has_single_writer(&self) -> bool {
@@ -114,7 +127,7 @@ impl InboxStore for SeaOrm {
 
     async fn check_settings(&self) -> Result<Option<String>, StoreError> {
         match row_security::check(self).await? {
-            None => connection_limit::check(self).await,
+            None => connection_limit::check(self, &self.inner.limit_warning).await,
             problem => Ok(problem),
         }
     }
@@ -190,7 +203,7 @@ impl InboxStore for SeaOrm {
 impl SeaOrm {
     /// Whether a handler's statements commit after its transaction has ended. Our own MySQL connections have autocommit off.
     fn has_autocommit(&self) -> bool {
-        self.dialect().backend() != DbBackend::MySql || self.inner.connections.shared()
+        self.dialect().backend() != DbBackend::MySql || self.connections.shared()
     }
 
     /// The query for the fingerprints of those `ids` that the inbox has; `None` if there are no `ids`.
@@ -259,15 +272,24 @@ pub(crate) async fn begin(
     messages: &[MessageKey],
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
     let tx = store.begin_handling(isolation).await?;
-    let guard = handler_commit::after_begin(store, writer);
+    let mut guard = handler_commit::after_begin(store, writer);
+    if store.connections.shares_sessions() {
+        let session =
+            Box::pin(store.bounded(guard::BEGIN, Sessions::of_transaction(&tx, &mut guard)))
+                .await?;
+        writer.set_session(session.map(|session| session.0));
+    }
+    let mut abandoned = store.connections.watch_on_drop();
     let [message] = messages else {
         let tx = guard::set(tx, &guard).await?;
         let recorded = store.record(&tx, writer, messages).await?;
+        abandoned.disarm();
         return Ok((tx, recorded));
     };
     let recorded = record_guarded(store, &tx, &guard, writer, *message);
     let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
     Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
+    abandoned.disarm();
     Ok((tx, vec![recorded]))
 }
 
@@ -370,7 +392,9 @@ async fn insert(
         Column::constant("processed_at", store.now()),
     ];
     let (dialect, inbox) = (store.dialect(), &store.tables().inbox);
-    let mut statement = dialect.insert(inbox, &columns, rows.len());
+    let mut statement = store
+        .connections
+        .tagged(dialect.insert(inbox, &columns, rows.len()));
     if dialect.backend() != DbBackend::MySql {
         statement
             .sql
@@ -444,8 +468,10 @@ async fn insert_guarded(
         }
     };
     let (inbox, now) = (&store.tables().inbox, store.now());
+    // PostgreSQL shows the whole text as the running statement, and MySQL only the INSERT.
+    let tag = store.connections.tag();
     let sql = format!(
-        "{guard}; INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
+        "{tag}{guard}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
          VALUES ({}, {}, {}, {}, {now}) {conflict}",
         literal::id(backend, id),
         literal::id(backend, fingerprint),

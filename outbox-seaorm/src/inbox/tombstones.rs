@@ -12,10 +12,10 @@ use sea_orm::Value;
 use crate::{
     SeaOrm,
     db::{
+        Upsert,
         clock::{duration_micros, time_micros},
         error::refused,
     },
-    store::Upsert,
 };
 
 const ADD: &str = "record a dead message";

@@ -18,7 +18,7 @@ pub(super) async fn claim(
     target: &str,
     ids: &[i64],
 ) -> Result<HashSet<i64>, StoreError> {
-    let (store, dialect) = (tx.store, tx.store.dialect());
+    let (store, dialect) = (tx.db, tx.db.dialect());
     let mut claimed = HashSet::new();
     for chunk in ids.chunks(512) {
         let values: Vec<Value> = padded(chunk).map(|id| (*id).into()).collect();

@@ -16,8 +16,8 @@ use crate::{
         clock::duration_micros,
         dialect::{Items, MESSAGE, binds, padded},
         system_transaction::SystemTransaction,
+        tables::Table,
     },
-    schema::tables::Table,
 };
 
 const KEEP: &str = "keep confirmed events";

@@ -14,9 +14,9 @@ use crate::{
         clock::duration_micros,
         dialect::{Items, MESSAGE},
         system_transaction::SystemTransaction,
+        tables::Table,
         text::clip,
     },
-    schema::tables::Table,
 };
 
 const HOLD: &str = "move rows to the held table";

@@ -15,8 +15,8 @@ use crate::{
         error::{Code, code, failed, refused},
         packet::PacketLimit,
         rows::Row,
-        transaction::ENDED,
     },
+    outbox::transaction::ENDED,
 };
 
 const INSERT: &str = "write to the outbox";
@@ -210,7 +210,9 @@ async fn write(
         if !open.map_err(|error| failed(INSERT, &error))? {
             return Err(ended());
         }
-        let written = tx.execute_raw(statement).await;
+        let written = tx
+            .execute_raw(store.connections.always_tagged(statement))
+            .await;
         let written = written.map_err(|error| match code(&error) {
             // The statement finds out that there is no transaction.
             Some(Code::MySql(1690)) => ended(),

@@ -13,8 +13,10 @@ use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
-    db::error::{DatabaseError, cause},
-    schema::tables::Table,
+    db::{
+        error::{DatabaseError, cause},
+        tables::Table,
+    },
 };
 
 const PROBE: &str = "prove a low watermark";

@@ -2,21 +2,25 @@
 
 mod claim;
 mod confirmed;
+mod fencing;
 pub(crate) mod held;
 mod hold;
+pub(crate) mod in_transaction;
 mod insert;
 pub(crate) mod lease;
 mod low_watermark;
 mod publishing;
 mod read;
 mod reinsert;
+#[cfg(feature = "replication")]
+mod replicated;
 mod requeue;
 mod rows;
 mod schedules;
 pub(crate) mod timer_names;
 mod timer_turns;
 mod timers;
-mod transaction;
+pub(crate) mod transaction;
 
 use std::time::Duration;
 

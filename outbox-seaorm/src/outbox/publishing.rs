@@ -1,6 +1,6 @@
 //! Writing events in transactions, and what else each process asks of its store.
 
-use std::{convert::Infallible, error::Error, time::Duration};
+use std::{convert::Infallible, error::Error, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
@@ -12,15 +12,16 @@ use sea_orm::{DatabaseTransaction, DbBackend};
 use super::{insert, timers::Timers};
 use crate::{
     db::{
-        error::{self, failed, is_outdated, refused},
+        Db,
+        error::{self, failed, is_outdated, overdue, refused},
         guard,
-        notify::Notification,
-        transaction::Transaction,
+        service::Service,
     },
+    notify::Notification,
+    outbox::transaction::Transaction,
     queue::{self, DatabaseBroker},
     schema::migrate,
-    service::Service,
-    store::{SeaOrm, overdue},
+    store::SeaOrm,
 };
 
 impl Store for SeaOrm {
@@ -31,7 +32,10 @@ impl Store for SeaOrm {
     fn for_service(&self, service: &str) -> Self {
         Self {
             inner: self.inner.clone(),
-            service: Service::new(service),
+            db: Arc::new(Db {
+                service: Service::new(service),
+                ..Db::clone(self)
+            }),
         }
     }
 
@@ -59,7 +63,7 @@ impl Store for SeaOrm {
     ) -> Result<(), StoreError> {
         // On MySQL, the answer may never come after a statement that was cancelled.
         let insert = insert::insert(self, tx, target, records);
-        let done = self.inner.connections.bounded(Duration::ZERO, insert).await;
+        let done = self.connections.bounded(Duration::ZERO, insert).await;
         done.unwrap_or_else(|| Err(overdue("write events")))
     }
 
@@ -71,7 +75,7 @@ impl Store for SeaOrm {
     ) -> Result<(), StoreError> {
         let timers = Timers::new(self, tx)?;
         let set: BoxFuture<'_, _> = Box::pin(timers.set(targets, record, true));
-        let done = self.inner.connections.bounded(Duration::ZERO, set).await;
+        let done = self.connections.bounded(Duration::ZERO, set).await;
         done.unwrap_or_else(|| Err(overdue("write events")))
             .map(drop)
     }
@@ -83,32 +87,25 @@ impl Store for SeaOrm {
     ) -> Result<Cancellation, StoreError> {
         let timers = Timers::new(self, tx)?;
         let cancel: BoxFuture<'_, _> = Box::pin(timers.cancel(timer));
-        let done = self.inner.connections.bounded(Duration::ZERO, cancel).await;
+        let done = self.connections.bounded(Duration::ZERO, cancel).await;
         done.unwrap_or_else(|| Err(overdue("cancel a delayed event")))
     }
 
     async fn begin(&self, pool: Pool) -> Result<DatabaseTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
         if pool != Pool::Consumer {
-            let (db, guard) = (
-                self.inner.connections.user().clone(),
-                self.dialect().guard(false),
-            );
+            let (db, guard) = (self.connections.user().clone(), self.dialect().guard(false));
             return self.in_turn(move || guard::begin(db.clone(), guard)).await;
         }
         let tx = self.begin_handling(None).await?;
         let guarded = guard::set(tx, self.handling_guard());
-        let guarded = self
-            .inner
-            .connections
-            .bounded(Duration::ZERO, guarded)
-            .await;
+        let guarded = self.connections.bounded(Duration::ZERO, guarded).await;
         guarded.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
     }
 
     async fn commit(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
         self.committed(guard::commit(
-            &self.inner.connections,
+            &self.connections,
             tx,
             guard::RELEASE.to_owned(),
         ))
@@ -122,7 +119,7 @@ impl Store for SeaOrm {
     async fn ping(&self) -> Result<u64, StoreError> {
         const TIMEOUT: Duration = Duration::from_secs(5);
         const OPERATION: &str = "reach the database";
-        let connections = &self.inner.connections;
+        let connections = &self.connections;
         if connections.shared() || self.dialect().backend() == DbBackend::Sqlite {
             let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
             return match tokio::time::timeout(TIMEOUT, answer).await {
@@ -139,12 +136,12 @@ impl Store for SeaOrm {
     }
 
     fn epoch(&self) -> u64 {
-        self.inner.connections.monitor.epoch()
+        self.connections.monitor.epoch()
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
         if is_outdated(error) {
-            self.inner.connections.renew();
+            self.connections.renew();
         }
         error::classify(error)
     }
@@ -159,7 +156,7 @@ impl Store for SeaOrm {
     }
 
     async fn check_schema(&self) -> Result<(), StoreError> {
-        let connections = &self.inner.connections;
+        let connections = &self.connections;
         let check = migrate::check(self);
         let checked = connections.bounded(connections.acquire_timeout(), check);
         let checked = checked.await;

@@ -11,8 +11,8 @@ use crate::{
     db::{
         dialect::{binds, padded},
         system_transaction::SystemTransaction,
+        tables::Table,
     },
-    schema::tables::Table,
 };
 
 /// Where rows come from.

@@ -14,8 +14,7 @@ use uuid::Uuid;
 use super::timers::Timers;
 use crate::{
     Clock, SeaOrm,
-    db::{clock::time_micros, system_transaction::SystemTransaction},
-    store::overdue,
+    db::{clock::time_micros, error::overdue, system_transaction::SystemTransaction},
 };
 
 const READ: &str = "read the schedules";
@@ -116,7 +115,7 @@ impl ScheduleStore for SeaOrm {
     }
 
     fn clock_moved(&self, longest: Duration) -> impl Future<Output = ()> + Send {
-        let watched = match &self.inner.clock {
+        let watched = match &self.clock {
             Clock::Manual(clock) => Some((clock, clock.now())),
             Clock::Database => None,
         };
@@ -188,6 +187,6 @@ async fn bounded<T>(
     store: &SeaOrm,
     work: BoxFuture<'_, Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    let done = store.inner.connections.bounded(Duration::ZERO, work).await;
+    let done = store.connections.bounded(Duration::ZERO, work).await;
     done.unwrap_or_else(|| Err(overdue(CHANGE)))
 }

@@ -36,14 +36,14 @@ pub(super) async fn release(
     tx: &SystemTransaction<'_>,
     keys: &HashMap<i64, Uuid>,
 ) -> Result<HashSet<i64>, StoreError> {
-    let (dialect, table) = (tx.store.dialect(), &tx.store.tables().timer);
+    let (dialect, table) = (tx.db.dialect(), &tx.db.tables().timer);
     // The name of a row can lead to a later event by now.
     let named = find(tx, keys, keys.keys(), "").await?;
     let locked = find(tx, keys, named.iter(), dialect.skip_locked()).await?;
     let (list, values) = list(keys, locked.iter());
     if !values.is_empty() {
         let sql = dialect.delete_by_ids(table, &list, "held_id > 0");
-        tx.execute(tx.store.sql(&sql, values)).await?;
+        tx.execute(tx.db.sql(&sql, values)).await?;
     }
     Ok(&named - &locked)
 }
@@ -61,10 +61,10 @@ async fn find(
     }
     let sql = format!(
         "SELECT id, held_id FROM {}{} WHERE id IN ({list}){lock}",
-        tx.store.tables().timer,
-        tx.store.dialect().by_primary_key()
+        tx.db.tables().timer,
+        tx.db.dialect().by_primary_key()
     );
-    let found = tx.fetch(tx.store.sql(&sql, values), |row| {
+    let found = tx.fetch(tx.db.sql(&sql, values), |row| {
         Ok((row.get::<i64>("held_id")?, row.get::<Uuid>("id")?))
     });
     let found = found.await?.into_iter();

@@ -21,10 +21,10 @@ use crate::{
     SeaOrm,
     db::{
         error::{Code, code, failed},
+        handle::step,
         rows::{Row, read_all},
+        tables::DEFAULT_TARGET,
     },
-    schema::tables::DEFAULT_TARGET,
-    store::step,
 };
 
 const CHANGE: &str = "change a delayed event";
@@ -170,7 +170,7 @@ impl<'a> Timers<'a> {
         // In a shared pool, the callers could have all connections.
         if rows.is_empty()
             && store.dialect().backend() == DbBackend::MySql
-            && !store.inner.connections.shared()
+            && !store.connections.shared()
         {
             let sql = format!("SELECT id, timer_name {from}");
             let statement = store.sql(&sql, vec![message_id.into()]);
@@ -228,7 +228,10 @@ impl<'a> Timers<'a> {
 
     async fn execute(&self, statement: Statement) -> Result<(), StoreError> {
         let point = Failpoint::after(|| step(CHANGE, &statement));
-        let done = self.tx.execute_raw(statement).await;
+        let done = self
+            .tx
+            .execute_raw(self.store.connections.always_tagged(statement))
+            .await;
         done.map_err(|error| failure(&error))?;
         point.passed();
         Ok(())
@@ -239,7 +242,10 @@ impl<'a> Timers<'a> {
         statement: Statement,
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
-        let rows = self.tx.query_all_raw(statement).await;
+        let rows = self
+            .tx
+            .query_all_raw(self.store.connections.always_tagged(statement))
+            .await;
         let rows = rows.and_then(|rows| read_all(&rows, read));
         rows.map_err(|error| failure(&error))
     }

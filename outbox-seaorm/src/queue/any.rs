@@ -5,10 +5,8 @@ use std::time::Duration;
 use futures_util::future::Either;
 use outbox_core::broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryHandle, Subscription};
 
-use super::{
-    settle::QueueDelivery, subscription::QueueSubscription, tail::TailSubscription,
-    tail_state::TailDelivery,
-};
+use super::{settle::QueueDelivery, subscription::QueueSubscription, tail::TailSubscription};
+use crate::state::tail::TailDelivery;
 
 /// The messages of one consumer in a [`DatabaseBroker`](super::DatabaseBroker).
 #[derive(Debug)]

@@ -28,11 +28,11 @@ pub(super) async fn begin(
     subjects: &[String],
     copied_seq: i64,
 ) -> Result<(), StoreError> {
-    let table = &tx.store.tables().queue_backfill;
+    let table = &tx.db.tables().queue_backfill;
     let sql = format!("INSERT INTO {table} (queue, subject, copied_seq) VALUES (?, ?, ?)");
     for subject in subjects {
         let values = vec![queue.into(), subject.as_str().into(), copied_seq.into()];
-        tx.execute(tx.store.sql(&sql, values)).await?;
+        tx.execute(tx.db.sql(&sql, values)).await?;
     }
     Ok(())
 }
@@ -77,9 +77,9 @@ async fn positions(
 ) -> Result<Vec<(String, i64)>, StoreError> {
     let sql = format!(
         "SELECT subject, copied_seq FROM {} WHERE queue = ?",
-        tx.store.tables().queue_backfill
+        tx.db.tables().queue_backfill
     );
-    let statement = tx.store.sql(&sql, vec![head.name.as_str().into()]);
+    let statement = tx.db.sql(&sql, vec![head.name.as_str().into()]);
     let mut positions: Vec<(String, i64)> = tx
         .fetch(statement, |row| {
             Ok((row.get("subject")?, row.get("copied_seq")?))
@@ -94,7 +94,7 @@ async fn positions(
 
 /// Copies the next page. Returns whether it was the last one.
 async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, StoreError> {
-    let (store, tables, dialect) = (tx.store, tx.store.tables(), tx.store.dialect());
+    let (store, tables, dialect) = (tx.db, tx.db.tables(), tx.db.dialect());
     let positions = positions(tx, head).await?;
     let Some(after) = positions.iter().map(|(_, copied)| *copied).min() else {
         return Ok(true);
@@ -155,7 +155,7 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
 /// Removes a page of undelivered messages from the end of the queue, if the stream still has them. So an ordered consumer
 /// gets them after the earlier messages of an added subject.
 async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), StoreError> {
-    let (store, tables) = (tx.store, tx.store.tables());
+    let (store, tables) = (tx.db, tx.db.tables());
     let after = head.delivered_seq.max(head.last_seq - PAGE);
     let sql = format!(
         "SELECT m.seq, (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \

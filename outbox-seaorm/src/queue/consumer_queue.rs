@@ -7,8 +7,10 @@ use sea_orm::{Statement, Value};
 
 use crate::{
     SeaOrm,
-    db::dialect::{binds, padded},
-    schema::tables::Table,
+    db::{
+        dialect::{binds, padded},
+        tables::Table,
+    },
 };
 
 /// The queue of a consumer.

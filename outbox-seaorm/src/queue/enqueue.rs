@@ -20,7 +20,6 @@ use super::{
     head,
     message::{STREAM, content},
     source_gate::SourceGate,
-    stored::{Stored, Taken},
     stream,
 };
 use crate::{
@@ -33,6 +32,7 @@ use crate::{
         packet::PacketLimit,
         system_transaction::SystemTransaction,
     },
+    state::stored::{Stored, Taken},
 };
 
 const STORE: &str = "store messages in the queues";
@@ -318,7 +318,7 @@ async fn insert(
     tx: &SystemTransaction<'_>,
     mut copies: &[Copy<'_>],
 ) -> Result<Vec<Statement>, StoreError> {
-    let store = tx.store;
+    let store = tx.db;
     let size = |copy: &Copy<'_>| {
         let message = copy.message;
         message.payload.len()

@@ -11,13 +11,15 @@ use super::{
     consumer_queue::Queue,
     head::{self, Head, State},
     message, ordering,
-    stored::Taken,
     watermark::low_due_at,
 };
-use crate::db::{
-    clock::{duration_micros, to_duration},
-    error::refused,
-    system_transaction::SystemTransaction,
+use crate::{
+    db::{
+        clock::{duration_micros, to_duration},
+        error::refused,
+        system_transaction::SystemTransaction,
+    },
+    state::stored::Taken,
 };
 
 const LOOK: &str = "look into a queue";

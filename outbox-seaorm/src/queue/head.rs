@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Items, binds, padded},
+        dialect::{binds, padded},
         rows::Row,
         system_transaction::SystemTransaction,
     },
@@ -121,7 +121,7 @@ pub(super) async fn get(store: &SeaOrm, name: &str) -> Result<Option<Head>, Stor
         .await
 }
 
-/// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](SeaOrm::fetch_shared).
+/// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](Db::fetch_shared).
 pub(super) async fn shared<T>(
     store: &SeaOrm,
     name: &str,
@@ -152,7 +152,7 @@ pub(super) async fn lock(
     tx: &SystemTransaction<'_>,
     name: &str,
 ) -> Result<Option<Head>, StoreError> {
-    let statement = select(tx.store, name, tx.store.dialect().for_update());
+    let statement = select(tx.db, name, tx.db.dialect().for_update());
     Ok(tx.fetch(statement, Head::read).await?.pop())
 }
 
@@ -165,22 +165,21 @@ pub(super) async fn lock_live(
 ) -> Result<Vec<Head>, StoreError> {
     /// PostgreSQL compares up to so many subjects with each filter, which saves a round trip.
     const FEW: usize = 8;
-    let (store, dialect) = (tx.store, tx.store.dialect());
+    let (store, dialect) = (tx.db, tx.db.dialect());
     let live = format!(
         "SELECT {COLUMNS} FROM {}{} WHERE state = 'live' AND subjects <> ''",
         store.tables().queue,
         dialect.by_primary_key()
     );
     let (condition, values) = if dialect.backend() == DbBackend::Postgres && subjects.len() <= FEW {
-        let (rows, values) = dialect.rows(&[Items::Texts(
-            subjects.iter().map(ToString::to_string).collect(),
-        )]);
-        // As a pattern of LIKE, a filter matches all its subjects and few others.
-        let condition = format!(
-            "EXISTS (SELECT 1 FROM {rows}, unnest(string_to_array(subjects, chr(10))) AS f \
-             WHERE r.a LIKE translate(f, '*>', '%%') ESCAPE '')"
-        );
-        (condition, values)
+        // As a pattern of LIKE, a filter matches all its subjects and few others. The subquery hides the number of
+        // subjects from the planner, which would otherwise plan each run anew.
+        let condition = "EXISTS (SELECT 1 FROM unnest(string_to_array((SELECT ?), chr(10))) AS s, \
+            unnest(string_to_array(subjects, chr(10))) AS f WHERE s LIKE translate(f, '*>', '%%') ESCAPE '')";
+        (
+            condition.to_owned(),
+            vec![Vec::from_iter(subjects.iter().copied()).join("\n").into()],
+        )
     } else {
         let mut heads = tx.fetch(store.sql(&live, vec![]), Head::read).await?;
         heads.retain(|head| subjects.iter().any(|subject| head.wants(subject)));

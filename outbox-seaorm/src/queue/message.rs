@@ -9,7 +9,6 @@ use outbox_core::{
 use sea_orm::DbErr;
 use uuid::Uuid;
 
-use super::stored::Stored;
 use crate::{
     SeaOrm,
     db::{
@@ -17,6 +16,7 @@ use crate::{
         dialect::{Column, Items, literal},
         rows::Row,
     },
+    state::stored::Stored,
 };
 
 /// The name of the broker's one stream.

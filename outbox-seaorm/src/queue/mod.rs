@@ -26,23 +26,19 @@ mod enqueue;
 mod error;
 mod fetch;
 mod head;
-pub(crate) mod in_flight;
 mod level;
 mod message;
 mod ordering;
 mod progress;
-mod ready;
 mod repair;
 mod resolve;
 mod retention;
 mod search;
 mod settle;
 mod source_gate;
-mod stored;
 mod stream;
 mod subscription;
 mod tail;
-mod tail_state;
 mod watermark;
 
 use std::time::Duration;
@@ -72,7 +68,6 @@ pub(crate) use self::{
     enqueue::add,
     error::broker_error,
     level::{Level, count_blocked, level},
-    ready::Subscriptions,
     retention::delete_old,
     source_gate::{times_caught_up, transfer_lease},
 };

@@ -100,7 +100,6 @@ pub(super) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
         let next = low.next(
             first_seq,
             head.delivered_seq,
-            first_seq > head.last_seq && first_claim.is_none(),
             due.into_iter().flatten().min(),
             row.get("read_at")?,
         );

@@ -126,7 +126,7 @@ async fn add_replay(
     number: u64,
     queue: &str,
 ) -> Result<(), StoreError> {
-    let (store, tables) = (tx.store, tx.store.tables());
+    let (store, tables) = (tx.db, tx.db.tables());
     let head = head::lock(tx, queue).await?;
     let mut head = head.ok_or_else(|| {
         refused(

@@ -12,7 +12,7 @@ const PAGE: i64 = 1000;
 
 pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
     // A test can move its clock by days, and still wants to see what was published.
-    if matches!(store.inner.clock, Clock::Manual(_)) {
+    if matches!(store.clock, Clock::Manual(_)) {
         return Ok(());
     }
     let tables = store.tables();

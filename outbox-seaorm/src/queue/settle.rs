@@ -10,12 +10,11 @@ use outbox_core::{
 use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
-use super::{
-    consumer_queue::Queue, error::broker_error, fetch::read, head, in_flight::InFlight, ordering,
-};
+use super::{consumer_queue::Queue, error::broker_error, fetch::read, head, ordering};
 use crate::{
     SeaOrm,
     db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
+    state::in_flight::InFlight,
 };
 
 const SETTLE: &str = "delete settled messages";

@@ -22,13 +22,13 @@ use super::{
     error::broker_error,
     fetch,
     ordering::chain,
-    progress,
-    ready::Ready,
-    repair,
+    progress, repair,
     settle::{QueueDelivery, Settling},
-    stored::Taken,
 };
-use crate::db::notify::Listener;
+use crate::{
+    notify::Listener,
+    state::{ready::Ready, stored::Taken},
+};
 
 /// How often a queue is looked into, in case a notification was lost.
 const POLL_WITH_HINTS: Duration = Duration::from_secs(15);

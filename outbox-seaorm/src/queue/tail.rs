@@ -15,12 +15,15 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    message,
-    stored::Stored,
-    tail_state::{Tail, TailDelivery},
+use super::message;
+use crate::{
+    SeaOrm,
+    db::clock::duration_micros,
+    state::{
+        stored::Stored,
+        tail::{Tail, TailDelivery},
+    },
 };
-use crate::{SeaOrm, db::clock::duration_micros};
 
 const READ: &str = "read the stream for this instance";
 /// Messages of the stream that one read looks at.
@@ -50,7 +53,7 @@ impl TailSubscription {
             true => last_before(store, instance.started.elapsed()).await?,
             false => numbers(store, &mut Instant::now()).await?.1,
         };
-        let tail = Arc::new(Tail::new(start, store.inner.clock.clone()));
+        let tail = Arc::new(Tail::new(start, store.clock.clone()));
         store.inner.subscriptions.add_tail(&tail);
         let reading = tokio::spawn(follow(store.clone(), spec.clone(), Arc::clone(&tail)));
         Ok(Self {

@@ -13,7 +13,7 @@ use super::consumer_queue::Queue;
 use crate::{SeaOrm, db::clock::duration_micros};
 
 const MOVE: &str = "move the low watermark of a queue";
-/// A watermark is written after so many messages, and once when the queue has become empty.
+/// Behind a message that stays, `due_at` moves after so many later messages.
 const STEP: i64 = 1000;
 /// A claim can become visible so long after the time that it has.
 const LATE_COMMIT: Duration = Duration::from_secs(15);
@@ -48,7 +48,6 @@ impl Watermark {
         self,
         first_seq: i64,
         delivered_seq: i64,
-        is_empty: bool,
         first_due: Option<i64>,
         now: i64,
     ) -> Option<Self> {
@@ -59,8 +58,7 @@ impl Watermark {
         };
         // A message that stays for long keeps `seq` low, and must not keep `due_at` low.
         let is_pinned = delivered_seq - self.seq >= STEP && next.due_at - self.due_at > 4 * margin;
-        let step = if is_empty { 1 } else { STEP };
-        (next.seq - self.seq >= step || is_pinned || next.due_at < self.due_at).then_some(next)
+        (next.seq > self.seq || is_pinned || next.due_at < self.due_at).then_some(next)
     }
 
     /// Replaces `old`, unless the queue was created again, or another process was first.

@@ -8,22 +8,22 @@ use tokio::time::Instant;
 
 /// The received rows of each target, while a stream is open.
 #[derive(Debug, Default)]
-pub(super) struct Feeds(Mutex<Open>);
+pub(crate) struct Feeds(Mutex<Open>);
 
 #[derive(Debug, Default)]
-pub(super) struct Open {
+pub(crate) struct Open {
     /// Counts the streams. A snapshot fits only the one that was open when it was taken.
-    pub(super) stream: u64,
-    pub(super) feeds: HashMap<String, Feed>,
+    pub(crate) stream: u64,
+    pub(crate) feeds: HashMap<String, Feed>,
     /// How many streams in a row could not be opened.
-    pub(super) failures: u32,
+    pub(crate) failures: u32,
     /// When a relay has asked for rows last.
-    pub(super) asked: Option<Instant>,
+    pub(crate) asked: Option<Instant>,
 }
 
 impl Open {
     /// The stream has told of everything up to here.
-    pub(super) fn reached(&mut self, position: u64) {
+    pub(crate) fn reached(&mut self, position: u64) {
         for feed in self.feeds.values_mut() {
             feed.reached(position);
         }
@@ -31,23 +31,23 @@ impl Open {
 }
 
 impl Feeds {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Open> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Open> {
         self.0.lock()
     }
 }
 
 /// A row that a transaction has inserted.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(crate) struct Change {
     /// Where the transaction's commit is in the database's log.
-    pub(super) commit: u64,
-    pub(super) transaction: u32,
-    pub(super) row: OutboxRow,
+    pub(crate) commit: u64,
+    pub(crate) transaction: u32,
+    pub(crate) row: OutboxRow,
 }
 
 /// The rows of one outbox, in the order of their commits.
 #[derive(Debug, Default)]
-pub(super) struct Feed {
+pub(crate) struct Feed {
     changes: VecDeque<Change>,
     bytes: usize,
     /// Whether the relay has read everything from the table that was committed before the first change that it takes.
@@ -63,18 +63,18 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub(super) fn push(&mut self, change: Change) {
+    pub(crate) fn push(&mut self, change: Change) {
         self.bytes += change.row.size();
         self.changes.push_back(change);
     }
 
     /// How much memory the rows take.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Drops the changes that the relay has not taken. The table still has their rows.
-    pub(super) fn drop_all(&mut self) {
+    pub(crate) fn drop_all(&mut self) {
         *self = Self {
             position: self.position,
             drops: self.drops + 1,
@@ -82,24 +82,24 @@ impl Feed {
         };
     }
 
-    pub(super) const fn drops(&self) -> u32 {
+    pub(crate) const fn drops(&self) -> u32 {
         self.drops
     }
 
     /// The stream has told of everything up to here.
-    pub(super) fn reached(&mut self, position: u64) {
+    pub(crate) fn reached(&mut self, position: u64) {
         self.position = self.position.max(position);
     }
 
     /// Whether there are changes; `None` while the table is to be read.
-    pub(super) fn is_waiting(&self) -> Option<bool> {
+    pub(crate) fn is_waiting(&self) -> Option<bool> {
         let late = |snapshot: &Snapshot| self.position < snapshot.end;
         let ready = self.caught_up && !self.snapshot.as_ref().is_some_and(late);
         ready.then_some(!self.changes.is_empty())
     }
 
     /// The next rows that a statement with this snapshot sees; `None` while the table is to be read.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         limit: u32,
         max_bytes: usize,
@@ -145,7 +145,7 @@ impl Feed {
     }
 
     /// These rows were read from the table. Returns whether the table is still to be read.
-    pub(super) fn read(&mut self, rows: &[OutboxRow]) -> bool {
+    pub(crate) fn read(&mut self, rows: &[OutboxRow]) -> bool {
         if !self.read.is_empty() {
             // The stream has not told of rows that were read seconds ago.
             self.fall_behind();
@@ -159,13 +159,13 @@ impl Feed {
     }
 
     /// The relay has forgotten its rows, and begins with the table.
-    pub(super) fn fall_behind(&mut self) {
+    pub(crate) fn fall_behind(&mut self) {
         self.caught_up = false;
         self.read.clear();
     }
 
     /// A read that began after this snapshot has found nothing.
-    pub(super) fn catch_up(&mut self, snapshot: Snapshot) {
+    pub(crate) fn catch_up(&mut self, snapshot: Snapshot) {
         self.caught_up = true;
         self.snapshot = Some(snapshot);
     }
@@ -173,7 +173,7 @@ impl Feed {
 
 /// Which transactions a statement sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Snapshot {
+pub(crate) struct Snapshot {
     /// All transactions below this one have ended.
     lowest: u64,
     /// Those from this one on have not begun.
@@ -186,7 +186,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// From the text of `pg_current_snapshot()`, such as `10:20:10,14`.
-    pub(super) fn parse(text: &str, end: u64) -> Option<Self> {
+    pub(crate) fn parse(text: &str, end: u64) -> Option<Self> {
         let mut parts = text.split(':');
         let (lowest, next) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let running = parts.next()?.split(',').filter(|id| !id.is_empty());

@@ -15,8 +15,8 @@ const MOST_DOUBLINGS: u32 = 6;
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
     /// Where to connect; none if the table alone is read.
-    pub(super) source: Option<Source>,
-    pub(super) feeds: Arc<Feeds>,
+    pub(crate) source: Option<Source>,
+    pub(crate) feeds: Arc<Feeds>,
     stream: Mutex<Option<Stream>>,
 }
 
@@ -39,7 +39,7 @@ impl Replication {
     }
 
     /// Whether a stream is open, is being opened, or was opened a moment ago.
-    pub(super) fn has_stream(&self) -> bool {
+    pub(crate) fn has_stream(&self) -> bool {
         let failures = self.feeds.lock().failures.min(MOST_DOUBLINGS);
         let pause = Periods::current().replication_retry * 2_u32.pow(failures);
         let stream = self.stream();
@@ -47,7 +47,7 @@ impl Replication {
         stream.is_some_and(|stream| !stream.task.is_finished() || stream.began.elapsed() < pause)
     }
 
-    pub(super) fn started(&self, task: JoinHandle<()>) {
+    pub(crate) fn started(&self, task: JoinHandle<()>) {
         *self.stream() = Some(Stream {
             began: Instant::now(),
             task: AbortOnDropHandle::new(task),

@@ -106,15 +106,15 @@ impl Source {
 
 /// An outbox whose rows are received.
 #[derive(Debug)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     /// The table's id in the database.
-    pub(super) id: u32,
-    pub(super) target: String,
-    pub(super) publication: String,
+    pub(crate) id: u32,
+    pub(crate) target: String,
+    pub(crate) publication: String,
 }
 
 /// Says why the relay goes on reading the table.
-pub(super) fn warn(reason: &dyn fmt::Display) {
+pub(crate) fn warn(reason: &dyn fmt::Display) {
     tracing::warn!(
         %reason,
         "new events are not received by logical replication for now: the relay reads them from the table"
@@ -122,7 +122,7 @@ pub(super) fn warn(reason: &dyn fmt::Display) {
 }
 
 /// Receives rows until the stream ends.
-pub(super) async fn follow(
+pub(crate) async fn follow(
     source: &Source,
     outboxes: &[Outbox],
     feeds: &Feeds,

@@ -1,6 +1,6 @@
 //! The comments of the tables, for a database administrator who does not know outbox.
 
-use super::tables::Table;
+use crate::db::tables::Table;
 
 /// The comment as a literal of SQL.
 pub(super) fn of(table: &Table) -> String {

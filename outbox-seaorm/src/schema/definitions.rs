@@ -2,11 +2,9 @@
 
 use sea_orm::DbBackend;
 
-use super::{
-    comments,
-    tables::{Table, Tables, quote},
-};
+use super::comments;
 use crate::db::dialect::{Dialect, Types};
+use crate::db::tables::{Table, Tables, quote};
 
 /// A table with its columns and indexes.
 pub(super) struct Definition<'a> {
@@ -117,10 +115,12 @@ fn installation<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     service {name} NOT NULL,
     description {0} NOT NULL,
     status {0} NOT NULL,
+    pool_id {id},
+    max_connections {1},
     started_at {time} NOT NULL,
     heartbeat_at {time} NOT NULL,
     stopped_at {time},
-    last_error TEXT", types.headers
+    last_error TEXT", types.headers, types.number
         )),
     ]
 }

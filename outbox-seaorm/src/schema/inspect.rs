@@ -5,9 +5,12 @@ use sea_orm::{ConnectionTrait, DbBackend, DbErr, Statement};
 use super::{
     definitions,
     steps::{self, Step, Upgrade},
+};
+use crate::db::{
+    dialect::Dialect,
+    rows::read_all,
     tables::{Table, Tables},
 };
-use crate::db::{dialect::Dialect, rows::read_all};
 
 const OTHER_NAMES: &str =
     "give outbox's tables other names with `SeaOrm::builder(db).prefix(..)` or `.schema(..)`";

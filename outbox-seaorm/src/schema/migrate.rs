@@ -11,7 +11,6 @@ use sea_orm::{ConnectionTrait, DbBackend, DbErr, RuntimeErr};
 use super::{
     inspect,
     steps::{self, Step, UPGRADES, Upgrade},
-    tables::Tables,
 };
 use crate::{
     SeaOrm, SeaOrmBuilder,
@@ -22,6 +21,7 @@ use crate::{
         pools::Role,
         retry::retried,
         row_security,
+        tables::Tables,
     },
 };
 
@@ -70,7 +70,7 @@ impl SeaOrm {
 
     async fn migrate_now(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
         let (dialect, tables) = (self.dialect(), self.tables());
-        let pools = &self.inner.connections;
+        let pools = &self.connections;
         if pending(self, MIGRATE, upgrades).await?.is_empty() {
             return Ok(());
         }
@@ -120,11 +120,11 @@ impl SeaOrm {
 
     /// With some spellings of a SQLite database in memory each connection has its own.
     async fn is_one_database(&self, operation: &'static str) -> Result<(), StoreError> {
-        if self.dialect().backend() != DbBackend::Sqlite || self.inner.connections.shared() {
+        if self.dialect().backend() != DbBackend::Sqlite || self.connections.shared() {
             return Ok(());
         }
         let pending = inspect::pending(
-            self.inner.connections.user(),
+            self.connections.user(),
             self.dialect(),
             self.tables(),
             UPGRADES,
@@ -198,7 +198,7 @@ async fn pending<'a>(
 ) -> Result<Vec<Step<'a>>, StoreError> {
     let (dialect, tables) = (store.dialect(), store.tables());
     // The first question to the database, so its connections may be dead.
-    let found = retried(&store.inner.connections, |db| async move {
+    let found = retried(&store.connections, |db| async move {
         inspect::pending(&db, dialect, tables, upgrades).await
     });
     let found = found.await.map_err(|error| failed(operation, &error))?;
@@ -224,7 +224,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
     store.is_one_database(CHECK).await?;
-    let system = store.inner.connections.acquire(Role::System).await;
+    let system = store.connections.acquire(Role::System).await;
     let system = system.map_err(|error| failed(CHECK, &error))?;
     match dialect
         .requirements(&system, tables)

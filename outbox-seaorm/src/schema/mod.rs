@@ -6,7 +6,6 @@ mod inspect;
 mod installation;
 pub(crate) mod migrate;
 mod steps;
-pub(crate) mod tables;
 
 #[cfg(feature = "testing")]
 pub use steps::Upgrade;

@@ -2,13 +2,11 @@
 
 use sea_orm::DbBackend;
 
-use super::{
-    definitions::{self, Definition},
-    tables::{Names, Table, Tables, quote},
-};
+use super::definitions::{self, Definition};
 use crate::db::{
     clock::Clock,
     dialect::{self, Dialect},
+    tables::{Names, Table, Tables, quote},
 };
 
 /// A change of a table after version 1. It only adds, so that processes of older builds continue to work.

@@ -1,20 +1,17 @@
 //! A test's view of a store, and the faults that it can cause. No part of the public interface: the module `testing` of the
 //! crate `outbox` is.
 
-pub(crate) mod faults;
-
 use std::time::Duration;
 
 use outbox_core::{broker::WireMessage, error::StoreError, store::SCHEDULE_PREFIX};
 use sea_orm::DbErr;
 
-pub use self::faults::Faults;
-pub use crate::schema::Upgrade;
 use crate::{
     SeaOrm,
     db::{error::failed, rows::Row},
     queue,
 };
+pub use crate::{schema::Upgrade, state::faults::Faults};
 
 const LOOK: &str = "look for unfinished work";
 

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
+    ops::Range,
     pin::Pin,
     time::Duration,
 };
@@ -14,13 +15,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     check::Findings,
+    connections::ConnectionWatch,
     node::PLACED,
     operator::{Action, Rejected},
     service::Service,
-    shop::{CONSUMERS, has, insert_for},
-    world::World,
+    shop::{CONSUMERS, OF_PLACED, has, insert_for},
+    world::{NO_LIMIT, World},
 };
-use crate::{Child, Direction, NatsServer, Proxy, TestDatabase, eventually};
+use crate::{Child, Database, Direction, NatsServer, Proxy, TestDatabase, eventually};
 
 /// How long a node may take to start or stop, and an operator's action to succeed.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -54,6 +56,10 @@ pub enum Fault {
     KillDatabase,
     /// An old snapshot is held for a while.
     HoldSnapshot,
+    /// A table is locked, sometimes beyond the time-outs of statements and handlers.
+    LockTable,
+    /// The database refuses further connections for a while. Sometimes it has lost the open ones.
+    FillDatabase,
     /// A consumer is deleted by hand.
     DeleteDurable,
     /// A message of the stream is sent again by hand.
@@ -96,11 +102,22 @@ const WITH_NATS: [Fault; 8] = [
     Fault::DeleteDurable,
     Fault::RepeatMessage,
 ];
-const OF_DATABASES: [Fault; 4] = [
+const OF_DATABASES: [Fault; 6] = [
+    Fault::LockTable,
+    Fault::FillDatabase,
     Fault::ResetDatabase,
     Fault::PauseDatabase,
     Fault::KillDatabase,
     Fault::HoldSnapshot,
+];
+
+const LOCKED: [&str; 6] = [
+    OF_PLACED[0],
+    "steps",
+    "outbox_event",
+    "outbox_inbox",
+    "outbox_lease",
+    "outbox_queue",
 ];
 
 /// Kills a server and starts it again.
@@ -146,6 +163,7 @@ pub struct Storm<'a> {
     /// Kills the database's server and starts it again; the world's own server only.
     restart_database: Option<Box<Restart<'a>>>,
     faults: BTreeMap<Fault, u32>,
+    connections: ConnectionWatch,
     violations: Vec<String>,
 }
 
@@ -175,6 +193,7 @@ impl<'a> Storm<'a> {
             nodes: Vec::new(),
             paused: Vec::new(),
             calm: Instant::now(),
+            connections: ConnectionWatch::default(),
             violations: Vec::new(),
             restart_database,
             faults: BTreeMap::new(),
@@ -225,6 +244,26 @@ impl<'a> Storm<'a> {
     ///
     /// When a node does not stop, or an operator's action keeps failing.
     pub async fn strike(&mut self, fault: Fault) {
+        let (world, mut connections) = (self.world, std::mem::take(&mut self.connections));
+        tokio::select! {
+            () = Box::pin(self.cause(fault)) => {}
+            never = connections.run(world) => match never {},
+        }
+        self.connections = connections;
+    }
+
+    /// `moment`, or in one of so many cases a number of seconds. A long fault ends with the random faults.
+    fn sometimes_long(&mut self, moment: Duration, cases: u8, seconds: Range<u64>) -> Duration {
+        let long = Duration::from_secs(self.random.u64(seconds));
+        let long = long.min(self.calm.saturating_duration_since(Instant::now()));
+        if self.random.u8(..cases) == 0 {
+            long.max(moment)
+        } else {
+            moment
+        }
+    }
+
+    async fn cause(&mut self, fault: Fault) {
         let world = self.world;
         *self.faults.entry(fault).or_default() += 1;
         self.resume(false).await;
@@ -245,13 +284,7 @@ impl<'a> Storm<'a> {
             }
             Fault::StopNode => self.replace(index, extras).await,
             Fault::FreezeNode => {
-                let long = Duration::from_secs(self.random.u64(11..36));
-                let long = long.min(self.calm.saturating_duration_since(Instant::now()));
-                let time = if self.random.u8(..4) == 0 {
-                    long
-                } else {
-                    moment
-                };
+                let time = self.sometimes_long(moment, 4, 11..36);
                 self.nodes[index].process.freeze();
                 sleep(time).await;
                 self.nodes[index].process.thaw();
@@ -296,6 +329,23 @@ impl<'a> Storm<'a> {
                 if let Some(restart) = &self.restart_database {
                     restart().await;
                 }
+            }
+            Fault::LockTable => {
+                let table = LOCKED[self.random.usize(..LOCKED.len())];
+                lock_table(
+                    world.db_of(service),
+                    table,
+                    self.sometimes_long(moment, 2, 35..100),
+                )
+                .await;
+            }
+            Fault::FillDatabase => {
+                world.limit_connections(self.random.u32(2..7)).await;
+                if let Some(proxy) = world.to_database.as_ref().filter(|_| self.random.bool()) {
+                    proxy.reset().await;
+                }
+                sleep(self.sometimes_long(moment, 3, 10..45)).await;
+                world.limit_connections(NO_LIMIT).await;
             }
             Fault::HoldSnapshot => hold_snapshot(world.db_of(service), moment).await,
             _ => {
@@ -470,6 +520,12 @@ impl<'a> Storm<'a> {
         let nodes: Vec<_> = nodes.map(|node| (node.service(), &node.process)).collect();
         let mut findings = self.world.come_to_rest_with(&nodes, true).await;
         self.replace_failed_nodes();
+        println!("most connections: {:?}", self.connections.peaks);
+        assert!(
+            !self.connections.peaks.is_empty(),
+            "no count of the connections has succeeded"
+        );
+        self.violations.extend(self.connections.violations);
         findings.violations.splice(..0, self.violations);
         for node in &self.nodes {
             if !findings.violations.is_empty() {
@@ -506,4 +562,19 @@ async fn hold_snapshot(db: &TestDatabase, moment: Duration) {
     let _ = insert_for(&tx, "repaired", "", 0).await;
     sleep(moment).await;
     let _ = tx.rollback().await;
+}
+
+/// As an `ALTER TABLE` in a forgotten transaction does. SQLite has no locks on tables.
+async fn lock_table(db: &TestDatabase, table: &str, time: Duration) {
+    let sql = match db.kind {
+        Database::Sqlite => return,
+        Database::Postgres => format!("BEGIN; LOCK TABLE {table}"),
+        _ => format!("LOCK TABLES {table} WRITE"),
+    };
+    let connection = db.connect(1).await;
+    // The server can end a deadlock by refusing the lock.
+    let locked = connection.execute_unprepared(&sql).await.map(drop);
+    println!("{}: {table} is locked for {time:?}: {locked:?}", now());
+    sleep(time).await;
+    connection.close().await.expect("release the lock");
 }

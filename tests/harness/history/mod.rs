@@ -13,9 +13,11 @@
 //! | `world` | servers and processes of one history |
 //! | `rest` | waiting until no work is left, or the work is stuck |
 //! | `check` | what must be true at the end |
+//! | `connections` | counting the connections at the servers |
 //! | `faults` | breaking them at random |
 
 mod check;
+mod connections;
 mod faults;
 mod node;
 mod operator;

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use outbox::{Bus, JetStream, SeaOrm};
 use outbox_core::BoxError;
+use sea_orm::ConnectionTrait;
 
 use super::{
     node::{DEFAULTS, ORDERS, PACE, SEED, reports_stream},
@@ -12,6 +13,9 @@ use super::{
     shop::{OF_EXTRAS, create_tables},
 };
 use crate::{Child, Database, NatsServer, PgBouncer, Postgres, Proxy, TestDatabase};
+
+/// A connection limit that no node reaches. MySQL only counts the connections of a user that has a limit.
+pub(super) const NO_LIMIT: u32 = 1000;
 
 /// The settings of one history.
 #[derive(Debug, Clone)]
@@ -132,17 +136,62 @@ impl World {
             let db = world.db_of(service).connection.clone();
             world.buses.push(Bus::new(service.name(), db));
         }
+        for slot in world.slots_with_user() {
+            let sql = match world.db.kind {
+                Database::Postgres => {
+                    format!("CREATE ROLE node{slot} LOGIN REPLICATION IN ROLE postgres")
+                }
+                _ => format!("CREATE USER node{slot}; GRANT ALL ON * TO node{slot}"),
+            };
+            world
+                .db
+                .connection
+                .execute_unprepared(&sql)
+                .await
+                .expect("create the user of a node");
+        }
+        world.limit_connections(NO_LIMIT).await;
         world
+    }
+
+    /// The slots whose nodes connect as the database user `node<slot>`.
+    fn slots_with_user(&self) -> impl Iterator<Item = i64> {
+        let has_users = self.settings.three_services && self.db.kind != Database::Sqlite;
+        let services = self
+            .services()
+            .iter()
+            .filter(move |it| has_users && **it != Service::Branch);
+        services.flat_map(|service| service.slots(self.settings.slots))
+    }
+
+    /// Lets the world's database refuse a node's connections beyond `limit`. Open ones stay.
+    pub(super) async fn limit_connections(&self, limit: u32) {
+        for slot in self.slots_with_user() {
+            let sql = match self.db.kind {
+                Database::Postgres => format!("ALTER ROLE node{slot} CONNECTION LIMIT {limit}"),
+                _ => format!("ALTER USER node{slot} WITH MAX_USER_CONNECTIONS {limit}"),
+            };
+            self.db
+                .connection
+                .execute_unprepared(&sql)
+                .await
+                .expect("limit the connections of a node");
+        }
     }
 
     /// Starts a node, which is reached by faults of the network.
     #[must_use]
     pub fn node(&self, slot: i64, roles: &str, more: &[(&str, &str)]) -> Child {
-        let database = match (self.branch_of(Service::of_slot(slot)), &self.to_database) {
+        let mut database = match (self.branch_of(Service::of_slot(slot)), &self.to_database) {
             (Some(branch), _) => branch.to_pooler.through(&branch.pooled),
             (None, Some(proxy)) => proxy.through(&self.db.url),
             (None, None) => self.db.url.clone(),
         };
+        if self.slots_with_user().any(|it| it == slot)
+            && let Some((scheme, at)) = database.find("//").zip(database.find('@'))
+        {
+            database.replace_range(scheme + 2..at, &format!("node{slot}"));
+        }
         let nats = self.nats.as_ref();
         let nats = nats.map(|(server, proxy)| proxy.through(server.nats().url()));
         let (seed, pace) = (

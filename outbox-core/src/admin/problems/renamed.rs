@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use crate::{
     admin::handle::Admin,
     broker::{Broker, SubscribingBroker},
+    message::subject::overlaps,
     periods::Periods,
     problem::Problem,
     store::{AdminStore, OrderedStore, Process, SubjectTraffic},
-    subject::overlaps,
     telemetry::one_line,
 };
 

@@ -170,7 +170,10 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
         let (session, failure) = (self.session.clone(), self.failure);
         let messages = Arc::clone(&session.progress.state().called);
         self.session.progress.spawn_rollback(async move {
-            match tx.end(|tx| session.store().abort(tx, failure)).await {
+            match tx
+                .end(|tx| session.store().abort(tx, &session.writer, failure))
+                .await
+            {
                 Ok(true) => session.progress.state().ended.extend_from_slice(&messages),
                 Ok(false) => {}
                 Err(error) => log_failed_rollback(&error),

@@ -29,8 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::done::Done;
 pub(super) use self::done::Undeleted;
-use tracing::Instrument;
-
 use super::{
     loss_check::LossCheck,
     options::RelayOptions,
@@ -44,10 +42,11 @@ use super::{
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
     bus::Signal,
+    message::wire,
     store::{Lease, RelayStore},
     telemetry::{self, OutageLog},
-    wire,
 };
+use tracing::Instrument;
 
 /// A deletion waits this long for more acknowledgements.
 const SETTLE_WITHIN: Duration = Duration::from_millis(4);

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use crate::store::SeqRuns;
 
 /// Reads skip only runs of at least so many numbers.
-const WORTH: i64 = 1_000;
+const WORTH: i64 = 32;
 /// Runs that a read is told of, at most: the longest ones.
 const TOLD: usize = 256;
 /// Runs in memory, at most. Transactions that were rolled back leave gaps, each of which ends a run.
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn runs_grow_together_and_gaps_stay() {
-        let deleted = of(&[(1, 500), (1_001, 2_000), (501, 900), (2_002, 3_500)]);
+        let deleted = of(&[(1, 10), (1_001, 2_000), (11, 20), (2_002, 3_500)]);
         assert_eq!(
             deleted.longest(),
             [(1_001, 2_000), (2_002, 3_500)],

@@ -9,11 +9,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::super::{
-    RelayOptions,
-    engine::{End, Engine, Mode, Parts},
-    status::SharedStatus,
-};
 use crate::{
     Bus, Relay,
     broker::{
@@ -22,11 +17,17 @@ use crate::{
     },
     bus::Signal,
     error::{StoreError, StoreErrorKind},
+    message::row::SUBJECT_FILTER,
     policy::Backoff,
+    relay::{
+        RelayOptions,
+        engine::{End, Engine, Mode, Parts},
+        status::SharedStatus,
+    },
     store::{
         Cancellation, ConfirmedStore, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease,
-        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, SUBJECT_FILTER, Settled,
-        Store, TimerRef, UnitOfWork, WatermarkProbe,
+        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef,
+        UnitOfWork, WatermarkProbe,
     },
 };
 use bytes::Bytes;

@@ -12,9 +12,9 @@ use super::{
     parameters::{Column, Items},
     types::Types,
 };
-use crate::{
-    db::clock::Clock,
-    schema::tables::{Table, Tables},
+use crate::db::{
+    clock::Clock,
+    tables::{Table, Tables},
 };
 
 /// The columns of a message, in the order in which they are written and read, without `seq` and

@@ -8,7 +8,7 @@ use sea_orm::Value;
 use uuid::Uuid;
 
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-use crate::schema::tables::Table;
+use crate::db::tables::Table;
 
 /// `?, ?, ?`.
 pub(crate) fn binds(count: usize) -> String {

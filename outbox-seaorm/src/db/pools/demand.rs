@@ -6,6 +6,8 @@ use tokio::time::Instant;
 
 /// Demand lasts if callers have waited during so much of one window.
 const LASTING: Duration = Duration::from_millis(100);
+/// Each wait counts at least so long, because many short waits raise the latency of a steady flow.
+const SHORTEST: Duration = Duration::from_millis(10);
 const WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -27,7 +29,8 @@ impl Demand {
             self.waited = Duration::ZERO;
         }
         let (_, counted_to) = self.window.get_or_insert((since, since));
-        self.waited += now - since.max(std::mem::replace(counted_to, now));
+        let end = now.max(since + SHORTEST).max(*counted_to);
+        self.waited += end - since.max(std::mem::replace(counted_to, end));
         self.waited >= LASTING
     }
 }

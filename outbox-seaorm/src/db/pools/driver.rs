@@ -51,6 +51,7 @@ macro_rules! with_pool {
 pub(super) struct PoolState {
     pub(super) open: u32,
     pub(super) max: u32,
+    pub(super) is_closed: bool,
     pub(super) acquire_timeout: Duration,
     pub(super) idle_timeout: Option<Duration>,
     pub(super) max_lifetime: Option<Duration>,
@@ -59,6 +60,7 @@ pub(super) struct PoolState {
 pub(super) fn state(db: &DatabaseConnection) -> PoolState {
     with_pool!(db, pool => PoolState {
         open: pool.size(),
+        is_closed: pool.is_closed(),
         max: pool.options().get_max_connections(),
         acquire_timeout: pool.options().get_acquire_timeout(),
         idle_timeout: pool.options().get_idle_timeout(),
@@ -94,7 +96,7 @@ pub(super) fn closed(db: &DatabaseConnection) -> BoxFuture<'static, ()> {
 
 /// The user's options for one of our connections. Its `application_name` is `outbox`, `role`, and the user's name.
 #[cfg(feature = "postgres")]
-pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
+pub(super) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
     let options = PgConnectOptions::clone(&user.connect_options());
     let name = format!(
         "outbox {role} {}",

@@ -2,9 +2,11 @@
 
 mod demand;
 mod driver;
+mod monitor;
 mod pool;
 mod session;
 mod settings;
+mod watchdog;
 
 use std::{
     io,
@@ -18,35 +20,40 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use sea_orm::{DatabaseConnection, DbErr, RuntimeErr};
+use sea_orm::{DatabaseConnection, DbErr, RuntimeErr, Statement};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
 
-#[cfg(feature = "postgres")]
-pub(crate) use self::driver::postgres_options;
 pub(crate) use self::{
     driver::is_scattered,
+    session::Sessions,
     settings::{Limits, Role},
 };
 use self::{
     driver::{is_private_memory, is_sqlite, state},
+    monitor::Monitor,
     pool::Pool,
+    watchdog::{WatchOnDrop, Watchdog},
 };
-use super::monitor::Monitor;
 
 /// The user's connections, the monitor, and one pool per [`Role`]. A pool is created when it is first needed, since it
 /// needs a tokio runtime.
 pub(crate) struct Pools {
+    /// Several runtimes can share the pools. This id keeps their connections from being counted twice.
+    pub(crate) id: Uuid,
     user: DatabaseConnection,
     limits: Limits,
     pub(crate) monitor: Arc<Monitor>,
+    pub(crate) watchdog: Arc<Watchdog>,
     /// The monitor's epoch at the last [`ping`](Self::ping).
     epoch: AtomicU64,
-    pools: [OnceLock<Arc<Pool>>; 2],
-    /// SQLite has no server and no network, so sqlx's pools are enough.
-    sqlite: [OnceLock<DatabaseConnection>; 2],
+    pools: OnceLock<[Arc<Pool>; 2]>,
+    /// SQLite has no server and no network, so sqlx's pools are enough. Each has a task that closes it with the user's pool.
+    sqlite: [OnceLock<(DatabaseConnection, AbortOnDropHandle<()>)>; 2],
     writer: Option<tokio::sync::Mutex<()>>,
     /// When a handler last waited for `writer`.
     handlers_turn: Mutex<Option<Instant>>,
@@ -58,12 +65,18 @@ impl Pools {
     pub(crate) fn new(user: DatabaseConnection, mut limits: Limits) -> Self {
         limits.shared |= is_private_memory(&user);
         let writer = is_sqlite(&user).then(tokio::sync::Mutex::default);
+        let monitor = Arc::new(Monitor::new(user.clone(), limits.shared));
         Self {
+            id: Uuid::new_v4(),
             user,
             limits,
-            monitor: Arc::default(),
+            watchdog: Arc::new(Watchdog::new(
+                Arc::clone(&monitor),
+                limits.statement_timeout,
+            )),
+            monitor,
             epoch: AtomicU64::new(0),
-            pools: Default::default(),
+            pools: OnceLock::new(),
             sqlite: Default::default(),
             writer,
             handlers_turn: Mutex::default(),
@@ -93,21 +106,65 @@ impl Pools {
             return Ok(user.clone());
         }
         if is_sqlite(user) {
-            let derive =
-                || driver::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
-            return Ok(self.sqlite[role as usize].get_or_init(derive).clone());
+            let derive = || {
+                let db =
+                    driver::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
+                let (own, closed) = (db.clone(), driver::closed(user));
+                let closing = tokio::spawn(async move {
+                    closed.await;
+                    driver::close(&own).await;
+                });
+                (db, AbortOnDropHandle::new(closing))
+            };
+            return Ok(self.sqlite[role as usize].get_or_init(derive).0.clone());
         }
-        let start = || Pool::start(user.clone(), Arc::clone(&self.monitor), role, limits);
-        let acquiring: BoxFuture<'_, _> =
-            Box::pin(self.pools[role as usize].get_or_init(start).acquire());
+        let acquiring: BoxFuture<'_, _> = Box::pin(self.started()[role as usize].acquire());
         acquiring.await
+    }
+
+    fn started(&self) -> &[Arc<Pool>; 2] {
+        self.pools
+            .get_or_init(|| Pool::start_both(&self.watchdog, self.limits))
+    }
+
+    /// Whether outbox's connections lead to a pooler. Known after the first [`acquire`](Self::acquire).
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.watchdog.pooled.load(Ordering::Relaxed)
+    }
+
+    /// Whether outbox's sessions on the server also serve other clients.
+    pub(crate) fn shares_sessions(&self) -> bool {
+        self.writer.is_none() && (self.limits.shared || self.is_pooled())
+    }
+
+    /// The [tag](watchdog) of a statement on outbox's connections. Empty if the pools can cancel it without a tag.
+    pub(crate) fn tag(&self) -> &str {
+        if self.shares_sessions() {
+            &self.watchdog.tag
+        } else {
+            ""
+        }
+    }
+
+    /// Adds the [`tag`](Self::tag) to a statement.
+    pub(crate) fn tagged(&self, mut statement: Statement) -> Statement {
+        statement.sql.insert_str(0, self.tag());
+        statement
+    }
+
+    /// The same for a statement that can run in a transaction of the user's pool.
+    pub(crate) fn always_tagged(&self, mut statement: Statement) -> Statement {
+        if self.writer.is_none() {
+            statement.sql.insert_str(0, &self.watchdog.tag);
+        }
+        statement
     }
 
     /// The open and the idle connections of a pool. Zeros with SQLite and with shared connections.
     fn counts(&self, role: Role) -> (usize, usize) {
-        self.pools[role as usize]
+        self.pools
             .get()
-            .map_or((0, 0), |pool| pool.counts())
+            .map_or((0, 0), |pools| pools[role as usize].counts())
     }
 
     /// A connection of the handlers, if the system's pool is exhausted and handlers use less than half of theirs.
@@ -128,7 +185,7 @@ impl Pools {
 
     /// Checks that the database responds to the monitor, and returns the monitor's epoch.
     pub(crate) async fn ping(&self, limit: Duration) -> Result<u64, DbErr> {
-        self.monitor.query(&self.user, limit, "SELECT 1").await?;
+        self.monitor.query(limit, "SELECT 1 LIMIT 0").await?;
         let epoch = self.monitor.epoch();
         // What has broken the monitor's connection has probably broken the others.
         if (1..epoch).contains(&self.epoch.fetch_max(epoch, Ordering::AcqRel)) {
@@ -192,7 +249,7 @@ impl Pools {
     /// network to lose an answer in.
     ///
     /// `None` if the answer is overdue. The connections may be dead then without the operating
-    /// system knowing, on Linux for a quarter of an hour, so what comes next gets new ones.
+    /// system knowing, on Linux for a quarter of an hour, so the idle ones are checked.
     pub(crate) async fn bounded<T>(
         &self,
         longer: Duration,
@@ -238,16 +295,24 @@ impl Pools {
         })
     }
 
+    /// A guard for tagged statements. Our own pools notice a statement whose caller is dropped, but the user's pool does not.
+    pub(crate) fn watch_on_drop(&self) -> WatchOnDrop<'_> {
+        WatchOnDrop((self.limits.shared && self.writer.is_none()).then_some(&self.watchdog))
+    }
+
     async fn within<T>(
         &self,
         limit: Duration,
         mut work: impl Future<Output = T> + Unpin,
     ) -> Option<T> {
         let began = Instant::now();
+        let mut abandoned = self.watch_on_drop();
         let answer = timeout(limit, &mut work).await.ok();
+        abandoned.disarm();
         // `work` is dropped afterwards, so the pool knows of the time-out when the connection returns.
         if answer.is_none() {
-            for pool in self.pools.iter().filter_map(OnceLock::get) {
+            self.watchdog.watch();
+            for pool in self.started() {
                 pool.timed_out(began);
             }
         }
@@ -269,7 +334,7 @@ impl Pools {
     }
 
     fn renew_own(&self) {
-        for pool in self.pools.iter().filter_map(OnceLock::get) {
+        for pool in self.pools.get().into_iter().flatten() {
             pool.renew();
         }
     }

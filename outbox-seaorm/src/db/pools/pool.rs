@@ -6,14 +6,14 @@
 use std::{
     any::Any,
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
     time::Duration,
 };
 
 use futures_util::FutureExt;
 use outbox_core::periods::Periods;
 use parking_lot::Mutex;
-use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr};
+use sea_orm::{ConnAcquireErr, ConnectionTrait, DatabaseConnection, DbBackend, DbErr};
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -23,24 +23,25 @@ use tokio::{
 use super::{
     demand::Demand,
     driver,
-    session::{Orphan, Session},
+    session::Sessions,
     settings::{Limits, Role},
+    watchdog::{self, PAUSE, Watchdog},
 };
-use crate::db::{error::DatabaseError, monitor::Monitor};
+use crate::db::error::{Code, code};
 
 /// How often a waiting caller checks whether the pool should grow.
 const TICK: Duration = Duration::from_millis(25);
 /// The pause before the next attempt to connect, after one that has failed or has not ended.
 const RECONNECT: Duration = Duration::from_secs(1);
-/// The shortest and the longest pause between two checks of an abandoned statement.
-const ORPHAN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 /// The server counts a closed connection for a moment.
 const EXIT: Duration = Duration::from_millis(50);
 const TIMED_OUT: DbErr = DbErr::ConnectionAcquire(ConnAcquireErr::Timeout);
 
 pub(super) struct Pool {
     user: DatabaseConnection,
-    monitor: Arc<Monitor>,
+    watchdog: Arc<Watchdog>,
+    /// The pool of the other role.
+    other: OnceLock<Weak<Self>>,
     role: Role,
     limits: Limits,
     /// One permit per connection that may still be opened.
@@ -68,13 +69,14 @@ struct State {
 
 struct Connection {
     db: DatabaseConnection,
-    session: Session,
+    /// `None` behind a pooler.
+    session: Option<Sessions>,
     /// The options of the user's pool that it was opened with.
     options: Arc<dyn Any + Send + Sync>,
     opened_at: Instant,
     /// When it was last taken or returned.
     used_at: Instant,
-    _capacity: OwnedSemaphorePermit,
+    capacity: OwnedSemaphorePermit,
 }
 
 /// Returns a connection when it is dropped.
@@ -98,16 +100,22 @@ impl Drop for Connecting {
 }
 
 impl Pool {
-    pub(super) fn start(
-        user: DatabaseConnection,
-        monitor: Arc<Monitor>,
-        role: Role,
-        limits: Limits,
-    ) -> Arc<Self> {
+    /// Starts one pool per [`Role`]. They open no connection yet.
+    pub(super) fn start_both(watchdog: &Arc<Watchdog>, limits: Limits) -> [Arc<Self>; 2] {
+        let [handlers, system] =
+            [Role::Handlers, Role::System].map(|role| Self::start(watchdog, role, limits));
+        let _ = handlers.other.set(Arc::downgrade(&system));
+        let _ = system.other.set(Arc::downgrade(&handlers));
+        [handlers, system]
+    }
+
+    fn start(watchdog: &Arc<Watchdog>, role: Role, limits: Limits) -> Arc<Self> {
+        let user = watchdog.monitor.user.clone();
         let (closed, idle_timeout) = (driver::closed(&user), driver::state(&user).idle_timeout);
         let pool = Arc::new(Self {
             user,
-            monitor,
+            watchdog: Arc::clone(watchdog),
+            other: OnceLock::new(),
             role,
             limits,
             capacity: Arc::new(Semaphore::new(limits.size(role) as usize)),
@@ -121,7 +129,7 @@ impl Pool {
                 () = closed => {}
             }
             if let Some(pool) = weak.upgrade() {
-                pool.monitor.forget();
+                pool.watchdog.monitor.forget();
             }
             close_spare(&weak, 10 * TICK).await;
         });
@@ -143,12 +151,16 @@ impl Pool {
     }
 
     /// Work that began at this time is dropped without an answer.
-    pub(super) fn timed_out(&self, began: Instant) {
+    pub(super) fn timed_out(self: &Arc<Self>, began: Instant) {
         let mut state = self.state.lock();
         state.timed_out = state.timed_out.max(Some(began));
-        // The network can have lost the idle connections, too. They are replaced at most once per statement time-out.
-        if began.elapsed() >= self.limits.statement_timeout && state.renewed_at < Some(began) {
-            state.renewed_at = Some(Instant::now());
+        // The network can have lost the idle connections, too. A full server would not replace those that still work.
+        while began.elapsed() >= self.limits.statement_timeout
+            && let Ok(permit) = self.available.try_acquire()
+            && let Some(connection) = state.idle.pop()
+        {
+            permit.forget();
+            tokio::spawn(Arc::clone(self).add_after(connection, "SELECT 1".to_owned()));
         }
     }
 
@@ -228,29 +240,39 @@ impl Pool {
             (state.connecting, state.next_attempt) = (state.connecting + 1, Some(now + RECONNECT));
             drop(state);
             let connecting = Connecting(Arc::clone(self));
-            tokio::spawn(async move { connecting.0.connect(capacity).await });
+            tokio::spawn(async move { connecting.0.connect(capacity, is_first).await });
         }
         Ok(())
     }
 
-    async fn connect(&self, capacity: OwnedSemaphorePermit) {
+    /// Opens a connection. If the server refuses it, the first of concurrent attempts turns to the other pool.
+    async fn connect(self: &Arc<Self>, capacity: OwnedSemaphorePermit, is_first: bool) {
         let (options, opened_at) = (driver::connect_options(&self.user), Instant::now());
         let db = driver::derive(&self.user, 1, self.role.name(), self.limits.acquire_timeout);
-        let opened = {
-            let mut opening = pin!(async {
-                let session = Session::of(&db).await?;
-                driver::returned(&db).await;
-                Ok::<_, DbErr>(session)
-            });
-            let opened = timeout(self.acquire_timeout(), &mut opening).await;
-            if opened.is_err() {
-                // When `opening` is dropped, a closed pool closes the socket. An open pool would wait for the answer.
-                driver::close(&db).now_or_never();
+        let mut taken = None;
+        // sqlx does not report that PostgreSQL is full, and tries again until its time-out.
+        let give_up = timeout(self.acquire_timeout(), async {
+            while taken.is_none() {
+                sleep(RECONNECT).await;
+                if is_first {
+                    taken = self.take_from_other().await;
+                }
             }
-            opened.unwrap_or(Err(TIMED_OUT))
-        };
+        });
+        let opened = answer(&db, Sessions::of_connection(&db), give_up).await;
+        if is_first && opened.as_ref().is_err_and(is_server_full) {
+            taken = self.take_from_other().await;
+        }
+        if let Some(mut connection) = taken {
+            connection.capacity = capacity;
+            let sql = self.adoption(&connection);
+            return Arc::clone(self).add_after(connection, sql).await;
+        }
         match opened {
             Ok(session) => {
+                self.watchdog
+                    .pooled
+                    .store(session.is_none(), Ordering::Relaxed);
                 self.state.lock().next_attempt = None;
                 self.add_idle(Connection {
                     db,
@@ -258,12 +280,59 @@ impl Pool {
                     options,
                     opened_at,
                     used_at: opened_at,
-                    _capacity: capacity,
+                    capacity,
                 });
             }
             // A caller that began to wait later has time for another attempt.
             Err(DbErr::ConnectionAcquire(_)) => {}
             Err(error) => self.state.lock().failure = Some((Instant::now(), error)),
+        }
+    }
+
+    /// The connections that are open, without those that are being opened.
+    fn established(&self) -> usize {
+        let connecting = self.state.lock().connecting;
+        self.counts().0.saturating_sub(connecting)
+    }
+
+    /// A connection of the other pool, if this pool has none. The system's pool keeps its last one, for the relay.
+    async fn take_from_other(&self) -> Option<Connection> {
+        let other = self.other.get()?.upgrade()?;
+        let may_take = || {
+            self.established() == 0 && other.established() > usize::from(other.role == Role::System)
+        };
+        if !may_take() {
+            return None;
+        }
+        let permit = timeout(RECONNECT, other.available.acquire())
+            .await
+            .ok()?
+            .ok()?;
+        // The pools can have changed meanwhile.
+        may_take().then(|| permit.forget())?;
+        other.state.lock().idle.pop()
+    }
+
+    /// The statement that prepares a connection of the other pool for this one.
+    fn adoption(&self, connection: &Connection) -> String {
+        match (self.user.get_database_backend(), &connection.session) {
+            (DbBackend::MySql, _) => "SET autocommit = 1".to_owned(),
+            (_, None) => "SELECT 1".to_owned(),
+            (_, Some(_)) => format!(
+                "SELECT set_config('application_name', \
+                   regexp_replace(current_setting('application_name'), '^outbox [a-z]+', 'outbox {}'), false)",
+                self.role.name()
+            ),
+        }
+    }
+
+    /// Adds a connection if it runs `sql` in time, and closes it otherwise.
+    async fn add_after(self: Arc<Self>, mut connection: Connection, sql: String) {
+        connection.used_at = Instant::now();
+        let (db, limit) = (&connection.db, PAUSE.0.min(self.limits.statement_timeout));
+        match answer(db, db.execute_unprepared(&sql), sleep(limit)).await {
+            Ok(_) => self.add_idle(connection),
+            Err(_) => connection.close().await,
         }
     }
 
@@ -276,7 +345,7 @@ impl Pool {
 
     /// Takes a connection back. It counts until its last statement has ended on the server.
     async fn reclaim(self: Arc<Self>, connection: Connection) {
-        if timeout(ORPHAN.0, driver::returned(&connection.db))
+        if timeout(PAUSE.0, driver::returned(&connection.db))
             .await
             .is_err()
         {
@@ -294,28 +363,29 @@ impl Pool {
     async fn end_statement(&self, connection: &Connection) {
         let (mut was_lost, mut first_check) = (false, None::<Instant>);
         loop {
-            let orphan = Orphan {
-                monitor: &self.monitor,
-                user: &self.user,
-                session: connection.session,
-                of_handlers: self.role == Role::Handlers,
-                age: first_check.map(|at| at.elapsed()).unwrap_or_default(),
-            };
-            let is_running = orphan.is_running().await;
+            // A pooler serves its clients in order, so the statement began before the server answered the first check.
+            let age = first_check.map(|at| at.elapsed()).unwrap_or_default();
+            let any = Sessions::possibly_ours(self.user.get_database_backend(), age);
+            let (session, monitor) = (connection.session.as_ref(), &self.watchdog.monitor);
+            let is_running = session.unwrap_or(&any).is_running(monitor).await;
             first_check = first_check.or(is_running.is_ok().then(Instant::now));
             // The server has nothing to do, and yet no answer arrives. At the first check, the answer can be on its way.
             let is_lost = matches!(is_running, Ok(false));
             let is_dead =
                 is_lost && was_lost && connection.used_at.elapsed() > self.limits.statement_timeout;
-            let done = match is_running {
-                Ok(true) => orphan.cancel().await,
-                Ok(false) if is_dead => orphan.terminate().await,
-                other => other.map(drop),
+            let done = match (is_running, session) {
+                (Ok(true), Some(session)) => {
+                    session.cancel(monitor, self.role == Role::Handlers).await
+                }
+                (Ok(true), None) => {
+                    self.watchdog.watch();
+                    Ok(())
+                }
+                (Ok(false), Some(session)) if is_dead => session.terminate(monitor).await,
+                (other, _) => other.map(drop),
             };
-            if let Err(error) = &done {
-                tracing::debug!(error = %DatabaseError::from(error), "an abandoned statement could not be ended");
-            }
-            let pause = (connection.used_at.elapsed() / 20).clamp(ORPHAN.0, ORPHAN.1);
+            watchdog::log(&done);
+            let pause = (connection.used_at.elapsed() / 20).clamp(PAUSE.0, PAUSE.1);
             if is_dead && done.is_ok()
                 || timeout(pause, driver::returned(&connection.db))
                     .await
@@ -332,6 +402,36 @@ impl Connection {
     async fn close(self) {
         let _ = timeout(EXIT, driver::close(&self.db)).await;
         sleep(EXIT).await;
+    }
+}
+
+/// Waits for `work` on the only connection of `db`. Closes the connection if `give_up` ends first.
+async fn answer<T>(
+    db: &DatabaseConnection,
+    work: impl Future<Output = Result<T, DbErr>>,
+    give_up: impl Future,
+) -> Result<T, DbErr> {
+    let mut work = pin!(async {
+        let answer = work.await?;
+        driver::returned(db).await;
+        Ok(answer)
+    });
+    tokio::select! {
+        answer = &mut work => answer,
+        _ = give_up => {
+            // When `work` is dropped, a closed pool closes the socket. An open pool would wait for the answer.
+            driver::close(db).now_or_never();
+            Err(TIMED_OUT)
+        }
+    }
+}
+
+/// Whether MySQL or PgBouncer has refused a connection because of a limit.
+fn is_server_full(error: &DbErr) -> bool {
+    match code(error) {
+        Some(Code::MySql(number)) => matches!(number, 1040 | 1203 | 1226),
+        Some(Code::Postgres(code)) => code == "08P01",
+        _ => false,
     }
 }
 

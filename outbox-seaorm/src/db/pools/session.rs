@@ -1,151 +1,204 @@
-//! Finds the server's session of a connection, and ends a statement that no caller waits for.
+//! Finds sessions on the server, and ends their statements.
 
 use std::time::Duration;
 
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbBackend, DbErr, Statement};
+use sea_orm::{
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement,
+};
 use uuid::Uuid;
 
-use crate::db::{error::is_refusal, monitor::Monitor, rows::read_all};
+use super::monitor::Monitor;
+use crate::db::{error::is_refusal, rows::read_all};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// After a failover, another session can have the same id. This number tells the two apart.
+/// After a failover, another session can have the same id. These numbers tell the two apart.
 const POSTGRES_STAMP: &str = "(extract(epoch FROM backend_start) * 1000000)::bigint";
+const MYSQL_STAMP: &str = "CAST(CRC32(CONCAT(@@hostname, @@port)) AS SIGNED)";
+const MYSQL_ID: &str = "CAST(CONNECTION_ID() AS SIGNED)";
 /// The conditions for a session that waits for its client.
 const POSTGRES_IDLE: &str = "(state LIKE 'idle%' OR COALESCE(wait_event_type, '') = 'Client')";
 const MYSQL_IDLE: &str = "command = 'Sleep'";
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Session {
-    /// `SET ROLE` can hide the stamp.
-    Postgres { pid: i64, stamp: Option<i64> },
-    /// The session has a named lock with this random stamp. A proxy gives such a session to no other client.
-    MySql { id: i64, stamp: i64 },
-    /// Behind a pooler, a session serves other clients, too. So nothing is cancelled.
-    Pooled,
-}
+/// A condition on `pg_stat_activity`, or on MySQL's process list.
+#[derive(Debug, Clone)]
+pub(crate) struct Sessions(pub(crate) String);
 
-/// A statement that no caller waits for.
-pub(super) struct Orphan<'a> {
-    pub(super) monitor: &'a Monitor,
-    pub(super) user: &'a DatabaseConnection,
-    pub(super) session: Session,
-    /// Whether it is on a connection of the handlers. There, only statements on outbox's tables can be outside a transaction.
-    pub(super) of_handlers: bool,
-    /// The time since the server first answered a check. A pooler serves its clients in order, so the statement began earlier.
-    pub(super) age: Duration,
-}
-
-impl Session {
-    pub(super) async fn of(db: &DatabaseConnection) -> Result<Self, DbErr> {
-        let backend = db.get_database_backend();
-        let sql = match backend {
+impl Sessions {
+    /// The session of a pool's only connection. `None` behind a pooler, where a session serves other clients, too.
+    pub(super) async fn of_connection(db: &DatabaseConnection) -> Result<Option<Self>, DbErr> {
+        if db.get_database_backend() == DbBackend::Postgres {
             // A pooler writes the startup message itself, without our name.
-            DbBackend::Postgres => format!(
+            let sql = format!(
                 "SELECT pid::bigint AS id, {POSTGRES_STAMP} AS stamp FROM pg_stat_get_activity(pg_backend_pid()) \
                  WHERE (SELECT reset_val FROM pg_settings WHERE name = 'application_name') LIKE 'outbox %'"
+            );
+            return Ok(identify(db, sql).await?.map(|(pid, stamp)| match stamp {
+                Some(stamp) => Self(format!("pid = {pid} AND {POSTGRES_STAMP} = {stamp}")),
+                // `SET ROLE` can hide the stamp.
+                None => Self(format!("pid = {pid} AND application_name LIKE 'outbox %'")),
+            }));
+        }
+        // A proxy gives a session with a named lock to no other client.
+        let lock = format!("'outbox {}'", Uuid::new_v4().as_u64_pair().0);
+        let sql = format!("SELECT {MYSQL_ID} AS id, CAST(GET_LOCK({lock}, 0) AS SIGNED) AS stamp");
+        let locked = identify(db, sql)
+            .await?
+            .filter(|(_, stamp)| *stamp == Some(1));
+        Ok(locked.map(|(id, _)| Self(format!("id = {id} AND IS_USED_LOCK({lock}) = {id}"))))
+    }
+
+    /// The session of `tx`, for as long as `tx` is open. The caller must run the statements of `first` next.
+    pub(crate) async fn of_transaction(
+        tx: &DatabaseTransaction,
+        first: &mut String,
+    ) -> Result<Option<Self>, DbErr> {
+        if tx.get_database_backend() == DbBackend::Postgres {
+            let named = format!(
+                "application_name = 'outbox handlers {}'",
+                Uuid::new_v4().simple()
+            );
+            first.insert_str(0, &format!("SET LOCAL {named}; "));
+            return Ok(Some(Self(named)));
+        }
+        let found = identify(
+            tx,
+            format!("SELECT {MYSQL_ID} AS id, {MYSQL_STAMP} AS stamp"),
+        )
+        .await?;
+        Ok(found.and_then(|(id, stamp)| {
+            Some(Self(format!("id = {id} AND {MYSQL_STAMP} = {}", stamp?)))
+        }))
+    }
+
+    /// The sessions of this user and database whose statement begins with `prefix`, and is older than `age`.
+    pub(super) fn older_than(backend: DbBackend, prefix: &str, age: Duration) -> Self {
+        Self(match backend {
+            DbBackend::Postgres => format!(
+                "datname = current_database() AND usename = session_user AND query LIKE '{prefix}%' \
+                 AND query_start < now() - INTERVAL '{} ms'",
+                age.as_millis()
             ),
             _ => format!(
-                "SELECT CAST(CONNECTION_ID() AS SIGNED) AS id, CASE WHEN GET_LOCK('outbox {0}', 0) = 1 THEN CAST({0} AS SIGNED) END AS stamp",
-                Uuid::new_v4().as_u64_pair().0 >> 1
+                "db <=> DATABASE() AND user = SUBSTRING_INDEX(USER(), '@', 1) AND info LIKE '{prefix}%' AND time > {}",
+                age.as_secs()
             ),
-        };
-        let rows = match db.query_all_raw(Statement::from_string(backend, sql)).await {
-            // A server that hides these views can still be used.
-            Err(error) if is_refusal(&error) => Vec::new(),
-            rows => rows?,
-        };
-        let found = read_all(&rows, |row| Ok((row.get("id")?, row.get("stamp")?)))?.pop();
-        Ok(match (backend, found) {
-            (DbBackend::Postgres, Some((pid, stamp))) => Self::Postgres { pid, stamp },
-            (_, Some((id, Some(stamp)))) => Self::MySql { id, stamp },
-            _ => Self::Pooled,
         })
     }
-}
 
-impl Orphan<'_> {
-    /// Whether the server still runs the statement. Behind a pooler: whether it runs any statement of outbox of that age.
-    pub(super) async fn is_running(&self) -> Result<bool, DbErr> {
-        let idle = match (self.user.get_database_backend(), self.session) {
-            (DbBackend::Postgres, _) => POSTGRES_IDLE,
-            (_, Session::Pooled) => return Ok(false),
+    /// The sessions that can have run a statement of outbox's connections for `age`.
+    pub(super) fn possibly_ours(backend: DbBackend, age: Duration) -> Self {
+        let Self(old) = Self::older_than(backend, "", age);
+        Self(match backend {
+            DbBackend::Postgres => format!("{old} AND application_name LIKE 'outbox %'"),
+            _ => old,
+        })
+    }
+
+    /// Whether one of them runs a statement.
+    pub(super) async fn is_running(&self, monitor: &Monitor) -> Result<bool, DbErr> {
+        let idle = match monitor.user.get_database_backend() {
+            DbBackend::Postgres => POSTGRES_IDLE,
             _ => MYSQL_IDLE,
         };
-        self.finds(&format!("SELECT 1 FROM {} AND NOT ({idle})", self.rows()))
-            .await
+        Ok(!self
+            .select(monitor, "", &format!("NOT ({idle})"))
+            .await?
+            .is_empty())
     }
 
-    /// Cancels the statement, unless it commits. A cancelled wait for a standby would publish the commit without the standby.
-    pub(super) async fn cancel(&self) -> Result<(), DbErr> {
+    /// Cancels their statements, except commits. A cancelled wait for a standby would publish the commit without the standby.
+    ///
+    /// A write outside a transaction can be about to commit, so it is only cancelled while it waits for a lock. On the
+    /// connections `of_handlers`, only statements on outbox's tables can be outside a transaction.
+    pub(super) async fn cancel(&self, monitor: &Monitor, of_handlers: bool) -> Result<(), DbErr> {
         let postgres = format!(
             "state = 'active' AND query !~* '^\\s*commit' AND wait_event IS DISTINCT FROM 'SyncRep' \
-             AND ({} AND strpos(query, 'outbox_') = 0 OR wait_event_type = 'Lock' OR query LIKE 'SELECT%')",
-            self.of_handlers
+             AND ({of_handlers} AND strpos(query, 'outbox_') = 0 OR wait_event_type = 'Lock' OR query ~ '^(/[^/]*/ )?SELECT')"
         );
-        let mysql = "info NOT LIKE 'COMMIT%' AND state NOT LIKE '%commit%' AND state NOT LIKE '%semi-sync%'";
-        self.signal(("pg_cancel_backend", &postgres), ("KILL QUERY", mysql))
-            .await
+        let mysql = "info NOT LIKE 'COMMIT%' AND info NOT LIKE 'ROLLBACK%' AND state NOT LIKE '%commit%' AND state NOT LIKE '%semi-sync%'";
+        self.signal(
+            monitor,
+            ("pg_cancel_backend", &postgres),
+            ("KILL QUERY", mysql),
+        )
+        .await
     }
 
-    /// Ends the session if it is idle. It can have an open transaction, with locks.
-    pub(super) async fn terminate(&self) -> Result<(), DbErr> {
+    /// Ends the idle ones. They can have an open transaction, with locks.
+    pub(super) async fn terminate(&self, monitor: &Monitor) -> Result<(), DbErr> {
         self.signal(
+            monitor,
             ("pg_terminate_backend", POSTGRES_IDLE),
             ("KILL", MYSQL_IDLE),
         )
         .await
     }
 
-    /// Each pair is a command and its condition.
-    async fn signal(&self, postgres: (&str, &str), mysql: (&str, &str)) -> Result<(), DbErr> {
-        let rows = self.rows();
-        match self.session {
-            Session::Postgres { .. } => {
-                self.finds(&format!(
-                    "SELECT {}(pid) FROM {rows} AND {}",
-                    postgres.0, postgres.1
-                ))
-                .await?;
+    /// Each pair is a command and its condition. PostgreSQL finds and signals a session in one statement.
+    async fn signal(
+        &self,
+        monitor: &Monitor,
+        postgres: (&str, &str),
+        mysql: (&str, &str),
+    ) -> Result<(), DbErr> {
+        if monitor.user.get_database_backend() == DbBackend::Postgres {
+            return self
+                .select(monitor, &format!(", {}(pid)", postgres.0), postgres.1)
+                .await
+                .map(drop);
+        }
+        for id in self.select(monitor, "", mysql.1).await? {
+            // The previous cancellation can have freed this statement's lock.
+            for id in self
+                .select(monitor, "", &format!("id = {id} AND {}", mysql.1))
+                .await?
+            {
+                query(monitor, &format!("{} {id}", mysql.0)).await?;
             }
-            Session::MySql { id, .. } => {
-                if self
-                    .finds(&format!("SELECT 1 FROM {rows} AND {}", mysql.1))
-                    .await?
-                {
-                    self.finds(&format!("{} {id}", mysql.0)).await?;
-                }
-            }
-            Session::Pooled => {}
         }
         Ok(())
     }
 
-    /// The text after `FROM` for the session.
-    fn rows(&self) -> String {
-        match self.session {
-            Session::Postgres { pid, stamp } => {
-                let same = stamp.map_or_else(
-                    || "application_name LIKE 'outbox %'".to_owned(),
-                    |stamp| format!("{POSTGRES_STAMP} = {stamp}"),
-                );
-                format!("pg_stat_activity WHERE pid = {pid} AND {same}")
-            }
-            Session::MySql { id, stamp } => format!(
-                "information_schema.processlist WHERE id = {id} AND IS_USED_LOCK('outbox {stamp}') = {id}"
+    /// The ids of those that meet `condition`.
+    async fn select(
+        &self,
+        monitor: &Monitor,
+        more_columns: &str,
+        condition: &str,
+    ) -> Result<Vec<i64>, DbErr> {
+        let (id, view) = match monitor.user.get_database_backend() {
+            DbBackend::Postgres => ("pid::bigint", "pg_stat_activity"),
+            _ => ("CAST(id AS SIGNED)", "information_schema.processlist"),
+        };
+        query(
+            monitor,
+            &format!(
+                "SELECT {id} AS id{more_columns} FROM {view} WHERE {} AND {condition}",
+                self.0
             ),
-            Session::Pooled => format!(
-                "pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'outbox %' \
-                 AND query_start < now() - INTERVAL '{} ms'",
-                self.age.as_millis()
-            ),
-        }
+        )
+        .await
     }
+}
 
-    /// `false` also if the server refuses the query, for example for a missing privilege.
-    async fn finds(&self, sql: &str) -> Result<bool, DbErr> {
-        match self.monitor.query(self.user, TIMEOUT, sql).await {
-            Err(error) if is_refusal(&error) => Ok(false),
-            found => found,
-        }
+/// Reads the columns `id` and `stamp`. A server that refuses the query can still be used.
+async fn identify(
+    db: &impl ConnectionTrait,
+    sql: String,
+) -> Result<Option<(i64, Option<i64>)>, DbErr> {
+    match db
+        .query_all_raw(Statement::from_string(db.get_database_backend(), sql))
+        .await
+    {
+        Err(error) if is_refusal(&error) => Ok(None),
+        rows => Ok(read_all(&rows?, |row| Ok((row.get("id")?, row.get("stamp")?)))?.pop()),
+    }
+}
+
+/// Finds nothing if the server refuses the query, for example for a missing privilege.
+async fn query(monitor: &Monitor, sql: &str) -> Result<Vec<i64>, DbErr> {
+    match monitor.query(TIMEOUT, sql).await {
+        Err(error) if is_refusal(&error) => Ok(Vec::new()),
+        found => found,
     }
 }

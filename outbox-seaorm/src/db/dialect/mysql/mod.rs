@@ -15,9 +15,9 @@ use super::{
     statement::mysql as statement,
     types::Types,
 };
-use crate::{
-    db::clock::{Clock, duration_micros},
-    schema::tables::{Table, Tables},
+use crate::db::{
+    clock::{Clock, duration_micros},
+    tables::{Table, Tables},
 };
 
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use outbox_core::store::ReadQuery;
 use sea_orm::{Statement, Value};
 
 use super::super::{interface::MESSAGE, parameters::gaps, statement::mysql as statement};
-use crate::schema::tables::Table;
+use crate::db::tables::Table;
 
 /// The read covers the gaps between the runs, and all numbers after the last one. The
 /// gaps come as one JSON parameter and are looked up one by one: a condition for each run would cost

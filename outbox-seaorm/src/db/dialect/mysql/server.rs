@@ -3,7 +3,7 @@
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr};
 
 use super::super::{interface::Query, statement::mysql as statement};
-use crate::schema::tables::Tables;
+use crate::db::tables::Tables;
 
 /// How long to wait for another process's migration.
 const LOCK_SECONDS: i64 = 60;

@@ -19,9 +19,9 @@ use super::{
     statement::portable,
     types::Types,
 };
-use crate::{
-    db::clock::{Clock, duration_micros},
-    schema::tables::{Table, Tables},
+use crate::db::{
+    clock::{Clock, duration_micros},
+    tables::{Table, Tables},
 };
 
 #[derive(Debug)]

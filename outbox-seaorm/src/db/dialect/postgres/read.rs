@@ -7,11 +7,11 @@ use super::{
     super::{interface::MESSAGE, statement::postgres as statement},
     array::array,
 };
-use crate::schema::tables::Table;
+use crate::db::tables::Table;
 
 /// As many excluded numbers in a row are passed over in the index, and not looked at one by one: what is left
 /// of deleted rows stays for as long as a transaction is open that is older.
-const PASSED_OVER: i64 = 1_000;
+const PASSED_OVER: i64 = 32;
 
 /// The multirange is cast in a subquery, so that it is parsed once and not for each row.
 /// Payloads pass through the window as references: those that are not sent are not read. A row

@@ -3,7 +3,7 @@
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 
 use super::super::{interface::Query, statement::postgres as statement};
-use crate::schema::tables::Tables;
+use crate::db::tables::Tables;
 
 /// The least version that knows multiranges.
 const MIN_VERSION: i32 = 140_000;

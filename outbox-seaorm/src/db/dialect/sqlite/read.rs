@@ -4,7 +4,7 @@ use outbox_core::store::ReadQuery;
 use sea_orm::Statement;
 
 use super::super::{interface::MESSAGE, parameters::gaps, statement::sqlite as statement};
-use crate::schema::tables::Table;
+use crate::db::tables::Table;
 
 /// The read covers the gaps between the runs, and all numbers after the last one. The
 /// gaps come as one JSON parameter and are looked up one by one, so their number has no limit.

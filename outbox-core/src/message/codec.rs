@@ -1,0 +1,124 @@
+//! The formats of payloads: JSON, Protobuf, and your own.
+
+use std::fmt;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::media_type;
+
+/// Writes and reads the payload of the event `E`. An event chooses its codec with `#[event(codec = ..)]`.
+///
+/// ```
+/// use outbox_core::{IntegrationEvent, codec::{Codec, CodecError}};
+///
+/// #[derive(IntegrationEvent)]
+/// #[event(subject = "shop.notes.added", codec = PlainText)]
+/// struct NoteAdded(String);
+///
+/// struct PlainText;
+///
+/// impl Codec<NoteAdded> for PlainText {
+///     const CONTENT_TYPE: &'static str = "text/plain";
+///
+///     fn encode(note: &NoteAdded) -> Result<Vec<u8>, CodecError> {
+///         Ok(note.0.clone().into_bytes())
+///     }
+///
+///     fn decode(payload: &[u8]) -> Result<NoteAdded, CodecError> {
+///         let text = str::from_utf8(payload).map_err(|_| CodecError::new("it is not UTF-8"))?;
+///         Ok(NoteAdded(text.to_owned()))
+///     }
+/// }
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a codec for `{E}`",
+    label = "expected `Json`, `Prost`, or a type that implements `Codec<{E}>`"
+)]
+pub trait Codec<E> {
+    /// The media type of the payload, such as `application/json`. It is the message's `ce-datacontenttype`.
+    ///
+    /// A message with another media type becomes a dead letter, and is not decoded. Case and parameters are ignored. The
+    /// usual names of JSON are equivalent, and so are those of Protobuf.
+    const CONTENT_TYPE: &'static str;
+
+    /// Writes the payload.
+    ///
+    /// # Errors
+    ///
+    /// The event has no such form. `publish` then returns an error.
+    fn encode(event: &E) -> Result<Vec<u8>, CodecError>;
+
+    /// Reads the payload.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are not such an event. The message then becomes a dead letter.
+    fn decode(payload: &[u8]) -> Result<E, CodecError>;
+}
+
+/// Why a [`Codec`] could not write or read a payload.
+#[derive(Debug)]
+pub struct CodecError(pub(crate) Reason);
+
+#[derive(Debug)]
+pub(crate) enum Reason {
+    Text(String),
+    /// Its text can quote values, so outbox reports only parts of it.
+    Json(serde_json::Error),
+}
+
+impl CodecError {
+    /// An error with this text. The text appears in logs and dead letters, so it must not quote the payload.
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self(Reason::Text(reason.into()))
+    }
+}
+
+impl fmt::Display for CodecError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Reason::Text(text) => f.write_str(text),
+            Reason::Json(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for CodecError {}
+
+/// The default codec: JSON, for events that implement serde's `Serialize` and `Deserialize`.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Json;
+
+impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
+    const CONTENT_TYPE: &'static str = media_type::JSON;
+
+    fn encode(event: &E) -> Result<Vec<u8>, CodecError> {
+        serde_json::to_vec(event).map_err(|error| CodecError(Reason::Json(error)))
+    }
+
+    fn decode(payload: &[u8]) -> Result<E, CodecError> {
+        serde_json::from_slice(payload).map_err(|error| CodecError(Reason::Json(error)))
+    }
+}
+
+/// Protobuf, for events that implement `prost::Message` of prost 0.14. The content type is `application/protobuf`.
+#[cfg(feature = "prost")]
+#[cfg_attr(docsrs, doc(cfg(feature = "prost")))]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Prost;
+
+#[cfg(feature = "prost")]
+impl<E: prost::Message + Default> Codec<E> for Prost {
+    const CONTENT_TYPE: &'static str = media_type::PROTOBUF;
+
+    fn encode(event: &E) -> Result<Vec<u8>, CodecError> {
+        Ok(event.encode_to_vec())
+    }
+
+    fn decode(payload: &[u8]) -> Result<E, CodecError> {
+        // The errors of prost name fields and tags, and no values.
+        E::decode(payload).map_err(|error| CodecError::new(error.to_string()))
+    }
+}

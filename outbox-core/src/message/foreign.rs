@@ -1,0 +1,196 @@
+//! Messages of other programs that are not CloudEvents in binary mode.
+
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::SystemTime,
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use serde_json::{Value, value::RawValue};
+use uuid::Uuid;
+
+use super::{
+    envelope::Envelope,
+    media_type::essence,
+    route::Routes,
+    wire::{self, CONTENT_TYPE, header},
+    wire_message::{ORDERING_KEY, SPEC_VERSION},
+};
+use crate::message::wire_message::{StreamPosition, WireMessage};
+
+/// The attributes that each CloudEvent has.
+const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
+
+/// The most bytes of headers that a conversion makes. JetStream stores no dead letter with over 64 KiB of headers.
+const MAX_HEADERS: usize = 60 * 1024;
+
+/// The members of a JSON object. Numbers in raw values keep all their digits.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Prepares a message of another program for [`wire::incoming`]. Call it when the message leaves its stream. A second call
+/// changes nothing.
+///
+/// - A CloudEvent in [structured mode](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md) is converted to
+///   binary mode. It is recognised by its four required attributes, because some SDKs send no headers.
+/// - A message that is not a CloudEvent gets an id: from its `Nats-Msg-Id`, or from its sequence and the time at which it was
+///   stored. The time tells a recreated stream from the old one.
+pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
+    let has_attributes = header(message, SPEC_VERSION).is_some();
+    // A message in structured mode may repeat its attributes as headers.
+    if (!has_attributes || wire::claims_structured_mode(message))
+        && let Some(binary) = to_binary_mode(message)
+    {
+        *message = binary;
+        return;
+    }
+    if has_attributes {
+        return;
+    }
+    let given = header(message, "nats-msg-id").filter(|id| !id.is_empty());
+    let given = given.map(|id| wire::message_id(&message.subject, id));
+    message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
+}
+
+/// Gives a CloudEvent of a [`Source`](crate::broker::Source) the id under which operators search it. Marks another message that has
+/// no id, because its position changes with each delivery. Call it before [`normalize`].
+pub fn identify(message: &mut WireMessage) {
+    if header(message, SPEC_VERSION).is_some() {
+        message.id = header(message, "ce-id").and_then(|id| id.parse().ok());
+    } else if message.id.is_none() {
+        message.headers.append(wire::NO_ID, "true");
+    }
+}
+
+/// The `id` or the `key` of a handler's attribute. It returns `None` if the payload cannot be decoded.
+pub type UserFunction = fn(&Envelope<Bytes>) -> Option<String>;
+
+/// Calls a function of the user. The error says what the function did wrong.
+pub(crate) fn call(
+    function: UserFunction,
+    message: &Envelope<Bytes>,
+) -> Result<Option<String>, &'static str> {
+    match catch_unwind(AssertUnwindSafe(|| function(message))) {
+        Err(_) => Err("panicked"),
+        // As an id, it would make all such messages copies of each other.
+        Ok(Some(text)) if text.is_empty() => Err("returned an empty text"),
+        Ok(text) => Ok(text),
+    }
+}
+
+/// The `key` functions of a consumer's handlers. The default has none.
+#[derive(Debug, Clone, Default)]
+pub struct KeyFunctions(pub(crate) Routes<Option<UserFunction>>);
+
+impl KeyFunctions {
+    /// Replaces the ordering key of a [normalized](normalize) message that is not a CloudEvent, if its handler has a function.
+    ///
+    /// If the function fails, the key stays. The consumer calls the function again, and makes the message a dead letter.
+    pub fn apply(&self, message: &mut WireMessage, origin: &StreamPosition) {
+        if let Some(Some(function)) = self.0.find("", &message.subject)
+            && header(message, SPEC_VERSION).is_none()
+            && let Ok(envelope) = wire::incoming(message, origin.stored_at)
+            && let Ok(Some(key)) = call(*function, &envelope)
+        {
+            let others = message
+                .headers
+                .iter()
+                .filter(|(name, _)| !name.eq_ignore_ascii_case(ORDERING_KEY));
+            message.headers = others
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+            message
+                .headers
+                .append(ORDERING_KEY, wire::encode(&key).into_owned());
+        }
+    }
+}
+
+/// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. Databases keep microseconds.
+fn position_id(origin: &StreamPosition) -> Uuid {
+    let stored = origin.stored_at.duration_since(SystemTime::UNIX_EPOCH);
+    let (sequence, micros) = (origin.sequence, stored.unwrap_or_default().as_micros());
+    Uuid::new_v5(
+        &Uuid::NAMESPACE_OID,
+        format!("{sequence}@{micros}").as_bytes(),
+    )
+}
+
+fn text(members: &Members<'_>, name: &str) -> Option<String> {
+    serde_json::from_str(members.get(name)?.get()).ok()
+}
+
+/// `None` if the message is not a valid CloudEvent in structured mode.
+fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
+    let members: Members<'_> = serde_json::from_slice(&message.payload).ok()?;
+    if REQUIRED.iter().any(|name| text(&members, name).is_none()) {
+        return None;
+    }
+    let payload = data(&members)?;
+    let describes_body = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        // The key of a Kafka record stays, unless the event has its own.
+        if name == ORDERING_KEY {
+            return members.contains_key("partitionkey");
+        }
+        name == CONTENT_TYPE || name == wire::NO_ID || name.starts_with("ce-")
+    };
+    let others = message
+        .headers
+        .iter()
+        .filter(|(name, _)| !describes_body(name));
+    let mut binary = WireMessage {
+        id: None,
+        subject: message.subject.clone(),
+        headers: others
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+        payload,
+    };
+    let is_attribute =
+        |name: &str| name != "data" && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    for (name, raw) in members.iter().filter(|(name, _)| is_attribute(name)) {
+        let value = match serde_json::from_str(raw.get()) {
+            Ok(Value::String(text)) => text,
+            Ok(Value::Number(_) | Value::Bool(_)) => raw.get().to_owned(),
+            _ => continue,
+        };
+        binary
+            .headers
+            .append(format!("ce-{name}"), wire::encode(&value).into_owned());
+    }
+    (binary.headers.size() <= MAX_HEADERS).then_some(binary)
+}
+
+/// The event's payload. `None` if it is invalid base64.
+fn data(members: &Members<'_>) -> Option<Bytes> {
+    if let Some(encoded) = text(members, "data_base64") {
+        return STANDARD.decode(encoded).ok().map(Bytes::from);
+    }
+    let is_json = text(members, "datacontenttype").is_none_or(|media_type| {
+        let essence = essence(&media_type);
+        essence.ends_with("/json") || essence.ends_with("+json")
+    });
+    let raw = || members.get("data").map(|raw| raw.get().to_owned());
+    let data = if is_json {
+        raw()
+    } else {
+        text(members, "data").or_else(raw)
+    };
+    Some(data.unwrap_or_default().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cloud_event_of_a_source_is_stored_under_its_id() {
+        let (id, mut message) = (Uuid::now_v7(), WireMessage::default());
+        message.headers.append(SPEC_VERSION, "1.0");
+        message.headers.append("ce-id", id.to_string());
+        identify(&mut message);
+        assert_eq!(message.id, Some(id));
+    }
+}

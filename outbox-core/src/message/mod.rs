@@ -1,0 +1,14 @@
+//! Events and messages: their types, their subjects, and their forms in the outbox and on the wire.
+
+pub mod binding;
+pub mod codec;
+pub(crate) mod envelope;
+pub(crate) mod event;
+pub mod foreign;
+pub(crate) mod headers;
+pub mod media_type;
+pub(crate) mod route;
+pub(crate) mod row;
+pub mod subject;
+pub mod wire;
+pub(crate) mod wire_message;

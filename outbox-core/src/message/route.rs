@@ -1,0 +1,87 @@
+//! Which handler of a consumer gets a message.
+
+use std::{cmp::Reverse, fmt};
+
+use super::subject;
+
+/// The messages that a handler takes. At least one field is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Route<'a> {
+    /// The type of its event. `None` for `Json` and `Bytes`.
+    pub(crate) event_type: Option<&'a str>,
+    /// The `subject` of its attribute.
+    pub(crate) filter: Option<&'a str>,
+}
+
+impl<'a> Route<'a> {
+    pub(crate) fn takes(&self, event_type: &str, subject: &str) -> bool {
+        self.event_type.is_none_or(|own| own == event_type)
+            && self
+                .filter
+                .is_none_or(|filter| subject::matches(filter, subject))
+    }
+
+    /// A label for metrics. Publishers choose the types and subjects of messages, so these must not become labels.
+    pub(crate) fn label(&self) -> &'a str {
+        self.event_type.or(self.filter).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Route<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())?;
+        match self.event_type.and(self.filter) {
+            Some(filter) => write!(f, " on {filter}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A value per handler. The most specific route comes first: one with a type, then the one with the narrower filter.
+#[derive(Debug, Clone)]
+pub(crate) struct Routes<T>(Vec<(Route<'static>, T)>);
+
+impl<T> Default for Routes<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> Routes<T> {
+    pub(crate) fn find(&self, event_type: &str, subject: &str) -> Option<&T> {
+        let found = self
+            .0
+            .iter()
+            .find(|(route, _)| route.takes(event_type, subject));
+        found.map(|(_, value)| value)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|(_, value)| value)
+    }
+}
+
+impl<T> FromIterator<(Route<'static>, T)> for Routes<T> {
+    fn from_iter<I: IntoIterator<Item = (Route<'static>, T)>>(routes: I) -> Self {
+        let mut routes = Vec::from_iter(routes);
+        let filters: Vec<_> = routes
+            .iter()
+            .filter_map(|(route, _)| route.filter)
+            .collect();
+        let covered_by = |narrow| {
+            filters
+                .iter()
+                .filter(|wide| subject::covers(wide, narrow))
+                .count()
+        };
+        routes.sort_by_key(|(route, _)| {
+            let narrowness = route.filter.map(covered_by);
+            (
+                route.event_type.is_none(),
+                Reverse(narrowness),
+                route.label(),
+            )
+        });
+        Self(routes)
+    }
+}

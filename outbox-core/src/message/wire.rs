@@ -1,0 +1,530 @@
+//! How a message looks on the wire: CloudEvents 1.0 in binary mode over NATS headers.
+//!
+//! | header | value | written |
+//! |---|---|---|
+//! | `ce-specversion` | `1.0` | always |
+//! | `ce-id` | the message's id, a UUID | always |
+//! | `ce-source` | who published it | always |
+//! | `ce-type` | the event's stable name | always |
+//! | `ce-time` | when its row was written or, if delayed, due; RFC 3339 in UTC | always |
+//! | `ce-datacontenttype` | the payload's media type | always |
+//! | `ce-eventversion` | the version of the payload's shape | above 1 |
+//! | `ce-partitionkey` | the ordering key | if it has one |
+//! | `ce-correlationid` | the id shared by all that one cause led to | unless it is the message's own id |
+//! | `ce-causationid` | the id of the message whose handler published it | in handlers |
+//! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
+//! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, with `/` between them, for JetStream's duplicate window | on JetStream |
+//! | any other | the publisher's own headers, untouched | if added |
+//!
+//! As the [binding](https://github.com/cloudevents/spec/blob/main/cloudevents/bindings/nats-protocol-binding.md)
+//! says, the values of `ce-` headers are percent-encoded: the blank, `"`, `%` and everything outside
+//! printable ASCII. `ce-` names are written in lower case and read in any case. The payload is the
+//! body, byte for byte.
+
+use std::{borrow::Cow, cmp::Ordering, time::SystemTime};
+
+use bytes::Bytes;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use uuid::Uuid;
+
+use super::{
+    codec::{Codec, Reason},
+    envelope::{Envelope, TraceContext},
+    event::IntegrationEvent,
+    headers::{self, Headers},
+    media_type::{self, JSON, essence},
+    row::SUBJECT_FILTER,
+    wire_message::{ORDERING_KEY, SPEC_VERSION},
+};
+use crate::{
+    error::DecodeError,
+    message::{row::OutboxRow, wire_message::WireMessage},
+};
+
+pub(crate) const CONTENT_TYPE: &str = "content-type";
+/// The only header of a message whose own headers a broker could not read. Its value has them in base64.
+pub const RAW_HEADERS: &str = "outbox-raw-headers";
+
+/// Marks a message whose broker gave it no id. Its copies cannot be recognised without an `id` function.
+pub(crate) const NO_ID: &str = "outbox-no-id";
+
+pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
+pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
+pub(crate) const CAUSATION_ID: &str = "ce-causationid";
+pub(crate) const TRACEPARENT: &str = "ce-traceparent";
+pub(crate) const TRACESTATE: &str = "ce-tracestate";
+pub(crate) const SOURCE: &str = "ce-source";
+
+/// Reads the payload of a message as the event `E`, if the message has the content type of its codec.
+///
+/// # Errors
+///
+/// [`DecodeErrorKind::ContentType`](crate::error::DecodeErrorKind::ContentType), or as [`decode_payload`].
+pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E, DecodeError> {
+    let (version, found) = (message.version, &message.content_type);
+    let expected = E::content_type(version);
+    // A newer version can have another codec. Its message waits for the newer build.
+    if version <= E::VERSION && !found.is_empty() && !media_type::is_same(found, expected) {
+        let found: String = media_type::format(found).chars().take(80).collect();
+        return Err(DecodeError::content_type(
+            E::TYPE,
+            version,
+            &found,
+            expected,
+        ));
+    }
+    decode_payload(version, &message.payload)
+}
+
+/// Reads `payload` as version `version` of the event `E`, upcasting where it is older.
+///
+/// # Errors
+///
+/// [`DecodeError`]: the payload does not decode, or the version is not known to `E`. A version
+/// above [`IntegrationEvent::VERSION`] has the kind `NewerVersion`.
+pub fn decode_payload<E: IntegrationEvent>(version: u16, payload: &[u8]) -> Result<E, DecodeError> {
+    match version.cmp(&E::VERSION) {
+        Ordering::Equal => E::Codec::decode(payload).map_err(|error| match error.0 {
+            Reason::Json(error) => DecodeError::payload(E::TYPE, version, &error),
+            Reason::Text(reason) => DecodeError::unreadable(E::TYPE, version, &reason),
+        }),
+        Ordering::Less => E::upcast(version, payload),
+        Ordering::Greater => Err(DecodeError::newer_version(E::TYPE, version, E::VERSION)),
+    }
+}
+
+/// The versions that an event's type can read, each with its content type. The newest is last.
+#[must_use]
+pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
+    let is_unknown =
+        |error: DecodeError| error.kind() == crate::error::DecodeErrorKind::UnknownVersion;
+    let older = (1..E::VERSION).filter(|version| !E::upcast(*version, &[]).is_err_and(is_unknown));
+    let versions = older.chain([E::VERSION]);
+    versions
+        .map(|version| (version, E::content_type(version)))
+        .collect()
+}
+
+/// Makes the message of an outbox row.
+///
+/// # Errors
+///
+/// The row has a subject or header that must not reach the broker. Rows that were
+/// written by [`Bus`](crate::Bus) are always right; rows edited by hand may not be.
+pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, DecodeError> {
+    crate::message::subject::validate(&row.subject)
+        .map_err(|error| DecodeError::headers(error.to_string()))?;
+    if row.event_type.is_empty() {
+        return Err(DecodeError::headers("the row has no event type"));
+    }
+    if row.version < 1 || row.version > i32::from(u16::MAX) {
+        return Err(DecodeError::headers(format!(
+            "the row's event version {} is not allowed",
+            row.version
+        )));
+    }
+    let mut out = Headers::with_capacity(12);
+    out.append(SPEC_VERSION, "1.0");
+    out.append("ce-id", row.id.to_string());
+    out.append("ce-type", encode(&row.event_type).into_owned());
+    let time = utc(row.occurred_at)
+        .and_then(|time| time.format(&Rfc3339).ok())
+        .ok_or_else(|| DecodeError::headers("the row's time is out of range"))?;
+    out.append("ce-time", time);
+    if headers::find_line(&row.headers, DATA_CONTENT_TYPE).is_none() {
+        out.append(DATA_CONTENT_TYPE, JSON);
+    }
+    if row.version != 1 {
+        out.append("ce-eventversion", row.version.to_string());
+    }
+    if let Some(key) = &row.key {
+        out.append(ORDERING_KEY, encode(key).into_owned());
+    }
+    let mut has_source = false;
+    for line in headers::parse_lines(&row.headers) {
+        let (name, value) = line.map_err(|number| {
+            DecodeError::headers(format!("line {number} of the row's headers has no name"))
+        })?;
+        if name.is_empty()
+            || !name
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && byte != b':')
+            || value.chars().any(char::is_control)
+            || name
+                .get(..5)
+                .is_some_and(|prefix| prefix.eq_ignore_ascii_case("nats-"))
+        {
+            return Err(DecodeError::headers(
+                "a line of the row's headers has a name or value that is not allowed",
+            ));
+        }
+        has_source |= name == SOURCE;
+        if name != SUBJECT_FILTER {
+            out.append(name.to_owned(), value.to_owned());
+        }
+    }
+    if !has_source {
+        out.append(SOURCE, encode(default_source).into_owned());
+    }
+    Ok(WireMessage {
+        id: Some(row.id),
+        subject: row.subject.clone(),
+        headers: out,
+        payload: row.payload.clone(),
+    })
+}
+
+/// The time in UTC; `None` after the year 9999, where the conversion of `time` panics.
+fn utc(time: SystemTime) -> Option<OffsetDateTime> {
+    let epoch = OffsetDateTime::UNIX_EPOCH;
+    match time.duration_since(SystemTime::UNIX_EPOCH) {
+        Ok(since) => epoch.checked_add(since.try_into().ok()?),
+        Err(before) => epoch.checked_sub(before.duration().try_into().ok()?),
+    }
+}
+
+/// Reads the envelope of a message. A message of another program must have passed [`normalize`](crate::message::foreign::normalize).
+///
+/// # Errors
+///
+/// [`DecodeErrorKind::Headers`](crate::error::DecodeErrorKind::Headers), naming the header that is
+/// missing, doubled or unreadable.
+pub fn incoming(
+    message: &WireMessage,
+    stored_at: SystemTime,
+) -> Result<Envelope<Bytes>, DecodeError> {
+    if header(message, SPEC_VERSION).is_none() {
+        return plain(message, stored_at);
+    }
+    let required = |name: &str| {
+        attribute(message, name)?.ok_or_else(|| {
+            DecodeError::headers(format!(
+                "the message has no `{name}` header, so it is not a CloudEvent in binary mode"
+            ))
+        })
+    };
+    let spec = required(SPEC_VERSION)?;
+    if !spec.starts_with("1.") {
+        return Err(DecodeError::headers(
+            "the message's `ce-specversion` is not 1.x",
+        ));
+    }
+    let foreign_id = required("ce-id")?;
+    if foreign_id.is_empty() {
+        return Err(DecodeError::headers("the message's `ce-id` is empty"));
+    }
+    let source = required(SOURCE)?;
+    let event_type = required("ce-type")?;
+    let id = message_id(&source, &foreign_id);
+    let version = match attribute(message, "ce-eventversion")? {
+        None => 1,
+        Some(text) => text
+            .parse::<u16>()
+            .ok()
+            .filter(|version| *version > 0)
+            .ok_or_else(|| {
+                DecodeError::headers(
+                    "the message's `ce-eventversion` is not a number from 1 to 65535",
+                )
+            })?,
+    };
+    let occurred_at = match attribute(message, "ce-time")? {
+        None => stored_at,
+        Some(text) => OffsetDateTime::parse(&text, &Rfc3339)
+            .map(SystemTime::from)
+            .map_err(|_| DecodeError::headers("the message's `ce-time` is not an RFC 3339 time"))?,
+    };
+    Ok(Envelope {
+        id,
+        event_type,
+        version,
+        subject: message.subject.clone(),
+        key: attribute(message, ORDERING_KEY)?,
+        occurred_at,
+        correlation_id: attribute(message, CORRELATION_ID)?.unwrap_or_else(|| id.to_string()),
+        causation_id: attribute(message, CAUSATION_ID)?,
+        trace: trace(message)?,
+        content_type: attribute(message, DATA_CONTENT_TYPE)?
+            .unwrap_or_else(|| header(message, CONTENT_TYPE).unwrap_or(JSON).to_owned()),
+        headers: own_headers(message),
+        source,
+        payload: message.payload.clone(),
+    })
+}
+
+/// The envelope of a message that is not a CloudEvent. Its id is unique within its subject, so that is its source.
+fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>, DecodeError> {
+    if header(message, RAW_HEADERS).is_some() {
+        return Err(DecodeError::headers(
+            "the message's subject or headers are not valid UTF-8",
+        ));
+    }
+    let content_type = header(message, CONTENT_TYPE).unwrap_or("application/octet-stream");
+    if claims_structured_mode(message) {
+        return Err(DecodeError::headers(
+            "the message is not a valid CloudEvent in structured mode: its body must be a JSON object with the strings \
+             `specversion`, `id`, `source` and `type`, `data_base64` must be base64, and the attributes must fit into 60 KiB",
+        ));
+    }
+    let id = message
+        .id
+        .ok_or_else(|| DecodeError::headers("the message is not a CloudEvent, and has no id"))?;
+    Ok(Envelope {
+        id,
+        event_type: String::new(),
+        version: 1,
+        subject: message.subject.clone(),
+        source: message.subject.clone(),
+        key: attribute(message, ORDERING_KEY)?.or_else(|| Some(message.subject.clone())),
+        occurred_at: stored_at,
+        correlation_id: id.to_string(),
+        causation_id: None,
+        trace: trace(message)?,
+        content_type: content_type.to_owned(),
+        headers: own_headers(message),
+        payload: message.payload.clone(),
+    })
+}
+
+/// Whether the content type says that the body is a whole CloudEvent.
+pub(crate) fn claims_structured_mode(message: &WireMessage) -> bool {
+    header(message, CONTENT_TYPE).is_some_and(|it| essence(it) == "application/cloudevents+json")
+}
+
+/// The attributes of CloudEvents, or else the W3C headers that OpenTelemetry's libraries add.
+fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
+    let w3c = |name| header(message, name).map(str::to_owned);
+    Ok(match attribute(message, TRACEPARENT)? {
+        Some(parent) => TraceContext::new(Some(parent), attribute(message, TRACESTATE)?),
+        None => TraceContext::new(w3c("traceparent"), w3c("tracestate")),
+    })
+}
+
+/// The headers that belong neither to CloudEvents nor to NATS.
+fn own_headers(message: &WireMessage) -> Headers {
+    // The bindings for Kafka and AMQP send the attribute `datacontenttype` as `content-type`.
+    let is_attribute = |name: &str| {
+        name.starts_with("ce-")
+            || name == CONTENT_TYPE
+                && header(message, SPEC_VERSION).is_some()
+                && header(message, DATA_CONTENT_TYPE).is_none()
+    };
+    let is_own = |name: &str| {
+        let lower = name.to_ascii_lowercase();
+        !(is_attribute(&lower) || lower.starts_with("nats-") || lower == NO_ID)
+    };
+    let own = message.headers.iter().filter(|(name, _)| is_own(name));
+    own.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// The first value of a header whose name is compared without case.
+pub(crate) fn header<'a>(message: &'a WireMessage, name: &str) -> Option<&'a str> {
+    let mut headers = message.headers.iter();
+    let found = headers.find(|(other, _)| other.eq_ignore_ascii_case(name));
+    found.map(|(_, value)| value)
+}
+
+/// Our id of a CloudEvent: its own if that is a UUID, otherwise UUIDv5 of source and id, since only
+/// the two together identify it.
+#[must_use]
+pub fn message_id(source: &str, id: &str) -> Uuid {
+    Uuid::try_parse(id).unwrap_or_else(|_| {
+        let namespace = Uuid::new_v5(&Uuid::NAMESPACE_URL, source.as_bytes());
+        Uuid::new_v5(&namespace, id.as_bytes())
+    })
+}
+
+/// The raw value of a header whose name is compared without case; an error if two values differ.
+fn find<'a>(message: &'a WireMessage, name: &str) -> Result<Option<&'a str>, DecodeError> {
+    let mut found = None;
+    for (key, value) in message.headers.iter() {
+        if key.eq_ignore_ascii_case(name) {
+            match found {
+                Some(other) if other != value => {
+                    return Err(DecodeError::headers(format!(
+                        "the message has two different `{name}` headers"
+                    )));
+                }
+                _ => found = Some(value),
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn attribute(message: &WireMessage, name: &str) -> Result<Option<String>, DecodeError> {
+    find(message, name)?
+        .map(|value| decode(name, value))
+        .transpose()
+}
+
+/// Percent-encodes the value of a `ce-` header.
+pub(crate) fn encode(value: &str) -> Cow<'_, str> {
+    if value.chars().all(is_plain) {
+        return Cow::Borrowed(value);
+    }
+    let mut out = String::with_capacity(value.len() + 16);
+    for byte in value.bytes() {
+        match is_plain(byte.into()) {
+            true => out.push(byte.into()),
+            false => push_escaped(&mut out, &[byte]),
+        }
+    }
+    Cow::Owned(out)
+}
+
+/// Whether the value of a `ce-` header has this character unchanged.
+pub(crate) const fn is_plain(char: char) -> bool {
+    char.is_ascii_graphic() && char != '"' && char != '%'
+}
+
+pub(crate) fn push_escaped(out: &mut String, bytes: &[u8]) {
+    const HEX: &[u8; 16] = b"0123456789ABCDEF";
+    for byte in bytes {
+        out.push('%');
+        out.push(char::from(HEX[usize::from(byte >> 4)]));
+        out.push(char::from(HEX[usize::from(byte & 15)]));
+    }
+}
+
+/// Decodes the value of a `ce-` header: one round of percent-decoding, quotes around it removed.
+pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
+    let value = value
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+        .unwrap_or(value);
+    if !value.contains('%') {
+        return Ok(value.to_owned());
+    }
+    let bytes = value.as_bytes();
+    let mut out = Vec::with_capacity(bytes.len());
+    let mut at = 0;
+    while let Some(&byte) = bytes.get(at) {
+        let escaped = (byte == b'%')
+            .then(|| bytes.get(at + 1..at + 3))
+            .flatten()
+            // `from_str_radix` also accepts a sign.
+            .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+            .and_then(|digits| std::str::from_utf8(digits).ok())
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        match escaped {
+            Some(decoded) => {
+                out.push(decoded);
+                at += 3;
+            }
+            None => {
+                out.push(byte);
+                at += 1;
+            }
+        }
+    }
+    String::from_utf8(out)
+        .map_err(|_| DecodeError::headers(format!("the message's `{name}` is not UTF-8")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn row() -> OutboxRow {
+        OutboxRow {
+            seq: 1,
+            id: Uuid::now_v7(),
+            event_type: "a.b".into(),
+            version: 1,
+            subject: "a.b".into(),
+            key: Some("k 🦀\u{2028}".into()),
+            headers: "tenant: acme\nce-correlationid: c%20d\n".into(),
+            payload: Bytes::from_static(b"{}"),
+            occurred_at: SystemTime::UNIX_EPOCH,
+            attempts: 0,
+        }
+    }
+
+    #[test]
+    fn what_goes_out_comes_in() {
+        let row = row();
+        let message = outgoing(&row, "svc").unwrap();
+        assert!(
+            message
+                .headers
+                .iter()
+                .all(|(name, value)| !name.starts_with("ce-") || value.is_ascii())
+        );
+        let envelope = incoming(&message, SystemTime::now()).unwrap();
+        assert_eq!(envelope.id, row.id);
+        assert_eq!(envelope.key, row.key);
+        assert_eq!(envelope.version, 1);
+        assert_eq!(envelope.source, "svc");
+        assert_eq!(envelope.correlation_id, "c d");
+        assert_eq!(envelope.headers.get("tenant"), Some("acme"));
+        assert_eq!(envelope.headers.len(), 1);
+        assert_eq!(envelope.occurred_at, SystemTime::UNIX_EPOCH);
+    }
+
+    #[test]
+    fn a_row_edited_by_hand_is_refused_by_name() {
+        for edit in [
+            |row: &mut OutboxRow| row.subject = "a b".into(),
+            |row: &mut OutboxRow| row.subject = String::new(),
+            |row: &mut OutboxRow| row.event_type = String::new(),
+            |row: &mut OutboxRow| row.version = -1,
+            |row: &mut OutboxRow| row.headers = "nothing".into(),
+            |row: &mut OutboxRow| row.headers = "Nats-TTL: 1\n".into(),
+            |row: &mut OutboxRow| row.headers = "a: b\r\n".into(),
+            |row: &mut OutboxRow| row.occurred_at += Duration::from_hours(24 * 366 * 9000),
+        ] {
+            let mut row = row();
+            edit(&mut row);
+            // `lines()` strips a carriage return, so that case is harmless.
+            let carriage_return = row.headers.contains('\r');
+            assert_eq!(outgoing(&row, "svc").is_err(), !carriage_return, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn foreign_ids_depend_on_source_and_id() {
+        assert_ne!(message_id("a", "1"), message_id("b", "1"));
+        assert_eq!(message_id("a", "1"), message_id("a", "1"));
+        let uuid = Uuid::now_v7();
+        assert_eq!(message_id("a", &uuid.to_string()), uuid);
+    }
+
+    /// An empty id would make every later message without one a copy.
+    #[test]
+    fn a_message_without_an_id_is_refused() {
+        let complete = outgoing(&row(), "svc").unwrap();
+        for id in [None, Some("")] {
+            let mut message = complete.clone();
+            message.headers = Headers::new();
+            for (name, value) in complete.headers.iter().filter(|(name, _)| *name != "ce-id") {
+                message.headers.append(name.to_owned(), value.to_owned());
+            }
+            if let Some(id) = id {
+                message.headers.append("ce-id", id);
+            }
+            let error = incoming(&message, SystemTime::now()).unwrap_err();
+            assert!(error.to_string().contains("ce-id"), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_two_hexadecimal_digits_are_an_escape() {
+        let value = decode("ce-source", "%41%+5%-1%4%zz%c3%A4%").unwrap();
+        assert_eq!(value, "A%+5%-1%4%zzä%");
+    }
+
+    #[test]
+    fn contradicting_headers_are_refused() {
+        let mut message = outgoing(&row(), "svc").unwrap();
+        message.headers.append("Ce-Id", "other");
+        let error = incoming(&message, SystemTime::now()).unwrap_err();
+        assert!(
+            error.to_string().contains("two different `ce-id`"),
+            "{error}"
+        );
+    }
+}

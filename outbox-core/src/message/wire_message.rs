@@ -1,0 +1,69 @@
+//! A message as it travels, and where it is stored.
+
+use std::{fmt, time::SystemTime};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::headers::Headers;
+use crate::serde_time;
+
+/// A message as it travels: subject, headers, bytes.
+#[derive(Clone, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct WireMessage {
+    /// The message's id, where it is known: the broker's duplicate detection may use it.
+    pub id: Option<Uuid>,
+    /// The subject.
+    pub subject: String,
+    /// The headers.
+    pub headers: Headers,
+    /// The body.
+    pub payload: Bytes,
+}
+
+/// The header that has the ordering key.
+pub(crate) const ORDERING_KEY: &str = "ce-partitionkey";
+/// The header that each CloudEvent in binary mode has.
+pub(crate) const SPEC_VERSION: &str = "ce-specversion";
+
+impl WireMessage {
+    /// The ordering key as it is written in the headers: percent-encoded. Without that header, the key of a message that is
+    /// not a CloudEvent is its subject.
+    #[must_use]
+    pub fn ordering_key(&self) -> Option<&str> {
+        let header = |wanted| {
+            let mut headers = self.headers.iter();
+            let found = headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
+            found.map(|(_, value)| value)
+        };
+        // The subject is not added as a header, because the message's dead letter could then be too large for its broker.
+        header(ORDERING_KEY).or_else(|| header(SPEC_VERSION).is_none().then_some(&*self.subject))
+    }
+}
+
+impl fmt::Debug for WireMessage {
+    /// Shows neither header values nor the body: both can be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WireMessage")
+            .field("id", &self.id)
+            .field("subject", &self.subject)
+            .field("headers", &self.headers)
+            .field("payload_len", &self.payload.len())
+            .finish()
+    }
+}
+
+/// Where a message is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+pub struct StreamPosition {
+    /// The stream. For a replayed dead letter, the original stream.
+    pub stream: String,
+    /// The message's sequence in the stream.
+    pub sequence: u64,
+    /// When the stream stored the message.
+    #[serde(with = "serde_time")]
+    pub stored_at: SystemTime,
+}

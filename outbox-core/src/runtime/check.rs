@@ -1,0 +1,94 @@
+//! The checks of a runtime's configuration. They need neither the database nor the broker.
+
+use std::{collections::HashSet, mem::take};
+
+use super::{Runtime, RuntimeError};
+use crate::{
+    broker::Broker,
+    consumer::{Built, ConsumerError, SharedConsumerStatus},
+    policy::DeadKeyPolicy,
+    schedule::Scheduler,
+    store::{AdminStore, InboxStore, ProcessDescription, RelayStore, TargetDescription, this_host},
+};
+
+pub(super) struct Checked<S: AdminStore> {
+    pub(super) consumers: Vec<(Built, SharedConsumerStatus)>,
+    pub(super) scheduler: Scheduler<S>,
+    pub(super) description: ProcessDescription,
+}
+
+impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
+    /// Takes the consumers and the schedules, and builds them.
+    pub(super) fn check(&mut self) -> Result<Checked<S>, RuntimeError> {
+        self.bus.check_service()?;
+        if let Some(name) = self.given_twice.first() {
+            return Err(RuntimeError::StateTwice(name));
+        }
+        let mut built = Vec::new();
+        let mut names = HashSet::new();
+        let inboxes = self
+            .consumers
+            .iter()
+            .filter(|(consumer, _)| consumer.has_inbox())
+            .count();
+        for (consumer, status) in take(&mut self.consumers) {
+            let name = consumer.name();
+            if !names.insert(name.to_owned()) {
+                let why = "it was added twice; put all its functions into one `handlers![..]`";
+                return Err(ConsumerError::new(name, why).into());
+            }
+            let consumer = consumer.build(&self.bus, &self.state, inboxes, &self.layers)?;
+            status.update(|status| {
+                status.concurrency = consumer.settings.concurrency;
+                status.every_instance = consumer.settings.every_instance;
+            });
+            built.push((consumer, status));
+        }
+        self.bus.check_targets()?;
+        let scheduler = Scheduler::new(&self.bus, take(&mut self.schedules))?;
+        let mut targets = HashSet::from([self.bus.target()]);
+        for other in &self.targets {
+            other.bus.check_targets()?;
+            if !targets.insert(other.bus.target()) {
+                return Err(RuntimeError::TargetTwice(other.bus.target().to_owned()));
+            }
+        }
+        Ok(Checked {
+            description: self.describe(&built, &scheduler),
+            consumers: built,
+            scheduler,
+        })
+    }
+
+    fn describe(
+        &self,
+        built: &[(Built, SharedConsumerStatus)],
+        scheduler: &Scheduler<S>,
+    ) -> ProcessDescription {
+        let policy = self.relay.as_ref().map(|relay| relay.on_dead_event);
+        let target = |name: &str, broker| TargetDescription {
+            name: name.to_owned(),
+            broker,
+            relay: self.relay.is_some(),
+            dead_blocks_key: policy == Some(DeadKeyPolicy::Block),
+        };
+        let mut targets = vec![target(self.bus.target(), self.broker.describe())];
+        targets.extend(
+            self.targets
+                .iter()
+                .map(|other| target(other.bus.target(), other.broker.clone())),
+        );
+        let settings = built.iter().map(|(built, _)| &built.settings);
+        let (own, shared): (Vec<_>, Vec<_>) = settings.partition(|it| it.every_instance);
+        ProcessDescription {
+            host: this_host().to_owned(),
+            version: self.bus.version().map(str::to_owned),
+            environment: self.bus.environment().map(str::to_owned),
+            outbox_version: env!("CARGO_PKG_VERSION").to_owned(),
+            targets,
+            consumers: shared.into_iter().map(|it| it.describe()).collect(),
+            instance_consumers: own.into_iter().map(|it| it.describe()).collect(),
+            schedules: scheduler.describe(),
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Durables: their settings, and their position after a deletion, a loss of messages or a change of subjects.
+
+pub(crate) mod backfill;
+pub(crate) mod backfill_state;
+pub(crate) mod compare;
+pub(crate) mod disjoint;
+pub(crate) mod moved;
+pub(crate) mod old_filters;
+pub(crate) mod position;
+pub(crate) mod restart;
+pub(crate) mod settings;
+pub(crate) mod spec;
+pub(crate) mod start;
+pub(crate) mod transform;
+pub(crate) mod unsubscribed;

@@ -1,0 +1,218 @@
+//! Streams that are created, compared and changed.
+
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    subject::{covers, union},
+};
+use serde_json::{Value, json};
+
+use super::spec::StreamSpec;
+use crate::{
+    api::{Api, ApiError, Settings, code, metadata},
+    topology::{
+        Topology,
+        diff::{self, Difference, differences},
+    },
+};
+
+impl StreamSpec {
+    /// Creates, compares or changes the stream.
+    pub(crate) async fn ensure(&self, api: &Api, topology: Topology) -> Result<(), BrokerError> {
+        let name = &self.name;
+        let theirs = match api.stream(name).await {
+            Ok(info) => info.config,
+            Err(error) if error.is(code::STREAM_NOT_FOUND) => {
+                return match topology {
+                    Topology::Verify => Err(configuration(format!(
+                        "stream `{name}` does not exist; create it, or let the application do so with `Topology::Ensure`"
+                    ))),
+                    Topology::Ensure | Topology::Apply => self.create(api).await,
+                };
+            }
+            Err(error) if error.is_denied() => {
+                tracing::debug!("stream `{name}` is taken as it is: {error}");
+                return Ok(());
+            }
+            Err(error) => {
+                return Err(error.while_doing(format_args!("read the settings of stream `{name}`")));
+            }
+        };
+        self.compare(api, topology, theirs).await
+    }
+
+    /// Creates the stream if it does not exist, and leaves it alone if it does.
+    pub(crate) async fn create_if_missing(&self, api: &Api) -> Result<(), BrokerError> {
+        match api.stream(&self.name).await {
+            Err(error) if error.is(code::STREAM_NOT_FOUND) => self.create(api).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn create(&self, api: &Api) -> Result<(), BrokerError> {
+        match api.create_stream(&self.name, self.for_creation()).await {
+            Ok(()) => {
+                tracing::info!(
+                    "created stream `{}` for {}",
+                    self.name,
+                    self.subjects.join(", ")
+                );
+                Ok(())
+            }
+            // Another process was faster; its settings are compared at the next start.
+            Err(error) if error.is(code::STREAM_NAME_IN_USE) => Ok(()),
+            Err(error) if error.is(code::STREAM_OVERLAP) => Err(self.overlap(api, &error).await),
+            Err(error) => Err(self.refused("create", &error)),
+        }
+    }
+
+    /// Adds which setting to change, where the server's answer does not say so.
+    fn refused(&self, what: &str, error: &ApiError) -> BrokerError {
+        let hint = if error.is(code::MAX_BYTES_REQUIRED) {
+            " (this account requires a size for each stream: set `StreamSpec::max_bytes`, and \
+             `JetStreamBuilder::dead_letter_max_bytes` for the stream of dead letters)"
+        } else if error.is(code::INVALID_CONFIG) {
+            let window = self
+                .settings
+                .get("duplicate_window")
+                .and_then(Value::as_u64);
+            match (self.age(), window) {
+                (Some(age), Some(window)) if age.as_nanos() < u128::from(window) => {
+                    " (`StreamSpec::duplicate_window` must not be longer than `StreamSpec::max_age`: lower it, or \
+                     leave it out)"
+                }
+                _ => "",
+            }
+        } else {
+            ""
+        };
+        error.while_doing(format_args!("{what} stream `{}`{hint}", self.name))
+    }
+
+    async fn overlap(&self, api: &Api, error: &ApiError) -> BrokerError {
+        let mut others = Vec::new();
+        for subject in &self.subjects {
+            for stream in api.streams_of(subject).await.unwrap_or_default() {
+                let carried = api
+                    .stream(&stream)
+                    .await
+                    .map(|info| subjects(&info.config))
+                    .unwrap_or_default();
+                let text = format!("stream `{stream}` already carries {}", carried.join(", "));
+                if stream != self.name && !others.contains(&text) {
+                    others.push(text);
+                }
+            }
+        }
+        configuration(format!(
+            "could not create stream `{}` for {}: {}; use that stream, or choose subjects that do not overlap",
+            self.name,
+            self.subjects.join(", "),
+            if others.is_empty() {
+                "another stream carries some of its subjects".to_owned()
+            } else {
+                others.join("; ")
+            },
+        ))
+        .with_source(error.clone())
+    }
+
+    async fn compare(
+        &self,
+        api: &Api,
+        topology: Topology,
+        theirs: Settings,
+    ) -> Result<(), BrokerError> {
+        let name = &self.name;
+        if let Some(other) = self.namespace.other(&theirs) {
+            return Err(configuration(format!(
+                "stream `{name}` belongs to namespace `{other}`; choose another name for the stream or the namespace"
+            )));
+        }
+        let mut ours = self.settings.clone();
+        // As the server does when it creates a stream: ids are not remembered for longer than messages.
+        if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
+            && (1..window_of(&theirs)).contains(&age)
+        {
+            ours.entry("duplicate_window").or_insert(json!(age));
+        }
+        if !self.copies() {
+            let carried = subjects(&theirs);
+            let missing = self
+                .subjects
+                .iter()
+                .any(|subject| !carried.iter().any(|other| covers(other, subject)));
+            let wanted = match topology {
+                Topology::Ensure => union(carried.iter().chain(&self.subjects).map(String::as_str)),
+                Topology::Apply | Topology::Verify => self.subjects.clone(),
+            };
+            ours.insert(
+                "subjects".to_owned(),
+                json!(if missing || topology == Topology::Apply {
+                    wanted
+                } else {
+                    carried
+                }),
+            );
+        }
+        let found = differences(&theirs, &ours);
+        if found.is_empty() {
+            return Ok(());
+        }
+        let (apply, leave): (Vec<Difference>, Vec<Difference>) = match topology {
+            Topology::Apply => (found, Vec::new()),
+            Topology::Ensure => found
+                .into_iter()
+                .partition(|difference| difference.field == "subjects"),
+            Topology::Verify => {
+                return Err(configuration(format!(
+                    "stream `{name}` differs: {}",
+                    diff::list(&found)
+                )));
+            }
+        };
+        if !leave.is_empty() {
+            tracing::warn!(
+                "stream `{name}` differs and is left as it is: {} (`Topology::Apply` would change it)",
+                diff::list(&leave)
+            );
+        }
+        if apply.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(
+            "stream `{name}` differs and is changed: {}",
+            diff::list(&apply)
+        );
+        let mut settings = theirs.clone();
+        settings.extend(
+            apply
+                .into_iter()
+                .map(|difference| (difference.field, difference.ours)),
+        );
+        metadata::copy(&theirs, &mut settings);
+        api.update_stream(name, settings)
+            .await
+            .map_err(|error| self.refused("change", &error))
+    }
+}
+
+/// How long the server remembers ids, in nanoseconds.
+fn window_of(theirs: &Settings) -> u64 {
+    let window = theirs.get("duplicate_window").and_then(Value::as_u64);
+    window.unwrap_or_default()
+}
+
+/// The subjects in a stream's settings.
+pub(crate) fn subjects(settings: &Settings) -> Vec<String> {
+    let listed = settings.get("subjects").and_then(Value::as_array);
+    listed
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(str::to_owned)
+        .collect()
+}
+
+fn configuration(message: String) -> BrokerError {
+    BrokerError::new(BrokerErrorKind::Configuration, message)
+}

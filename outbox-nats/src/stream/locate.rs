@@ -1,0 +1,112 @@
+//! Finds the streams that carry a consumer's subjects.
+
+use std::collections::BTreeMap;
+
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind},
+    subject::overlaps,
+};
+
+use super::spec::StreamSpec;
+use crate::api::Api;
+
+/// Which streams carry a consumer's subjects.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Carriers {
+    /// The subjects of each stream. A subject with wildcards can have several streams.
+    pub(crate) streams: BTreeMap<String, Vec<String>>,
+    /// The subjects that no stream carries.
+    pub(crate) missing: Vec<String>,
+    /// The permission to ask the server is missing.
+    pub(crate) denied: bool,
+}
+
+impl Carriers {
+    /// Describes a stream that carries a subject which it did not carry `before`.
+    pub(crate) fn added_to(&self, before: &Self) -> Option<String> {
+        self.streams.iter().find_map(|(stream, subjects)| {
+            let known = before.streams.get(stream).map_or(&[][..], Vec::as_slice);
+            let subject = subjects.iter().find(|subject| !known.contains(subject))?;
+            Some(format!("stream `{stream}` now carries `{subject}`"))
+        })
+    }
+}
+
+/// A stream that copies others is read if the application has configured it. Otherwise the server is asked. Without the
+/// permission to ask, the streams that the application has configured decide.
+pub(crate) async fn locate(
+    api: &Api,
+    specs: &[StreamSpec],
+    subjects: &[String],
+) -> Result<Carriers, BrokerError> {
+    let mut carriers = Carriers::default();
+    for subject in subjects {
+        let copy = specs
+            .iter()
+            .find(|spec| spec.copies() && spec.carries(subject));
+        let streams = match copy {
+            Some(spec) => Ok(vec![spec.name.clone()]),
+            None => api.streams_of(subject).await,
+        };
+        let streams = match streams {
+            Ok(streams) => streams,
+            Err(error) if error.is_denied() => {
+                carriers.denied = true;
+                let streams = configured(specs, subject);
+                if streams.is_empty() {
+                    let message = format!(
+                        "no configured stream carries subject `{subject}`, and there is no permission to ask the server"
+                    );
+                    return Err(BrokerError::new(BrokerErrorKind::Configuration, message)
+                        .with_source(error));
+                }
+                streams
+            }
+            Err(error) => {
+                return Err(
+                    error.while_doing(format_args!("find the stream of subject `{subject}`"))
+                );
+            }
+        };
+        if streams.is_empty() {
+            carriers.missing.push(subject.clone());
+        }
+        for stream in streams {
+            carriers
+                .streams
+                .entry(stream)
+                .or_default()
+                .push(subject.clone());
+        }
+    }
+    Ok(carriers)
+}
+
+fn configured(specs: &[StreamSpec], subject: &str) -> Vec<String> {
+    let has_part = |spec: &&StreamSpec| {
+        !spec.copies() && spec.subjects.iter().any(|own| overlaps(own, subject))
+    };
+    specs
+        .iter()
+        .filter(has_part)
+        .map(|spec| spec.name.clone())
+        .collect()
+}
+
+/// The error for a subject that no stream carries.
+pub(crate) fn no_stream(specs: &[StreamSpec], subject: &str) -> BrokerError {
+    let known: Vec<String> = specs
+        .iter()
+        .map(|spec| format!("`{}` ({})", spec.name, spec.subjects.join(", ")))
+        .collect();
+    let known = if known.is_empty() {
+        "none".to_owned()
+    } else {
+        known.join(", ")
+    };
+    let message = format!(
+        "no stream carries subject `{subject}`; create one, or add it with `JetStream::builder().stream(..)` \
+         (configured streams: {known})"
+    );
+    BrokerError::new(BrokerErrorKind::Configuration, message)
+}

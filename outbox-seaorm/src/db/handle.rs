@@ -1,0 +1,279 @@
+//! The database of a store, and how statements run outside a transaction.
+
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use futures_util::FutureExt;
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    failpoint::Failpoint,
+};
+use sea_orm::{ConnectionTrait, DbBackend, DbErr, ExecResult, QueryResult, Statement, Value};
+use tokio::time::Instant;
+
+use super::{
+    clock::{Clock, ManualClock},
+    dialect::{self, Dialect},
+    error::{DatabaseError, cause, failed, is_outdated, overdue, refused},
+    guard,
+    pools::Pools,
+    retry::retried,
+    rows::{Row, read_all},
+    service::Service,
+    single_flight::SingleFlight,
+    tables::{Table, Tables},
+};
+
+/// A database, as one service sees it. Clones share their connections.
+#[derive(Clone)]
+pub struct Db {
+    pub(crate) dialect: &'static dyn Dialect,
+    pub(crate) tables: Arc<Tables>,
+    pub(crate) clock: Clock,
+    pub(crate) service: Service,
+    pub(crate) connections: Arc<Pools>,
+    pub(crate) single_flight: Arc<SingleFlight>,
+    /// Why the connection cannot be used.
+    pub(crate) problem: Option<&'static str>,
+}
+
+impl Db {
+    /// Refuses a connection that cannot be used.
+    pub(crate) fn check_connection(&self, operation: &'static str) -> Result<(), StoreError> {
+        match self.problem {
+            Some(problem) => Err(refused(StoreErrorKind::Configuration, operation, problem)),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn dialect(&self) -> &'static dyn Dialect {
+        self.dialect
+    }
+
+    pub(crate) fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
+    pub(crate) fn now(&self) -> String {
+        self.dialect.now(&self.clock)
+    }
+
+    /// The present, for a condition on an indexed column.
+    pub(crate) fn statement_time(&self) -> String {
+        self.dialect.statement_time(&self.clock)
+    }
+
+    /// The expression for the moment that lies as far ahead as a parameter says, in microseconds.
+    pub(crate) fn later(&self) -> String {
+        self.dialect().later(&self.now(), "?")
+    }
+
+    /// The expression for the time that a parameter gives in microseconds since 1970.
+    pub(crate) fn time_parameter(&self) -> String {
+        let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
+        self.dialect().later(&self.dialect().now(&epoch), "?")
+    }
+
+    /// The expression for `time` in microseconds since 1970. NULL if `time` is.
+    pub(crate) fn micros(&self, time: &str) -> String {
+        format!(
+            "CASE WHEN {time} IS NOT NULL THEN {} END",
+            self.dialect().micros(time)
+        )
+    }
+
+    /// The expression for the microseconds since `time`. NULL if `time` is.
+    pub(crate) fn age(&self, time: &str) -> String {
+        format!(
+            "({} - {})",
+            self.dialect().micros(&self.now()),
+            self.micros(time)
+        )
+    }
+
+    pub(crate) fn outbox(
+        &self,
+        target: &str,
+        operation: &'static str,
+    ) -> Result<&Table, StoreError> {
+        self.tables().outbox(target).ok_or_else(|| {
+            let target: String = target.chars().take(80).collect();
+            let message = format!("the store does not know the target {target:?}: add `.target({target:?})` to its builder");
+            refused(StoreErrorKind::Configuration, operation, message)
+        })
+    }
+
+    /// A statement that all databases understand, with `?` for parameters.
+    pub(crate) fn sql(&self, sql: &str, values: Vec<Value>) -> Statement {
+        dialect::portable(self.dialect().backend(), sql, values)
+    }
+
+    /// Runs a statement outside any transaction, on the system pool.
+    pub(crate) async fn execute(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+    ) -> Result<ExecResult, StoreError> {
+        let connections = &self.connections;
+        let _writer = connections.writer().await;
+        let point = Failpoint::after(|| step(operation, &statement));
+        let run = retried(connections, |db| {
+            let statement = self.connections.tagged(statement.clone());
+            async move { db.execute_raw(statement).await }
+        });
+        let done = self.bounded(operation, run).await?;
+        point.passed();
+        Ok(done)
+    }
+
+    /// Runs a query outside any transaction, on the system pool.
+    pub(crate) async fn query(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+    ) -> Result<Vec<QueryResult>, StoreError> {
+        let point = Failpoint::after(|| step(operation, &statement));
+        let run = retried(&self.connections, |db| {
+            let statement = self.connections.tagged(statement.clone());
+            async move { db.query_all_raw(statement).await }
+        });
+        let rows = self.bounded(operation, run).await?;
+        point.passed();
+        Ok(rows)
+    }
+
+    /// Runs a query as [`query`](Self::query) does, and converts each row with `read`.
+    pub(crate) async fn fetch<T>(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<Vec<T>, StoreError> {
+        let rows = self.query(operation, statement).await?;
+        read_all(&rows, read).map_err(|error| failed(operation, &error))
+    }
+
+    /// The same for a query with at most one row.
+    pub(crate) async fn fetch_one<T>(
+        &self,
+        operation: &'static str,
+        statement: Statement,
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<Option<T>, StoreError> {
+        Ok(self.fetch(operation, statement, read).await?.pop())
+    }
+
+    /// Reads the row with this `name` from a query that all callers of `operation` in this service share.
+    ///
+    /// The query has begun after `after`, at the time that is returned. Callers that poll pass this time to their next
+    /// call, and count their pause from it. So they keep in step.
+    pub(crate) async fn fetch_shared<T>(
+        &self,
+        operation: &'static str,
+        sql: &str,
+        (name, after): (&str, Instant),
+        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    ) -> Result<(Option<T>, Instant), StoreError> {
+        let query = || {
+            let (db, statement) = (self.clone(), self.sql(sql, vec![]));
+            async move {
+                let rows = db.query(operation, statement).await?;
+                let names = read_all(&rows, |row| row.get::<String>("name"));
+                let names = names.map_err(|error| failed(operation, &error))?;
+                Ok(names.into_iter().zip(rows).collect())
+            }
+            .boxed()
+        };
+        let key = (operation, self.service.name().unwrap_or_default());
+        let (rows, began) = self.single_flight.get(key, after, query).await?;
+        let found = read_all(
+            rows.get(name).map(std::slice::from_ref).unwrap_or_default(),
+            read,
+        );
+        Ok((
+            found.map_err(|error| failed(operation, &error))?.pop(),
+            began,
+        ))
+    }
+
+    /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a unique key refuses the row.
+    pub(crate) async fn insert_new(
+        &self,
+        operation: &'static str,
+        mut insert: Statement,
+    ) -> Result<bool, StoreError> {
+        // PostgreSQL writes each error to its log.
+        if insert.db_backend == DbBackend::Postgres {
+            insert.sql.push_str(" ON CONFLICT DO NOTHING");
+        }
+        match self.execute(operation, insert).await {
+            Err(error) if cause(&error).is_some_and(DatabaseError::is_duplicate) => Ok(false),
+            done => done.map(|done| done.rows_affected() > 0),
+        }
+    }
+
+    /// Changes a row, or inserts it if there is none. `false` if there is one that must not be changed.
+    pub(crate) async fn upsert(
+        &self,
+        operation: &'static str,
+        upsert: &Upsert,
+    ) -> Result<bool, StoreError> {
+        let update = async || {
+            let done = self.execute(operation, upsert.update.clone()).await?;
+            Ok::<_, StoreError>(done.rows_affected() > 0)
+        };
+        // Another process may insert the row in between; then the second UPDATE finds it.
+        Ok(update().await?
+            || self.insert_new(operation, upsert.insert.clone()).await?
+            || update().await?)
+    }
+
+    /// Runs `work` even if the caller is cancelled. See [`Pools::limited`] for `limit`.
+    pub(crate) async fn uncancelled<T: Send + 'static>(
+        &self,
+        operation: &'static str,
+        limit: Option<Duration>,
+        work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let work = self.connections.limited(limit, work);
+        self.bounded(operation, guard::uncancelled(work)).await
+    }
+
+    /// Waits for an answer, but not for ever.
+    pub(crate) async fn bounded<T>(
+        &self,
+        operation: &'static str,
+        work: impl Future<Output = Result<T, DbErr>>,
+    ) -> Result<T, StoreError> {
+        match self.connections.bounded(Duration::ZERO, work).await {
+            Some(result) => result.map_err(|error| {
+                if is_outdated(&error) {
+                    self.connections.renew();
+                }
+                failed(operation, &error)
+            }),
+            None => Err(overdue(operation)),
+        }
+    }
+}
+
+/// The UPDATE of a row, and the INSERT if there is none.
+pub(crate) struct Upsert {
+    pub(crate) update: Statement,
+    pub(crate) insert: Statement,
+}
+
+/// The name of a statement for a test that kills the process after it.
+pub(crate) fn step(operation: &str, statement: &Statement) -> String {
+    let verb = statement.sql.split_whitespace().next().unwrap_or_default();
+    format!("{operation}: {verb}")
+}
+
+impl fmt::Debug for Db {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Db").finish_non_exhaustive()
+    }
+}

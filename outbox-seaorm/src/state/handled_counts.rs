@@ -1,0 +1,49 @@
+//! The counts of inbox rows that this process has read. An open dashboard then reads only the latest rows.
+//!
+//! Times are the database's, in microseconds since 1970.
+
+use std::collections::{BTreeMap, HashMap};
+
+/// Rows are counted per interval of this length.
+pub(crate) const BUCKET: i64 = 10_000_000;
+const MINUTE: i64 = 60_000_000;
+const HOUR: i64 = 60 * MINUTE;
+/// A row has the time of its handler's start, and becomes visible at the commit.
+const LATE_COMMIT: i64 = 2 * MINUTE;
+
+#[derive(Default)]
+pub(crate) struct HandledCounts {
+    read_at: i64,
+    /// By consumer and start of the interval.
+    counts: HashMap<(String, i64), u64>,
+}
+
+impl HandledCounts {
+    /// The time from which rows have to be read.
+    pub(crate) fn incomplete_since(&self, now: i64) -> i64 {
+        let since = (self.read_at.min(now) - LATE_COMMIT).max(now - HOUR);
+        since - since % BUCKET
+    }
+
+    /// Adds the result of a read. Returns the counts of the last hour, by consumer and age in minutes.
+    pub(crate) fn update(
+        &mut self,
+        now: i64,
+        read: Vec<((String, i64), u64)>,
+    ) -> BTreeMap<(String, i64), u64> {
+        self.read_at = now;
+        for (bucket, count) in read {
+            // The limit of a read can cut an interval that an earlier read had in full.
+            let known = self.counts.entry(bucket).or_default();
+            *known = count.max(*known);
+        }
+        self.counts.retain(|(_, start), _| now - start < HOUR);
+        let mut minutes = BTreeMap::new();
+        for ((consumer, start), count) in &self.counts {
+            *minutes
+                .entry((consumer.clone(), (now - start) / MINUTE))
+                .or_default() += count;
+        }
+        minutes
+    }
+}

@@ -1,0 +1,102 @@
+//! The state of the notifications that a process sends and receives.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
+
+/// The topic of a notification.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Notification {
+    /// Events in an outbox.
+    Events,
+    /// Messages in the queues of the broker in the database.
+    Messages,
+}
+
+impl Notification {
+    /// The channel's name.
+    #[cfg(feature = "postgres")]
+    pub(crate) const fn channel(self) -> &'static str {
+        match self {
+            Self::Events => "outbox_events",
+            Self::Messages => "outbox_messages",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Notifier {
+    /// Tells the own notifications from those of others.
+    pub(crate) sender: String,
+    events: Sending,
+    messages: Sending,
+    /// Changes when others have told of events.
+    pub(crate) heard: watch::Sender<()>,
+    /// Whether notifications arrive.
+    pub(crate) arrive: AtomicBool,
+    pub(crate) listener: Mutex<Weak<Listener>>,
+}
+
+/// At most one notification is in flight, and one waits.
+#[derive(Debug)]
+pub(crate) struct Sending {
+    pub(crate) waiting: Arc<Semaphore>,
+    pub(crate) in_flight: tokio::sync::Mutex<()>,
+    /// The queues that the waiting notification will name.
+    pub(crate) queues: Mutex<BTreeSet<String>>,
+}
+
+impl Default for Sending {
+    fn default() -> Self {
+        Self {
+            waiting: Arc::new(Semaphore::new(1)),
+            in_flight: tokio::sync::Mutex::default(),
+            queues: Mutex::default(),
+        }
+    }
+}
+
+/// Listens until it is dropped.
+pub(crate) type Listener = AbortOnDropHandle<()>;
+
+impl Default for Notifier {
+    fn default() -> Self {
+        Self {
+            sender: Uuid::new_v4().to_string(),
+            events: Sending::default(),
+            messages: Sending::default(),
+            heard: watch::Sender::default(),
+            arrive: AtomicBool::default(),
+            listener: Mutex::default(),
+        }
+    }
+}
+
+impl Notifier {
+    /// Whether other processes can tell this one that there is something for it.
+    pub(crate) fn arrive(&self) -> bool {
+        self.arrive.load(Ordering::Relaxed)
+    }
+
+    /// Wakes the relay when it is sent to.
+    #[cfg(feature = "replication")]
+    pub(crate) fn waker(&self) -> watch::Sender<()> {
+        self.heard.clone()
+    }
+
+    pub(crate) const fn sending(&self, notification: Notification) -> &Sending {
+        match notification {
+            Notification::Events => &self.events,
+            Notification::Messages => &self.messages,
+        }
+    }
+}
