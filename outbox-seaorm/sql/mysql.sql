@@ -27,6 +27,8 @@ CREATE TABLE IF NOT EXISTS `outbox_process` (
     service VARCHAR(64) NOT NULL,
     description MEDIUMTEXT NOT NULL,
     status MEDIUMTEXT NOT NULL,
+    pool_id BINARY(16),
+    max_connections BIGINT,
     started_at DATETIME(6) NOT NULL,
     heartbeat_at DATETIME(6) NOT NULL,
     stopped_at DATETIME(6),
@@ -34,7 +36,7 @@ CREATE TABLE IF NOT EXISTS `outbox_process` (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
 COMMENT = 'outbox (messaging library): running and recently stopped processes, with their heartbeats.';
 
-SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.pool_id, t.max_connections, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM `outbox_process` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_process', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_process' AND version = 1);
 

@@ -29,13 +29,15 @@ CREATE TABLE IF NOT EXISTS "outbox_process" (
     service TEXT COLLATE "C" NOT NULL,
     description TEXT NOT NULL,
     status TEXT NOT NULL,
+    pool_id UUID,
+    max_connections BIGINT,
     started_at TIMESTAMPTZ(6) NOT NULL,
     heartbeat_at TIMESTAMPTZ(6) NOT NULL,
     stopped_at TIMESTAMPTZ(6),
     last_error TEXT
 );
 
-SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.pool_id, t.max_connections, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
 
 COMMENT ON TABLE "outbox_process" IS 'outbox (messaging library): running and recently stopped processes, with their heartbeats.';
 

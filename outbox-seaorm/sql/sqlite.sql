@@ -27,13 +27,15 @@ CREATE TABLE IF NOT EXISTS "outbox_process" (
     service TEXT NOT NULL,
     description TEXT NOT NULL,
     status TEXT NOT NULL,
+    pool_id BLOB,
+    max_connections INTEGER,
     started_at INTEGER NOT NULL,
     heartbeat_at INTEGER NOT NULL,
     stopped_at INTEGER,
     last_error TEXT
 ) STRICT, WITHOUT ROWID;
 
-SELECT t.id, t.service, t.description, t.status, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.description, t.status, t.pool_id, t.max_connections, t.started_at, t.heartbeat_at, t.stopped_at, t.last_error FROM "outbox_process" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_process', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_process' AND version = 1);
 

@@ -15,10 +15,9 @@ use std::{
 };
 
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, ReconnectingPublisher,
+    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, ReconnectingPublisher, SourceSpec,
 };
 use parking_lot::Mutex;
-use uuid::Uuid;
 
 pub use self::source::KafkaSource;
 use self::{

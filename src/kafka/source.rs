@@ -15,6 +15,7 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
 use tokio::{task::coop::consume_budget, time::Instant};
+use uuid::Uuid;
 
 use super::{
     Kafka,

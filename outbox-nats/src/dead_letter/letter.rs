@@ -15,24 +15,24 @@ use uuid::Uuid;
 use super::place::Place;
 use crate::{text::one_line, wire};
 
-pub(super) const CONSUMER: &str = "outbox-consumer";
-pub(super) const STREAM: &str = "outbox-stream";
-pub(super) const SEQUENCE: &str = "outbox-sequence";
-pub(super) const STORED_AT: &str = "outbox-stored-at";
-pub(super) const SUBJECT: &str = "outbox-subject";
+pub(crate) const CONSUMER: &str = "outbox-consumer";
+pub(crate) const STREAM: &str = "outbox-stream";
+pub(crate) const SEQUENCE: &str = "outbox-sequence";
+pub(crate) const STORED_AT: &str = "outbox-stored-at";
+pub(crate) const SUBJECT: &str = "outbox-subject";
 /// The subject in base64, if [`SUBJECT`] does not have it exactly.
 const RAW_SUBJECT: &str = "outbox-raw-subject";
-pub(super) const MESSAGE_ID: &str = "outbox-message-id";
-pub(super) const REASON: &str = "outbox-reason";
-pub(super) const ERROR: &str = "outbox-error";
-pub(super) const FIRST_ERROR: &str = "outbox-first-error";
-pub(super) const ATTEMPTS: &str = "outbox-attempts";
-pub(super) const DELIVERIES: &str = "outbox-deliveries";
-pub(super) const REPLAYS: &str = "outbox-replays";
-pub(super) const FIRST_FAILED_AT: &str = "outbox-first-failed-at";
-pub(super) const DEAD_AT: &str = "outbox-dead-at";
+pub(crate) const MESSAGE_ID: &str = "outbox-message-id";
+pub(crate) const REASON: &str = "outbox-reason";
+pub(crate) const ERROR: &str = "outbox-error";
+pub(crate) const FIRST_ERROR: &str = "outbox-first-error";
+pub(crate) const ATTEMPTS: &str = "outbox-attempts";
+pub(crate) const DELIVERIES: &str = "outbox-deliveries";
+pub(crate) const REPLAYS: &str = "outbox-replays";
+pub(crate) const FIRST_FAILED_AT: &str = "outbox-first-failed-at";
+pub(crate) const DEAD_AT: &str = "outbox-dead-at";
 /// The sequence of the message that holds headers and body, if they are apart.
-pub(super) const BODY: &str = "outbox-body";
+pub(crate) const BODY: &str = "outbox-body";
 
 /// The longest error text, in bytes.
 const MAX_ERROR: usize = 1024;
@@ -40,7 +40,7 @@ const MAX_ERROR: usize = 1024;
 const MAX_SUBJECT: usize = 4096;
 
 /// The original's headers, without those that mean something to NATS or to us.
-pub(super) fn originals(headers: &Headers) -> Headers {
+pub(crate) fn originals(headers: &Headers) -> Headers {
     headers
         .iter()
         .filter(|(name, _)| !wire::is_reserved(name) || *name == RAW_HEADERS)
@@ -49,7 +49,7 @@ pub(super) fn originals(headers: &Headers) -> Headers {
 }
 
 /// The headers that identify the original, for a letter and for its replay.
-pub(super) fn identity(place: &Place, message: &WireMessage) -> Headers {
+pub(crate) fn identity(place: &Place, message: &WireMessage) -> Headers {
     let mut headers = Headers::new();
     headers.append(CONSUMER, place.consumer.clone());
     headers.append(STREAM, place.stream.clone());
@@ -67,7 +67,7 @@ pub(super) fn identity(place: &Place, message: &WireMessage) -> Headers {
 }
 
 /// The history of its failure.
-pub(super) fn history(letter: &DeadLetter) -> Headers {
+pub(crate) fn history(letter: &DeadLetter) -> Headers {
     let mut headers = Headers::new();
     headers.append(REASON, letter.reason.as_str());
     headers.append(ERROR, one_line(&letter.error, MAX_ERROR));
@@ -85,7 +85,7 @@ pub(super) fn history(letter: &DeadLetter) -> Headers {
 }
 
 /// Reads a letter; `body` holds headers and body, if they are apart.
-pub(super) fn read(place: Place, headers: &Headers, message: WireMessage) -> DeadLetter {
+pub(crate) fn read(place: Place, headers: &Headers, message: WireMessage) -> DeadLetter {
     let text = |name| headers.get(name).map(str::to_owned);
     let at = |name| {
         headers
@@ -115,7 +115,7 @@ pub(super) fn read(place: Place, headers: &Headers, message: WireMessage) -> Dea
 }
 
 /// The original message: identified by `headers`, with the headers and body of `content`.
-pub(super) fn original(headers: &Headers, content: &Headers, payload: bytes::Bytes) -> WireMessage {
+pub(crate) fn original(headers: &Headers, content: &Headers, payload: bytes::Bytes) -> WireMessage {
     let raw_subject = headers
         .get(RAW_SUBJECT)
         .and_then(|raw| String::from_utf8(STANDARD.decode(raw).ok()?).ok());
@@ -130,7 +130,7 @@ pub(super) fn original(headers: &Headers, content: &Headers, payload: bytes::Byt
 }
 
 /// The place that a replay's headers name.
-pub(super) fn place(headers: &Headers) -> Option<Place> {
+pub(crate) fn place(headers: &Headers) -> Option<Place> {
     Some(Place {
         consumer: headers.get(CONSUMER)?.to_owned(),
         stream: headers.get(STREAM)?.to_owned(),
@@ -139,19 +139,19 @@ pub(super) fn place(headers: &Headers) -> Option<Place> {
     })
 }
 
-pub(super) fn number(headers: &Headers, name: &str) -> u32 {
+pub(crate) fn number(headers: &Headers, name: &str) -> u32 {
     headers
         .get(name)
         .and_then(|number| number.parse().ok())
         .unwrap_or_default()
 }
 
-pub(super) fn body(headers: &Headers) -> Option<u64> {
+pub(crate) fn body(headers: &Headers) -> Option<u64> {
     headers.get(BODY)?.parse().ok()
 }
 
 /// Headers for sending, from several sets; what cannot be sent is left out with a warning.
-pub(super) fn map<'a>(sets: impl IntoIterator<Item = &'a Headers>) -> HeaderMap {
+pub(crate) fn map<'a>(sets: impl IntoIterator<Item = &'a Headers>) -> HeaderMap {
     let mut map = HeaderMap::new();
     for (name, value) in sets.into_iter().flat_map(Headers::iter) {
         if let Err(why) = wire::append(&mut map, name.to_owned().into(), value.to_owned().into()) {

@@ -9,7 +9,7 @@
 //! The stream keeps one message a subject and refuses a second, so a step that is repeated after a
 //! crash or a lost answer is recognised.
 
-mod letter;
+pub(crate) mod letter;
 mod owner;
 mod place;
 mod read;
@@ -55,7 +55,7 @@ pub(crate) struct DeadLetterOptions {
 /// The dead-letter queue.
 #[derive(Debug, Clone)]
 pub(crate) struct DeadLetters {
-    api: Api,
+    pub(crate) api: Api,
     scope: Scope,
     pub(crate) stream: String,
     subjects: Subjects,

@@ -10,15 +10,15 @@ use crate::api::origin;
 /// The identity of a dead letter: the consumer, and the stored message. The time is part of it because
 /// sequences are used again after a server lost the end of a stream, or a stream was made anew.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) consumer: String,
-    pub(super) stream: String,
-    pub(super) sequence: u64,
-    pub(super) stored_at: OffsetDateTime,
+pub(crate) struct Place {
+    pub(crate) consumer: String,
+    pub(crate) stream: String,
+    pub(crate) sequence: u64,
+    pub(crate) stored_at: OffsetDateTime,
 }
 
 impl Place {
-    pub(super) fn new(consumer: &str, origin: &StreamPosition) -> Self {
+    pub(crate) fn new(consumer: &str, origin: &StreamPosition) -> Self {
         Self {
             consumer: consumer.to_owned(),
             stream: origin.stream.clone(),
@@ -27,12 +27,12 @@ impl Place {
         }
     }
 
-    pub(super) fn origin(&self) -> StreamPosition {
+    pub(crate) fn origin(&self) -> StreamPosition {
         origin(self.stream.clone(), self.sequence, self.stored_at)
     }
 
     /// Reads the four tokens after the prefix.
-    pub(super) fn parse(tokens: &str) -> Option<Self> {
+    pub(crate) fn parse(tokens: &str) -> Option<Self> {
         let mut tokens = tokens.split('.');
         let place = Self {
             consumer: tokens.next()?.to_owned(),
@@ -58,39 +58,39 @@ impl fmt::Display for Place {
 
 /// The subjects of one dead-letter stream.
 #[derive(Debug, Clone)]
-pub(super) struct Subjects(pub(super) String);
+pub(crate) struct Subjects(pub(super) String);
 
 impl Subjects {
-    pub(super) fn all(&self) -> String {
+    pub(crate) fn all(&self) -> String {
         format!("{}.>", self.0)
     }
 
-    pub(super) fn letter(&self, place: &Place) -> String {
+    pub(crate) fn letter(&self, place: &Place) -> String {
         format!("{}.letter.{place}", self.0)
     }
 
     /// Where the body of a letter is that is too large for one message.
-    pub(super) fn body(&self, place: &Place) -> String {
+    pub(crate) fn body(&self, place: &Place) -> String {
         format!("{}.letter.{place}.body", self.0)
     }
 
     /// The copy of letter `number` that goes to its consumer again.
-    pub(super) fn replay(&self, place: &Place, number: u64) -> String {
+    pub(crate) fn replay(&self, place: &Place, number: u64) -> String {
         format!("{}.replay.{place}.{number}", self.0)
     }
 
     /// All letters, or those of one consumer.
-    pub(super) fn letters(&self, consumer: Option<&str>) -> String {
+    pub(crate) fn letters(&self, consumer: Option<&str>) -> String {
         format!("{}.letter.{}.*.*.*", self.0, consumer.unwrap_or("*"))
     }
 
     /// All replays for a consumer.
-    pub(super) fn replays(&self, consumer: &str) -> String {
+    pub(crate) fn replays(&self, consumer: &str) -> String {
         format!("{}.replay.{consumer}.>", self.0)
     }
 
     /// The letter that a subject belongs to.
-    pub(super) fn letter_of(&self, subject: &str) -> Option<Place> {
+    pub(crate) fn letter_of(&self, subject: &str) -> Option<Place> {
         Place::parse(subject.strip_prefix(&self.0)?.strip_prefix(".letter.")?)
     }
 }

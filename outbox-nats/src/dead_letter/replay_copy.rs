@@ -5,10 +5,10 @@ use crate::api::Api;
 /// The copy by which a dead letter is replayed: of no use once it is settled.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplayCopy {
-    pub(super) stream: String,
-    pub(super) sequence: u64,
+    pub(crate) stream: String,
+    pub(crate) sequence: u64,
     /// Where the body is, if it is apart.
-    pub(super) body: Option<u64>,
+    pub(crate) body: Option<u64>,
 }
 
 impl ReplayCopy {

@@ -6,7 +6,7 @@ use outbox_core::broker::{Delivered, WireMessage};
 use super::{Delivery, JetStreamDelivery};
 use crate::{
     api::{ApiError, origin},
-    dead_letter::{DeadLetters, letter, replay_copy::ReplayCopy},
+    dead_letter::{DeadLetters, ReplayCopy, letter},
     wire,
 };
 
@@ -63,7 +63,7 @@ impl DeadLetters {
     }
 
     /// The original message of a letter or replay whose content is apart.
-    pub(super) async fn body(
+    pub(crate) async fn body(
         &self,
         headers: &outbox_core::Headers,
         sequence: u64,

@@ -25,4 +25,4 @@ pub(crate) mod tables;
 pub(crate) mod text;
 mod uncancelled;
 
-pub(crate) use handle::{Db, Upsert};
+pub(crate) use handle::{Db, Upsert, step};

@@ -15,8 +15,8 @@ use crate::db::{
     dialect::{Query, Task, together},
     error::failed,
     guard,
-    handle::step,
     pools::Pools,
+    step,
 };
 
 /// A process that sends nothing for so long loses its transaction.

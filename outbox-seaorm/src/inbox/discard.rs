@@ -3,11 +3,11 @@
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
-use crate::SeaOrm;
+use crate::db::Db;
 
 /// Inserts the row under the message's id. If another source has used that id, inserts it under the id in its source.
 /// A row that a handler has left unfinished is marked as discarded instead.
-pub(crate) fn statements(store: &SeaOrm, consumer: &str, message: MessageKey) -> [Statement; 3] {
+pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
     let (inbox, now, dual) = (
         &store.tables().inbox,
         store.now(),
@@ -39,7 +39,7 @@ pub(crate) fn statements(store: &SeaOrm, consumer: &str, message: MessageKey) ->
 }
 
 /// Undoes [`statements`]. A row that a handler has left unfinished stays, because a part of the handler's work is saved.
-pub(crate) fn undo(store: &SeaOrm, consumer: &str, message: MessageKey) -> [Statement; 2] {
+pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 2] {
     let inbox = &store.tables().inbox;
     let own = "message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND discarded = 1";
     [

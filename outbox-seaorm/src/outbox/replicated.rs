@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::replication::{
     feed::{Feed, Snapshot},
-    stream::Outbox,
+    stream::{self, Outbox},
 };
 use crate::{SeaOrm, db::error::refused, outbox::select};
 

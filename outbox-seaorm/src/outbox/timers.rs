@@ -21,8 +21,8 @@ use crate::{
     SeaOrm,
     db::{
         error::{Code, code, failed},
-        handle::step,
         rows::{Row, read_all},
+        step,
         tables::DEFAULT_TARGET,
     },
 };

@@ -11,12 +11,10 @@ use std::time::Duration;
 use sea_orm::Statement;
 
 use super::{consumer_queue::Queue, watermark::low_due_at};
-use crate::{
-    SeaOrm,
-    db::{
-        clock::duration_micros,
-        dialect::{Column, Items},
-    },
+use crate::db::{
+    Db,
+    clock::duration_micros,
+    dialect::{Column, Items},
 };
 
 /// A message that the consumer has read from its queue.
@@ -50,7 +48,7 @@ impl<'a> Claim<'a> {
 }
 
 /// Statements that store claims.
-pub(super) fn claims(store: &SeaOrm, messages: &[Claim<'_>]) -> Vec<Statement> {
+pub(super) fn claims(store: &Db, messages: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
     let due_at = dialect.later(&store.now(), "NULLIF(?, -1)");
     let chained = messages.iter().any(|claim| claim.chain != 0);
@@ -85,14 +83,14 @@ pub(super) fn claims(store: &SeaOrm, messages: &[Claim<'_>]) -> Vec<Statement> {
 }
 
 /// The text after `FROM` for the claims `c` of a queue in `state`. Its parameter is the queue's name.
-pub(super) fn in_state(store: &SeaOrm, state: &str) -> String {
+pub(super) fn in_state(store: &Db, state: &str) -> String {
     let (dialect, claims) = (store.dialect(), &store.tables().queue_claim);
     let by_due = dialect.by_index(claims, "due");
     format!("{claims} AS c{by_due} WHERE {}", dialect.claims_in(state))
 }
 
 /// The expression for the time when the first claim is due, in microseconds. Both its parameters are the queue's name.
-pub(super) fn first_due(store: &SeaOrm) -> String {
+pub(super) fn first_due(store: &Db) -> String {
     // With `ORDER BY due_at LIMIT 1`, MySQL ignores the watermark when its statistics say that the table is empty.
     format!(
         "(SELECT {} FROM {} AND due_at >= {})",

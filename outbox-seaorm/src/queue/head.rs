@@ -6,13 +6,11 @@ use outbox_core::{error::StoreError, subject};
 use sea_orm::{DbBackend, DbErr, Statement, Value};
 use tokio::time::Instant;
 
-use crate::{
-    SeaOrm,
-    db::{
-        dialect::{binds, padded},
-        rows::Row,
-        system_transaction::SystemTransaction,
-    },
+use crate::db::{
+    Db,
+    dialect::{binds, padded},
+    rows::Row,
+    system_transaction::SystemTransaction,
 };
 
 /// The columns of a [`Head`].
@@ -90,7 +88,7 @@ impl Head {
     }
 
     /// Writes all columns except the watermark. The row is locked.
-    pub(super) fn update(&self, store: &SeaOrm) -> Statement {
+    pub(super) fn update(&self, store: &Db) -> Statement {
         let sql = format!(
             "UPDATE {} SET subjects = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
             store.tables().queue
@@ -106,7 +104,7 @@ impl Head {
     }
 }
 
-fn select(store: &SeaOrm, name: &str, lock: &str) -> Statement {
+fn select(store: &Db, name: &str, lock: &str) -> Statement {
     let sql = format!(
         "SELECT {COLUMNS} FROM {} WHERE name = ?{lock}",
         store.tables().queue
@@ -115,7 +113,7 @@ fn select(store: &SeaOrm, name: &str, lock: &str) -> Statement {
 }
 
 /// Reads a queue without a lock. `None` if it does not exist.
-pub(super) async fn get(store: &SeaOrm, name: &str) -> Result<Option<Head>, StoreError> {
+pub(super) async fn get(store: &Db, name: &str) -> Result<Option<Head>, StoreError> {
     store
         .fetch_one("look for a queue", select(store, name, ""), Head::read)
         .await
@@ -123,7 +121,7 @@ pub(super) async fn get(store: &SeaOrm, name: &str) -> Result<Option<Head>, Stor
 
 /// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](Db::fetch_shared).
 pub(super) async fn shared<T>(
-    store: &SeaOrm,
+    store: &Db,
     name: &str,
     after: Instant,
     read: fn(Row<'_>) -> Result<T, DbErr>,
@@ -140,7 +138,7 @@ pub(super) async fn shared<T>(
 }
 
 /// Reads the queues of all services without a lock.
-pub(super) async fn all(store: &SeaOrm) -> Result<Vec<Head>, StoreError> {
+pub(super) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
     let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
     store
         .fetch("list the queues", store.sql(&sql, vec![]), Head::read)
@@ -199,7 +197,7 @@ pub(super) async fn lock_live(
 }
 
 /// Records `last_seq` and `delivered_seq` of locked queues.
-pub(super) fn set_numbers(store: &SeaOrm, queues: &[(&str, i64, i64)]) -> Statement {
+pub(super) fn set_numbers(store: &Db, queues: &[(&str, i64, i64)]) -> Statement {
     let cases = vec!["WHEN ? THEN ?"; queues.len()].join(" ");
     let sql = format!(
         "UPDATE {} SET last_seq = CASE name {cases} ELSE last_seq END, delivered_seq = CASE name {cases} ELSE delivered_seq END \

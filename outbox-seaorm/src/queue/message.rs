@@ -10,8 +10,8 @@ use sea_orm::DbErr;
 use uuid::Uuid;
 
 use crate::{
-    SeaOrm,
     db::{
+        Db,
         clock::time_micros,
         dialect::{Column, Items, literal},
         rows::Row,
@@ -43,7 +43,7 @@ pub(super) fn headers(lines: &str) -> Headers {
 }
 
 /// The values of [`CONTENT`].
-pub(super) fn content(store: &SeaOrm, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
+pub(super) fn content(store: &Db, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
     let times = messages
         .iter()
         .map(|(_, stored_at)| time_micros(*stored_at));
@@ -72,7 +72,7 @@ pub(super) fn content(store: &SeaOrm, messages: &[(&WireMessage, SystemTime)]) -
 }
 
 /// The columns for [`read`] in a queue or in the dead letters.
-pub(super) fn columns(store: &SeaOrm) -> String {
+pub(super) fn columns(store: &Db) -> String {
     let stored = store.dialect().micros("stored_at");
     format!(
         "message_id, subject, headers, payload, origin_stream, origin_seq, replays, {stored} AS stored_micros"
@@ -80,7 +80,7 @@ pub(super) fn columns(store: &SeaOrm) -> String {
 }
 
 /// The same in the stream.
-pub(super) fn stream_columns(store: &SeaOrm) -> String {
+pub(super) fn stream_columns(store: &Db) -> String {
     let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq, 0 AS replays");
     columns(store).replace("origin_stream, origin_seq, replays", &origin)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use outbox_core::error::StoreError;
 
 use super::consumer_queue::Queue;
-use crate::{SeaOrm, db::clock::duration_micros};
+use crate::db::{Db, clock::duration_micros};
 
 const MOVE: &str = "move the low watermark of a queue";
 /// Behind a message that stays, `due_at` moves after so many later messages.
@@ -27,7 +27,7 @@ pub(super) struct Watermark {
 }
 
 /// The expression for a queue's [`Watermark::seq`]. Its parameter is the queue's name.
-pub(super) fn low_seq(store: &SeaOrm) -> String {
+pub(super) fn low_seq(store: &Db) -> String {
     format!(
         "(SELECT low_seq FROM {} WHERE name = ?)",
         store.tables().queue
@@ -35,7 +35,7 @@ pub(super) fn low_seq(store: &SeaOrm) -> String {
 }
 
 /// The same for [`Watermark::due_at`].
-pub(super) fn low_due_at(store: &SeaOrm) -> String {
+pub(super) fn low_due_at(store: &Db) -> String {
     format!(
         "(SELECT low_due_at FROM {} WHERE name = ?)",
         store.tables().queue
