@@ -270,6 +270,7 @@ CREATE TABLE IF NOT EXISTS `outbox_queue` (
     service VARCHAR(64),
     consumer VARCHAR(255) NOT NULL,
     subjects TEXT NOT NULL,
+    copied_seqs TEXT,
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     last_seq BIGINT NOT NULL,
     delivered_seq BIGINT NOT NULL,
@@ -278,21 +279,9 @@ CREATE TABLE IF NOT EXISTS `outbox_queue` (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
 COMMENT = 'outbox (messaging library): the subjects and the position of each queue.';
 
-SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM `outbox_queue` AS t WHERE 1 = 0;
+SELECT t.name, t.service, t.consumer, t.subjects, t.copied_seqs, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM `outbox_queue` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS `outbox_queue_backfill` (
-    queue VARCHAR(255) NOT NULL,
-    subject VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    copied_seq BIGINT NOT NULL,
-    PRIMARY KEY (queue, subject)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): how far a queue has copied older messages.';
-
-SELECT t.queue, t.subject, t.copied_seq FROM `outbox_queue_backfill` AS t WHERE 1 = 0;
-
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_backfill' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_queue_message` (
     queue VARCHAR(255) NOT NULL,

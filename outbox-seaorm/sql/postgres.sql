@@ -297,6 +297,7 @@ CREATE TABLE IF NOT EXISTS "outbox_queue" (
     service TEXT COLLATE "C",
     consumer TEXT COLLATE "C" NOT NULL,
     subjects TEXT NOT NULL,
+    copied_seqs TEXT,
     state TEXT COLLATE "C" NOT NULL,
     last_seq BIGINT NOT NULL,
     delivered_seq BIGINT NOT NULL,
@@ -304,24 +305,11 @@ CREATE TABLE IF NOT EXISTS "outbox_queue" (
     low_due_at TIMESTAMPTZ(6) NOT NULL
 );
 
-SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
+SELECT t.name, t.service, t.consumer, t.subjects, t.copied_seqs, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
 
 COMMENT ON TABLE "outbox_queue" IS 'outbox (messaging library): the subjects and the position of each queue.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_queue_backfill" (
-    queue TEXT COLLATE "C" NOT NULL,
-    subject TEXT NOT NULL,
-    copied_seq BIGINT NOT NULL,
-    PRIMARY KEY (queue, subject)
-);
-
-SELECT t.queue, t.subject, t.copied_seq FROM "outbox_queue_backfill" AS t WHERE 1 = 0;
-
-COMMENT ON TABLE "outbox_queue_backfill" IS 'outbox (messaging library): how far a queue has copied older messages.';
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_backfill' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
     queue TEXT COLLATE "C" NOT NULL,

@@ -261,6 +261,7 @@ CREATE TABLE IF NOT EXISTS "outbox_queue" (
     service TEXT,
     consumer TEXT NOT NULL,
     subjects TEXT NOT NULL,
+    copied_seqs TEXT,
     state TEXT NOT NULL,
     last_seq INTEGER NOT NULL,
     delivered_seq INTEGER NOT NULL,
@@ -268,20 +269,9 @@ CREATE TABLE IF NOT EXISTS "outbox_queue" (
     low_due_at INTEGER NOT NULL
 ) STRICT;
 
-SELECT t.name, t.service, t.consumer, t.subjects, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
+SELECT t.name, t.service, t.consumer, t.subjects, t.copied_seqs, t.state, t.last_seq, t.delivered_seq, t.low_seq, t.low_due_at FROM "outbox_queue" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_queue_backfill" (
-    queue TEXT NOT NULL,
-    subject TEXT NOT NULL,
-    copied_seq INTEGER NOT NULL,
-    PRIMARY KEY (queue, subject)
-) STRICT, WITHOUT ROWID;
-
-SELECT t.queue, t.subject, t.copied_seq FROM "outbox_queue_backfill" AS t WHERE 1 = 0;
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_backfill', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_backfill' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
     queue TEXT NOT NULL,

@@ -222,7 +222,7 @@ impl World {
             }
         }
         // One statement, because a backfill can fill the queue and end between two.
-        let waiting = "(SELECT 1 AS one FROM outbox_queue_backfill UNION ALL SELECT 1 FROM outbox_queue_message) AS waiting";
+        let waiting = "(SELECT 1 AS one FROM outbox_queue WHERE state <> 'live' UNION ALL SELECT 1 FROM outbox_queue_message) AS waiting";
         self.is_transferred().await && self.count(waiting).await == 0
     }
 

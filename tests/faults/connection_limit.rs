@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{Pool, RelayStore, Store};
+use outbox_core::store::{InboxStore, InboxWriter, Pool, RelayStore, Store};
 use outbox_tests::{Database, Log, PgBouncer, Postgres, Proxy, TestDatabase, eventually, test_on};
-use sea_orm::{ConnectOptions, DatabaseConnection, TransactionTrait};
+use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, TransactionTrait};
 
 use crate::{
     store::support::{TARGET, everything, number, run, store},
@@ -213,6 +213,87 @@ async fn a_long_lock_takes_no_further_clients_of_pgbouncer() {
     .await;
 }
 
+/// The pooler has eight server connections, so the monitor gets none while the handlers wait.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_ends_lock_waits_that_fill_pgbouncer() {
+    let (_postgres, _pooler, db) = behind_pgbouncer().await;
+    let migrated = store(&db).await;
+    let store = SeaOrm::builder(unused_pool(&db.url).await)
+        .statement_timeout(TIMEOUT)
+        .build()
+        .unwrap();
+    let (_lock, writer) = (lock(&db, "outbox_held").await, InboxWriter::new("waiting"));
+    let open = join_all((0..7).map(|_| store.begin_recorded(&writer, &[]))).await;
+    let waits = open.into_iter().map(async |tx| {
+        tx.unwrap()
+            .0
+            .execute_unprepared("SELECT 1 FROM outbox_held")
+            .await
+            .unwrap_err()
+    });
+    tokio::time::timeout(DEADLINE, join_all(waits))
+        .await
+        .unwrap();
+    migrated.read(TARGET, &everything()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_pgbouncer_gets_no_further_clients() {
+    let (_postgres, _pooler, db) = behind_pgbouncer().await;
+    store(&db).await;
+    let proxy = Proxy::start(&db.url).await;
+    let store = small_store(unused_pool(&proxy.through(&db.url)).await);
+    store.read(TARGET, &everything()).await.unwrap();
+    let others = db.connect(8).await;
+    let open = join_all((0..8).map(async |_| others.begin().await.unwrap())).await;
+    for _ in 0..4 {
+        store.ping().await.unwrap_err();
+    }
+    assert!(
+        proxy.connections() <= 3,
+        "the system's, the monitor, and one that was closed: {}",
+        proxy.connections()
+    );
+    drop(open);
+    eventually("an answer", DEADLINE, async || store.ping().await).await;
+}
+
+async fn a_stop_cancels_the_statements_of_handlers(kind: Database) {
+    let shop = Shop::open(kind.fresh().await).await;
+    let proxy = Proxy::start(&shop.db.url).await;
+    let _lock = lock(&shop.db, "effects").await;
+    shop.order(1).await;
+    let runtime = Bus::new("shop", unused_pool(&proxy.through(&shop.db.url)).await).runtime();
+    let running = runtime
+        .state(Script::always_ship())
+        .consumer(shipping())
+        .start()
+        .await
+        .unwrap();
+    await_waiting_statements(&shop.db, 1).await;
+    assert_eq!(running.stop().await.unwrap().abandoned, 1);
+    // Nothing that the process sends after the stop reaches the server.
+    proxy.pause();
+    await_waiting_statements(&shop.db, 0).await;
+}
+
+test_on!(a_stop_cancels_the_statements_of_handlers: postgres, mariadb, mysql);
+
+async fn a_statement_ends_with_its_connection(kind: Database) {
+    let db = kind.fresh().await;
+    store(&db).await;
+    let proxy = Proxy::start(&db.url).await;
+    let store = SeaOrm::new(unused_pool(&proxy.through(&db.url)).await);
+    let _lock = lock(&db, "outbox_event").await;
+    tokio::spawn(async move { store.read(TARGET, &everything()).await });
+    await_waiting_statements(&db, 1).await;
+    proxy.cut().await;
+    await_waiting_statements(&db, 0).await;
+}
+
+// MySQL does not notice a reset connection while its statement waits.
+test_on!(a_statement_ends_with_its_connection: postgres, mariadb);
+
 /// A cancelled COMMIT would become visible without the standby.
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_that_wait_for_a_standby_keep_their_connections() {
@@ -325,6 +406,10 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         .await
         .expect_err("the other connection is the relay's last one");
     store.read(TARGET, &query).await.unwrap();
+    store
+        .ping()
+        .await
+        .expect("a server without room for the monitor is available");
 
     // Here, the handlers have the only connection.
     let user = User::create(&db, 1).await;
@@ -366,7 +451,8 @@ async fn closing_the_users_pool_closes_the_sqlite_file() {
     db.close().await.unwrap();
     let next = outbox_tests::connect(&file.url(), 1).await.unwrap();
     let change_mode = async || {
-        sea_orm::ConnectionTrait::execute_unprepared(&next, "PRAGMA journal_mode = DELETE").await
+        next.execute_unprepared("PRAGMA journal_mode = DELETE")
+            .await
     };
     eventually("the only connection", DEADLINE, change_mode).await;
     drop(bus);

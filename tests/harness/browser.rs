@@ -133,8 +133,10 @@ impl Browser {
 
     /// Clicks the first visible link or button that begins with a text, and waits for the next page.
     pub async fn click(&self, text: &str) {
-        let find = "window.isOldPage = true; return [...document.querySelectorAll('a, button')]\
-                    .find(part => part.checkVisibility() && part.textContent.trim().startsWith(arguments[0]))";
+        // A live update could turn the found link into another one before the click. So the updates end here.
+        let find = "window.isOldPage = true; const found = [...document.querySelectorAll('a, button')]\
+                    .find(part => part.checkVisibility() && part.textContent.trim().startsWith(arguments[0])); \
+                    if (found) window.morph = () => {}; return found";
         eventually(text, DEADLINE, async || {
             let found = self.client.execute(find, vec![json!(text)]).await;
             let found = found.map_err(|error| error.to_string())?;
@@ -145,7 +147,6 @@ impl Browser {
                 return Err(self.text().await);
             };
             let element = Element::from_element_id(self.client.clone(), id.to_owned().into());
-            // It can be replaced just before the click.
             element.click().await.map_err(|error| error.to_string())
         })
         .await;

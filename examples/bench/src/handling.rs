@@ -94,7 +94,6 @@ pub(crate) async fn reset(world: &World) -> Outcome {
         "outbox_attempt",
         "effects",
         "outbox_queue_claim",
-        "outbox_queue_backfill",
     ] {
         world.empty(table).await?;
     }

@@ -177,6 +177,10 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                     .await
             }
         };
+        if self.abandon.is_cancelled() {
+            // After the stop, the process may not live to cancel the handler's statement.
+            progress.until_rolled_back(ROLLBACK_WAIT).await;
+        }
         Some(Work {
             groups,
             fetch_permit,

@@ -31,7 +31,7 @@ use sea_orm::{
 use crate::db::{
     auto_rollback,
     error::{Code, DatabaseError, code, failed, kind, was_answered},
-    pools::{Pools, Role},
+    pools::{Pools, Role, Sessions},
     rollback::end,
     uncancelled::{Panicked, persistent},
 };
@@ -39,6 +39,9 @@ use crate::db::{
 pub(crate) const BEGIN: &str = "begin a transaction";
 pub(crate) const COMMIT: &str = "commit a transaction";
 pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
+
+/// A transaction, and its session if that serves no other client.
+pub(crate) type Begun = (DatabaseTransaction, Option<Sessions>);
 
 pub(crate) async fn begin(
     db: DatabaseConnection,
@@ -57,7 +60,7 @@ pub(crate) async fn begin(
 pub(crate) async fn begin_unguarded(
     pools: Arc<Pools>,
     isolation: Option<IsolationLevel>,
-) -> Result<DatabaseTransaction, StoreError> {
+) -> Result<Begun, StoreError> {
     let begun = begin_alive(pools, Role::Handlers, isolation).await;
     let tx = begun.map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
@@ -69,14 +72,14 @@ async fn begin_alive(
     pools: Arc<Pools>,
     role: Role,
     isolation: Option<IsolationLevel>,
-) -> Result<DatabaseTransaction, DbErr> {
+) -> Result<Begun, DbErr> {
     let (mut dead, most) = (0, pools.size(role));
     loop {
-        let db = pools.acquire(role).await?;
+        let (db, session) = pools.acquire_with_session(role).await?;
         let begin = async move { db.begin_with_options(options(&db, isolation)).await };
         match uncancelled(pools.limited(None, begin)).await {
             Err(error) if dead < most && lost_its_connection(&error) => dead += 1,
-            begun => return begun,
+            begun => return Ok((begun?, session)),
         }
     }
 }
@@ -108,8 +111,9 @@ pub(crate) async fn begin_plain(
         DbBackend::MySql => Some(IsolationLevel::ReadCommitted),
         _ => None,
     };
-    let tx = begin_alive(pools, Role::System, isolation).await?;
+    let (tx, _) = begin_alive(Arc::clone(&pools), Role::System, isolation).await?;
     if let Some(settings) = settings {
+        let settings = pools.lock_timeout().unwrap_or_default() + &settings;
         let rows = tx.execute_unprepared(&settings).await?.rows_affected();
         if rows == 0 && tx.get_database_backend() == DbBackend::Postgres {
             let again = format!("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; {settings}");

@@ -231,14 +231,13 @@ impl Db {
             || update().await?)
     }
 
-    /// Runs `work` even if the caller is cancelled. See [`Pools::limited`] for `limit`.
+    /// Runs `work` even if the caller is cancelled.
     pub(crate) async fn uncancelled<T: Send + 'static>(
         &self,
         operation: &'static str,
-        limit: Option<Duration>,
         work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let work = self.connections.limited(limit, work);
+        let work = self.connections.limited(None, work);
         self.bounded(operation, guard::uncancelled(work)).await
     }
 

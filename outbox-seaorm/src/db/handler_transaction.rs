@@ -20,7 +20,7 @@ impl Db {
     pub(crate) async fn begin_handling(
         &self,
         isolation: Option<IsolationLevel>,
-    ) -> Result<DatabaseTransaction, StoreError> {
+    ) -> Result<guard::Begun, StoreError> {
         let connections = &self.connections;
         let pools = Arc::clone(connections);
         let begin = move || guard::begin_unguarded(Arc::clone(&pools), isolation);
@@ -39,12 +39,12 @@ impl Db {
 
     /// Runs `begin`. On SQLite, the writers of this process begin in the order of their arrival, and wait for the write
     /// lock for as long as for a connection.
-    pub(crate) async fn in_turn<F>(
+    pub(crate) async fn in_turn<T: Send + 'static, F>(
         &self,
         begin: impl Fn() -> F + Send + 'static,
-    ) -> Result<DatabaseTransaction, StoreError>
+    ) -> Result<T, StoreError>
     where
-        F: Future<Output = Result<DatabaseTransaction, StoreError>> + Send,
+        F: Future<Output = Result<T, StoreError>> + Send,
     {
         /// A turn ends after this time. A writer that waits for a connection must not block the connection's owner.
         const TURN: Duration = Duration::from_secs(1);
@@ -91,10 +91,9 @@ impl Db {
     pub(crate) async fn roll_back(
         &self,
         tx: DatabaseTransaction,
-        limit: Option<Duration>,
     ) -> Result<rollback::State, StoreError> {
         const ROLLBACK: &str = "roll a transaction back";
-        let state = self.uncancelled(ROLLBACK, limit, rollback::end(tx)).await?;
+        let state = self.uncancelled(ROLLBACK, rollback::end(tx)).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)
     }

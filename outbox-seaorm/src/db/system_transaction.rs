@@ -68,7 +68,7 @@ impl<'a> SystemTransaction<'a> {
         };
         Ok(Self {
             db,
-            session: db.uncancelled(operation, None, begin).await?,
+            session: db.uncancelled(operation, begin).await?,
             operation,
             _writer: writer,
         })
@@ -125,7 +125,7 @@ impl<'a> SystemTransaction<'a> {
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {
         self.db
-            .uncancelled(self.operation, None, self.session.commit())
+            .uncancelled(self.operation, self.session.commit())
             .await?;
         Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
         Ok(())
@@ -135,7 +135,7 @@ impl<'a> SystemTransaction<'a> {
     pub(crate) async fn rollback(self) {
         let _ = self
             .db
-            .uncancelled(self.operation, None, self.session.rollback())
+            .uncancelled(self.operation, self.session.rollback())
             .await;
     }
 }

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
@@ -74,18 +75,19 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
         failure: CallFailure,
     ) -> Result<bool, StoreError> {
-        // The rollback waits behind the handler's last statement. After this time, the pool cancels that statement.
-        let limit = matches!(failure, CallFailure::Cancelled).then_some(Duration::from_secs(5));
+        // The rollback waits behind the handler's last statement.
+        const PATIENCE: Duration = Duration::from_millis(500);
+        let rollback: BoxFuture<'_, _> = Box::pin(self.roll_back(tx));
         let state = match writer.session().map(Sessions) {
             Some(session) => {
                 Box::pin(
                     self.connections
                         .watchdog
-                        .cancel_until(&session, self.roll_back(tx, None)),
+                        .cancel_after(PATIENCE, &session, rollback),
                 )
                 .await?
             }
-            None => self.roll_back(tx, limit).await?,
+            None => rollback.await?,
         };
         Ok(match (state, failure) {
             (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
@@ -271,25 +273,61 @@ pub(crate) async fn begin(
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-    let tx = store.begin_handling(isolation).await?;
-    let mut guard = handler_commit::after_begin(store, writer);
+    let (tx, session) = store.begin_handling(isolation).await?;
+    let guard = handler_commit::after_begin(store, writer);
     if store.connections.shares_sessions() {
-        let session =
-            Box::pin(store.bounded(guard::BEGIN, Sessions::of_transaction(&tx, &mut guard)))
-                .await?;
-        writer.set_session(session.map(|session| session.0));
+        let begun: BoxFuture<'_, _> =
+            Box::pin(record_in_shared_session(store, tx, guard, writer, messages));
+        return begun.await;
     }
-    let mut abandoned = store.connections.watch_on_drop();
+    writer.set_session(session.map(|session| session.0));
+    record_first(store, tx, &guard, writer, messages).await
+}
+
+/// A wait for the inbox ends while the delivery still has its permit. Otherwise each retry would take a further connection.
+async fn record_in_shared_session(
+    store: &SeaOrm,
+    tx: DatabaseTransaction,
+    guard: String,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+    let pools = &store.connections;
+    let mut guard = pools.lock_timeout().unwrap_or_default() + &guard;
+    let session = store
+        .bounded(guard::BEGIN, Sessions::of_transaction(&tx, &mut guard))
+        .await?;
+    writer.set_session(session.clone().map(|session| session.0));
+    let mut abandoned = pools.watch_on_drop();
+    let recording: BoxFuture<'_, _> = Box::pin(record_first(store, tx, &guard, writer, messages));
+    let recorded = match session {
+        Some(session) => {
+            pools
+                .watchdog
+                .cancel_after(pools.statement_timeout() / 2, &session, recording)
+                .await
+        }
+        None => recording.await,
+    };
+    abandoned.disarm();
+    recorded
+}
+
+async fn record_first(
+    store: &SeaOrm,
+    tx: DatabaseTransaction,
+    guard: &str,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
     let [message] = messages else {
-        let tx = guard::set(tx, &guard).await?;
+        let tx = guard::set(tx, guard).await?;
         let recorded = store.record(&tx, writer, messages).await?;
-        abandoned.disarm();
         return Ok((tx, recorded));
     };
-    let recorded = record_guarded(store, &tx, &guard, writer, *message);
+    let recorded = record_guarded(store, &tx, guard, writer, *message);
     let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
     Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-    abandoned.disarm();
     Ok((tx, vec![recorded]))
 }
 

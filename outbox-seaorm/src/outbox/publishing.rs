@@ -97,7 +97,7 @@ impl Store for SeaOrm {
             let (db, guard) = (self.connections.user().clone(), self.dialect().guard(false));
             return self.in_turn(move || guard::begin(db.clone(), guard)).await;
         }
-        let tx = self.begin_handling(None).await?;
+        let (tx, _) = self.begin_handling(None).await?;
         let guarded = guard::set(tx, self.handling_guard());
         let guarded = self.connections.bounded(Duration::ZERO, guarded).await;
         guarded.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
@@ -113,7 +113,7 @@ impl Store for SeaOrm {
     }
 
     async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
-        self.roll_back(tx, None).await.map(drop)
+        self.roll_back(tx).await.map(drop)
     }
 
     async fn ping(&self) -> Result<u64, StoreError> {

@@ -21,22 +21,6 @@ pub(super) const PAGE: i64 = 500;
 /// Bytes that one transaction copies, or one message.
 const PAGE_BYTES: i64 = 4 << 20;
 
-/// Records that the queue has the messages of these subjects up to `copied_seq` of the stream.
-pub(super) async fn begin(
-    tx: &SystemTransaction<'_>,
-    queue: &str,
-    subjects: &[String],
-    copied_seq: i64,
-) -> Result<(), StoreError> {
-    let table = &tx.db.tables().queue_backfill;
-    let sql = format!("INSERT INTO {table} (queue, subject, copied_seq) VALUES (?, ?, ?)");
-    for subject in subjects {
-        let values = vec![queue.into(), subject.as_str().into(), copied_seq.into()];
-        tx.execute(tx.db.sql(&sql, values)).await?;
-    }
-    Ok(())
-}
-
 /// Does one page of the work.
 pub(super) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> {
     let tx = SystemTransaction::begin(store, BACKFILL).await?;
@@ -57,46 +41,15 @@ pub(super) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> 
         && copy(&tx, &mut head).await?
     {
         head.state = State::Live;
-        let sql = format!(
-            "DELETE FROM {} WHERE queue = ?",
-            store.tables().queue_backfill
-        );
-        tx.execute_all(vec![
-            head.update(store),
-            store.sql(&sql, vec![queue.into()]),
-        ])
-        .await?;
+        tx.execute(head.update(store)).await?;
     }
     tx.commit().await
-}
-
-/// How far each subject is copied. A subject whose row was deleted begins again.
-async fn positions(
-    tx: &SystemTransaction<'_>,
-    head: &Head,
-) -> Result<Vec<(String, i64)>, StoreError> {
-    let sql = format!(
-        "SELECT subject, copied_seq FROM {} WHERE queue = ?",
-        tx.db.tables().queue_backfill
-    );
-    let statement = tx.db.sql(&sql, vec![head.name.as_str().into()]);
-    let mut positions: Vec<(String, i64)> = tx
-        .fetch(statement, |row| {
-            Ok((row.get("subject")?, row.get("copied_seq")?))
-        })
-        .await?;
-    let mut missing = head.subjects.clone();
-    missing.retain(|subject| positions.iter().all(|(known, _)| known != subject));
-    begin(tx, &head.name, &missing, 0).await?;
-    positions.extend(missing.into_iter().map(|subject| (subject, 0)));
-    Ok(positions)
 }
 
 /// Copies the next page. Returns whether it was the last one.
 async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, StoreError> {
     let (store, tables, dialect) = (tx.db, tx.db.tables(), tx.db.dialect());
-    let positions = positions(tx, head).await?;
-    let Some(after) = positions.iter().map(|(_, copied)| *copied).min() else {
+    let Some(after) = head.copied_seq() else {
         return Ok(true);
     };
     let sql = format!(
@@ -116,8 +69,8 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
     let (mut last, mut looked_at, mut bytes) = (after, 0, 0);
     for (seq, subject, size) in page.await? {
         let lacks =
-            |(filter, copied): &(String, i64)| *copied < seq && subject::matches(filter, &subject);
-        if positions.iter().any(lacks) {
+            |(filter, copied): (&String, &i64)| *copied < seq && subject::matches(filter, &subject);
+        if head.copied.iter().any(lacks) {
             head.last_seq += 1;
             from.push(seq);
             to.push(head.last_seq);
@@ -128,12 +81,10 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
             break;
         }
     }
-    let name = head.name.as_str();
-    let sql = format!(
-        "UPDATE {} SET copied_seq = ? WHERE queue = ? AND copied_seq < ?",
-        tables.queue_backfill
-    );
-    let mut statements = vec![store.sql(&sql, vec![last.into(), name.into(), last.into()])];
+    for copied in head.copied.values_mut() {
+        *copied = last.max(*copied);
+    }
+    let mut statements = vec![head.update(store)];
     if !from.is_empty() {
         let (these, mut values) = dialect.rows(&[Items::Numbers(from), Items::Numbers(to)]);
         // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
@@ -144,9 +95,9 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
             dialect.join(),
             tables.stream_message
         );
-        values.insert(0, name.into());
+        values.insert(0, head.name.as_str().into());
         values.extend([after.into(), last.into()]);
-        statements.extend([store.sql(&sql, values), head.update(store)]);
+        statements.push(store.sql(&sql, values));
     }
     tx.execute_all(statements).await?;
     Ok(looked_at < PAGE && bytes < PAGE_BYTES)
@@ -180,21 +131,10 @@ async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), Store
             "DELETE FROM {} WHERE queue = ? AND seq > ?",
             tables.queue_message
         );
-        let lower = format!(
-            "UPDATE {} SET copied_seq = ? WHERE queue = ? AND copied_seq >= ?",
-            tables.queue_backfill
-        );
-        statements.extend([
-            store.sql(&delete, vec![name.as_str().into(), head.last_seq.into()]),
-            store.sql(
-                &lower,
-                vec![
-                    (in_stream - 1).into(),
-                    name.as_str().into(),
-                    (*in_stream).into(),
-                ],
-            ),
-        ]);
+        statements.push(store.sql(&delete, vec![name.into(), head.last_seq.into()]));
+        for copied in head.copied.values_mut() {
+            *copied = (in_stream - 1).min(*copied);
+        }
     }
     if head.last_seq > after || after == head.delivered_seq {
         head.state = State::Backfilling;

@@ -1,5 +1,7 @@
 //! Creates and removes the queues of consumers, and changes their subjects.
 
+use std::collections::BTreeMap;
+
 use outbox_core::{
     broker::{ConsumerSpec, StartAt},
     error::StoreError,
@@ -8,7 +10,6 @@ use outbox_core::{
 };
 
 use super::{
-    backfill,
     head::{self, Head, State, replays_of},
     stream::{self, Stream},
 };
@@ -43,9 +44,14 @@ pub(super) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
     let start = start.map_or(stream.last_seq, |start| start.max(stream.pruned_seq));
     if !added.is_empty() && (start < stream.last_seq || head.state != State::Live) {
         if head.state == State::Live {
-            backfill::begin(&tx, &name, &head.subjects, stream.last_seq).await?;
+            head.copied.extend(
+                head.subjects
+                    .iter()
+                    .map(|subject| (subject.clone(), stream.last_seq)),
+            );
         }
-        backfill::begin(&tx, &name, &added, start).await?;
+        head.copied
+            .extend(added.iter().map(|subject| (subject.clone(), start)));
         let must_merge = spec.order.is_some() && head.last_seq > head.delivered_seq;
         if head.state != State::Rewinding {
             head.state = if must_merge {
@@ -129,17 +135,16 @@ async fn lock_or_create<'a>(
         (delivered_seq + 1).into(),
         0_i64.into(),
     ];
-    let mut statements = vec![store.sql(&insert, values)];
-    for table in [&tables.queue_claim, &tables.queue_backfill] {
-        statements.push(store.sql(
-            &format!("DELETE FROM {table} WHERE queue = ?"),
-            vec![name.into()],
-        ));
-    }
-    tx.execute_all(statements).await?;
+    let delete = format!("DELETE FROM {} WHERE queue = ?", tables.queue_claim);
+    tx.execute_all(vec![
+        store.sql(&insert, values),
+        store.sql(&delete, vec![name.into()]),
+    ])
+    .await?;
     let head = Head {
         name: name.to_owned(),
         subjects: Vec::new(),
+        copied: BTreeMap::new(),
         state: State::Live,
         last_seq,
         delivered_seq,
@@ -170,22 +175,15 @@ pub(super) async fn unsubscribe(
     }
     let (tx, _) = stream::lock(store, UNSUBSCRIBE).await?;
     if let Some(mut head) = head::lock(&tx, &name).await? {
-        let sql = format!(
-            "DELETE FROM {} WHERE queue = ? AND subject = ?",
-            store.tables().queue_backfill
-        );
         for removed in head
             .subjects
             .extract_if(.., |filter| !spec.subjects.contains(filter))
-            .collect::<Vec<_>>()
         {
             tracing::info!(
                 consumer = spec.name,
                 subject = removed,
                 "no process has a handler for this subject any more; the consumer has unsubscribed"
             );
-            tx.execute(store.sql(&sql, vec![name.as_str().into(), removed.into()]))
-                .await?;
         }
         tx.execute(head.update(store)).await?;
     }
@@ -200,7 +198,6 @@ pub(super) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, Store
     for name in [replays_of(&own), own] {
         for sql in [
             format!("DELETE FROM {} WHERE name = ?", tables.queue),
-            format!("DELETE FROM {} WHERE queue = ?", tables.queue_backfill),
             format!(
                 "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
                 tables.dead_letter

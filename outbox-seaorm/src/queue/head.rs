@@ -1,6 +1,6 @@
 //! The row of a queue: its subjects, its state and its numbers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{error::StoreError, subject};
 use sea_orm::{DbBackend, DbErr, Statement, Value};
@@ -14,7 +14,8 @@ use crate::db::{
 };
 
 /// The columns of a [`Head`].
-pub(super) const COLUMNS: &str = "name, subjects, state, last_seq, delivered_seq, low_seq";
+pub(super) const COLUMNS: &str =
+    "name, subjects, copied_seqs, state, last_seq, delivered_seq, low_seq";
 
 /// Where a queue gets its messages from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,8 @@ impl State {
 pub(super) struct Head {
     pub(super) name: String,
     pub(super) subjects: Vec<String>,
+    /// During a backfill: the number of the stream up to which each subject is copied. Stored as one line per subject.
+    pub(super) copied: BTreeMap<String, i64>,
     pub(super) state: State,
     /// The number of the last message.
     pub(super) last_seq: i64,
@@ -55,14 +58,26 @@ impl Head {
         let state: String = row.get("state")?;
         let states = [State::Live, State::Rewinding, State::Backfilling];
         let state = states.into_iter().find(|known| known.as_str() == state);
+        let state = state.ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?;
+        let subjects = Vec::from_iter(row.get::<String>("subjects")?.lines().map(str::to_owned));
+        let numbers = row
+            .get::<Option<String>>("copied_seqs")?
+            .unwrap_or_default();
+        // A subject whose number was deleted begins again.
+        let numbers = numbers
+            .lines()
+            .map(|line| line.parse().unwrap_or(0))
+            .chain(std::iter::repeat(0));
         Ok(Self {
             name: row.get("name")?,
-            subjects: row
-                .get::<String>("subjects")?
-                .lines()
-                .map(str::to_owned)
+            copied: subjects
+                .iter()
+                .filter(|_| state != State::Live)
+                .cloned()
+                .zip(numbers)
                 .collect(),
-            state: state.ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?,
+            subjects,
+            state,
             last_seq: row.get("last_seq")?,
             delivered_seq: row.get("delivered_seq")?,
             low_seq: row.get("low_seq")?,
@@ -74,6 +89,11 @@ impl Head {
         self.state == State::Live
             && self.delivered_seq == self.last_seq
             && self.low_seq > self.last_seq
+    }
+
+    /// A backfill still needs the stream's messages after this number.
+    pub(super) fn copied_seq(&self) -> Option<i64> {
+        self.copied.values().copied().min()
     }
 
     pub(super) fn wants(&self, subject: &str) -> bool {
@@ -90,11 +110,18 @@ impl Head {
     /// Writes all columns except the watermark. The row is locked.
     pub(super) fn update(&self, store: &Db) -> Statement {
         let sql = format!(
-            "UPDATE {} SET subjects = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
+            "UPDATE {} SET subjects = ?, copied_seqs = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
             store.tables().queue
         );
+        let copied = self
+            .subjects
+            .iter()
+            .map(|subject| self.copied.get(subject).unwrap_or(&0).to_string());
         let values = vec![
             self.subjects.join("\n").into(),
+            (self.state != State::Live)
+                .then(|| Vec::from_iter(copied).join("\n"))
+                .into(),
             self.state.as_str().into(),
             self.last_seq.into(),
             self.delivered_seq.into(),

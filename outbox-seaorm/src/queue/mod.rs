@@ -5,7 +5,6 @@
 //! | `outbox_stream` | the counter of the stream |
 //! | `outbox_stream_message` | a message within the retention, for consumers and handlers that are added later, and for those on every instance |
 //! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last one delivered |
-//! | `outbox_queue_backfill` | how far the stream is copied for one subject of a queue |
 //! | `outbox_queue_message` | a message in one queue. Each queue counts without gaps |
 //! | `outbox_queue_claim` | a message that was read and is not settled: its state, and when it is delivered again |
 //! | `outbox_dead_letter` | a dead letter |

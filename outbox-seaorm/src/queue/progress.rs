@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{
     claims::{first_due, in_state},
     consumer_queue::Queue,
-    head::{self, Head, State, replays_of},
+    head::{self, Head, replays_of},
     watermark::{Watermark, low_seq},
 };
 use crate::SeaOrm;
@@ -119,11 +119,11 @@ pub(super) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
             watermarks: next.map(|next| (low, next)),
             unclaimed: first_delivered.filter(|seq| first_claim.is_none_or(|claim| *seq < claim)),
         };
-        Ok((head.state, progress))
+        Ok((head.copied_seq(), progress))
     });
     match found.await? {
-        Some((State::Live, progress)) => Ok(progress),
-        Some((_, progress)) => with_backfill(queue, progress).await,
+        Some((None, progress)) => Ok(progress),
+        Some((Some(copied_seq), progress)) => with_backfill(queue, copied_seq, progress).await,
         None => Ok(Progress::default()),
     }
 }
@@ -140,21 +140,22 @@ pub(super) async fn track(queue: &Queue, after: Instant) -> Result<Progress, Sto
 }
 
 /// Adds the messages of the stream that are not copied yet. Their number includes those of other subjects.
-async fn with_backfill(queue: &Queue, mut progress: Progress) -> Result<Progress, StoreError> {
+async fn with_backfill(
+    queue: &Queue,
+    copied_seq: i64,
+    mut progress: Progress,
+) -> Result<Progress, StoreError> {
     let (store, tables) = (&queue.store, queue.store.tables());
     let sql = format!(
         "SELECT (SELECT MAX(last_seq) FROM {}) - seq + 1 AS uncopied, {} AS age FROM {} \
-         WHERE seq > (SELECT MIN(copied_seq) FROM {} WHERE queue = ?) ORDER BY seq LIMIT 1",
+         WHERE seq > ? ORDER BY seq LIMIT 1",
         tables.stream,
         store.age("stored_at"),
         tables.stream_message,
-        tables.queue_backfill
     );
-    let rest = store.fetch_one(
-        COUNT,
-        store.sql(&sql, vec![queue.name.as_ref().into()]),
-        |row| Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?)),
-    );
+    let rest = store.fetch_one(COUNT, store.sql(&sql, vec![copied_seq.into()]), |row| {
+        Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?))
+    });
     let (uncopied, age) = rest.await?.unwrap_or_default();
     progress.pending.pending += uncopied.unwrap_or(0);
     progress.pending.needs_backfill = true;

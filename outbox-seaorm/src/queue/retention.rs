@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use outbox_core::error::StoreError;
 
-use super::stream;
+use super::{
+    head::{COLUMNS, Head},
+    stream,
+};
 use crate::{Clock, SeaOrm};
 
 const PRUNE: &str = "delete old messages";
@@ -50,10 +53,12 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
     let tables = store.tables();
     let (tx, stream) = stream::lock(store, PRUNE).await?;
     let sql = format!(
-        "SELECT MIN(copied_seq) AS seq FROM {}",
-        tables.queue_backfill
+        "SELECT {COLUMNS} FROM {} WHERE state <> 'live'",
+        tables.queue
     );
-    let needed = tx.fetch(store.sql(&sql, vec![]), |row| row.get::<Option<i64>>("seq"));
+    let needed = tx.fetch(store.sql(&sql, vec![]), |row| {
+        Ok(Head::read(row)?.copied_seq())
+    });
     let last = needed.await?.into_iter().flatten().fold(last, i64::min);
     if last > stream.pruned_seq {
         let delete = format!(

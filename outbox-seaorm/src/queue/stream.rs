@@ -2,6 +2,7 @@
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 
+use super::head;
 use crate::{
     SeaOrm,
     db::{error::refused, system_transaction::SystemTransaction},
@@ -55,14 +56,17 @@ async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreErro
     let tables = store.tables();
     // Not one INSERT with a SELECT: on MySQL, it would lock messages before the stream.
     let sql = format!(
-        "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM (\
-           SELECT MAX(seq) AS seq FROM {} UNION ALL SELECT MAX(copied_seq) FROM {}) AS used",
-        tables.stream_message, tables.queue_backfill
+        "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM {}",
+        tables.stream_message
     );
     let last = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
         row.get::<i64>("last_seq")
     });
-    let last = last.await?.unwrap_or(0);
+    let (last, heads) = (last.await?.unwrap_or(0), head::all(store).await?);
+    let last = heads
+        .into_iter()
+        .flat_map(|head| head.copied.into_values())
+        .fold(last, i64::max);
     let sql = format!(
         "INSERT INTO {} (singleton, last_seq, pruned_seq) VALUES (1, ?, 0)",
         tables.stream

@@ -31,7 +31,6 @@ pub(super) fn of(table: &Table) -> String {
             "recent messages, for consumers that are added later or run on every instance"
         }
         "outbox_queue" => "the subjects and the position of each queue",
-        "outbox_queue_backfill" => "how far a queue has copied older messages",
         "outbox_queue_message" => {
             "messages that a consumer has not acknowledged. Deleting a row loses its message"
         }

@@ -309,7 +309,7 @@ fn stream<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 #[rustfmt::skip]
 fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
     let types = dialect.types();
-    let Types { serial, number, count, time, name, long_name, state, subject, .. } = types;
+    let Types { serial, number, count, time, name, long_name, state, .. } = types;
     let copy = format!(
    "{},
     origin_stream {long_name} NOT NULL,
@@ -322,18 +322,13 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> 
     service {name},
     consumer {long_name} NOT NULL,
     subjects TEXT NOT NULL,
+    copied_seqs TEXT,
     state {state} NOT NULL,
     last_seq {number} NOT NULL,
     delivered_seq {number} NOT NULL,
     low_seq {number} NOT NULL,
     low_due_at {time} NOT NULL"
         )),
-        Definition::new(&tables.queue_backfill, types.keyed_table, format!(
-   "queue {long_name} NOT NULL,
-    subject {subject} NOT NULL,
-    copied_seq {number} NOT NULL"
-        ))
-        .constraint("PRIMARY KEY (queue, subject)"),
         Definition::new(&tables.queue_message, types.queue, format!(
    "queue {long_name} NOT NULL,
     seq {number} NOT NULL,

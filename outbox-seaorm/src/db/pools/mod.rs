@@ -20,7 +20,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use sea_orm::{DatabaseConnection, DbErr, RuntimeErr, Statement};
+use sea_orm::{DatabaseConnection, DbBackend, DbErr, RuntimeErr, Statement};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, timeout},
@@ -36,7 +36,7 @@ pub(crate) use self::{
 use self::{
     driver::{is_private_memory, is_sqlite, state},
     monitor::Monitor,
-    pool::Pool,
+    pool::{Pool, is_server_full},
     watchdog::{WatchOnDrop, Watchdog},
 };
 
@@ -96,6 +96,14 @@ impl Pools {
 
     /// A connection for one statement or one transaction. Others wait for it until it is dropped.
     pub(crate) async fn acquire(&self, role: Role) -> Result<DatabaseConnection, DbErr> {
+        Ok(self.acquire_with_session(role).await?.0)
+    }
+
+    /// The same with the connection's session, if that serves no other client.
+    pub(crate) async fn acquire_with_session(
+        &self,
+        role: Role,
+    ) -> Result<(DatabaseConnection, Option<Sessions>), DbErr> {
         let (user, limits) = (&self.user, self.limits);
         // A connection without a pool returns errors.
         if limits.shared || state(user).max == 0 {
@@ -103,7 +111,7 @@ impl Pools {
             if self.outdated.swap(false, Ordering::AcqRel) && !is_sqlite(user) {
                 driver::close_idle(user);
             }
-            return Ok(user.clone());
+            return Ok((user.clone(), None));
         }
         if is_sqlite(user) {
             let derive = || {
@@ -116,7 +124,10 @@ impl Pools {
                 });
                 (db, AbortOnDropHandle::new(closing))
             };
-            return Ok(self.sqlite[role as usize].get_or_init(derive).0.clone());
+            return Ok((
+                self.sqlite[role as usize].get_or_init(derive).0.clone(),
+                None,
+            ));
         }
         let acquiring: BoxFuture<'_, _> = Box::pin(self.started()[role as usize].acquire());
         acquiring.await
@@ -129,12 +140,26 @@ impl Pools {
 
     /// Whether outbox's connections lead to a pooler. Known after the first [`acquire`](Self::acquire).
     pub(crate) fn is_pooled(&self) -> bool {
-        self.watchdog.pooled.load(Ordering::Relaxed)
+        self.monitor.is_pooled()
     }
 
     /// Whether outbox's sessions on the server also serve other clients.
     pub(crate) fn shares_sessions(&self) -> bool {
         self.writer.is_none() && (self.limits.shared || self.is_pooled())
+    }
+
+    /// The first statement of a transaction on a shared session of PostgreSQL. It returns no row, and keeps a time-out of the role.
+    ///
+    /// If transactions that wait for locks had all sessions, the monitor would get none to cancel them.
+    pub(crate) fn lock_timeout(&self) -> Option<String> {
+        (self.shares_sessions() && self.user.get_database_backend() == DbBackend::Postgres).then(|| format!(
+            "SELECT 1 WHERE CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', '{}', true) END = ''; ",
+            self.limits.statement_timeout.as_millis().min(i32::MAX as u128)
+        ))
+    }
+
+    pub(crate) const fn statement_timeout(&self) -> Duration {
+        self.limits.statement_timeout
     }
 
     /// The [tag](watchdog) of a statement on outbox's connections. Empty if the pools can cancel it without a tag.
@@ -175,7 +200,7 @@ impl Pools {
             let (open, idle) = self.counts(role);
             open.saturating_sub(idle)
         };
-        if in_use(Role::System) < self.limits.system as usize
+        if in_use(Role::System) < self.pools.get()?[Role::System as usize].size()
             || in_use(Role::Handlers) >= self.limits.consumers as usize / 2
         {
             return None;
@@ -184,8 +209,19 @@ impl Pools {
     }
 
     /// Checks that the database responds to the monitor, and returns the monitor's epoch.
+    /// If the server has no room for the monitor, the answer to the system's pool counts.
     pub(crate) async fn ping(&self, limit: Duration) -> Result<u64, DbErr> {
-        self.monitor.query(limit, "SELECT 1 LIMIT 0").await?;
+        if let Err(error) = self.monitor.query(limit, "SELECT 1 LIMIT 0").await {
+            // A full PostgreSQL server causes a time-out.
+            let may_be_full =
+                is_server_full(&error) || matches!(error, DbErr::ConnectionAcquire(_));
+            let ask_system = async { self.acquire(Role::System).await?.ping().await };
+            if !may_be_full || !matches!(timeout(limit / 2, Box::pin(ask_system)).await, Ok(Ok(())))
+            {
+                return Err(error);
+            }
+            return Ok(self.monitor.assume_outage());
+        }
         let epoch = self.monitor.epoch();
         // What has broken the monitor's connection has probably broken the others.
         if (1..epoch).contains(&self.epoch.fetch_max(epoch, Ordering::AcqRel)) {

@@ -6,24 +6,36 @@
 //! lives, the handler broke its own.
 
 use std::{
+    pin::pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseConnectionType, DbErr, Statement};
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 use sqlx::{ConnectOptions as _, pool::PoolOptions};
+use tokio::time::Instant;
 
+use super::driver;
 use crate::db::{error::is_refusal, rows::read_all};
+
+/// PgBouncer counts a client that waits for a server connection, even if the client has closed its socket. By default,
+/// it ends that wait after two minutes.
+pub(super) const POOLER_WAIT: Duration = Duration::from_secs(130);
 
 pub(crate) struct Monitor {
     pub(super) user: DatabaseConnection,
     /// Whether the user's pool serves as the monitor's connection.
     shared: bool,
+    /// Whether a pooler was detected.
+    pub(super) pooled: AtomicBool,
+    /// Since when no query has got an answer. The lock lets one query run at a time.
+    silent_since: tokio::sync::Mutex<Option<Instant>>,
     pool: Mutex<Option<DatabaseConnection>>,
     connects: Arc<AtomicU64>,
     role: OnceLock<String>,
@@ -86,6 +98,8 @@ impl Monitor {
         Self {
             user,
             shared,
+            pooled: AtomicBool::new(false),
+            silent_since: tokio::sync::Mutex::default(),
             pool: Mutex::default(),
             connects: Arc::default(),
             role: OnceLock::new(),
@@ -101,6 +115,10 @@ impl Monitor {
 
     /// Runs `sql`, over a new connection if the old one is dead. Returns its column `id`, a 64-bit integer.
     pub(crate) async fn query(&self, timeout: Duration, sql: &str) -> Result<Vec<i64>, DbErr> {
+        const TIMED_OUT: DbErr = DbErr::ConnectionAcquire(sea_orm::ConnAcquireErr::Timeout);
+        let mut silent_since = tokio::time::timeout(timeout, self.silent_since.lock())
+            .await
+            .or(Err(TIMED_OUT))?;
         let asking = async {
             #[cfg(feature = "postgres")]
             let slot = self.listener.lock().await;
@@ -114,18 +132,34 @@ impl Monitor {
             let statement = Statement::from_string(pool.get_database_backend(), sql);
             read_all(&pool.query_all_raw(statement).await?, |row| row.get("id"))
         };
-        match tokio::time::timeout(timeout, asking).await {
-            Ok(Ok(found)) => Ok(found),
-            Ok(Err(error)) if is_refusal(&error) => Err(error),
-            Ok(Err(error)) => {
+        let mut asking = pin!(asking);
+        let answer = tokio::time::timeout(timeout, &mut asking)
+            .await
+            .unwrap_or(Err(TIMED_OUT));
+        match &answer {
+            // A new connection has got no answer either, so the pooler has no free server connection.
+            Err(DbErr::ConnectionAcquire(_))
+                if self.is_pooled()
+                    && silent_since.is_some_and(|since| since.elapsed() < POOLER_WAIT) => {}
+            Err(error) if !is_refusal(error) => {
+                *silent_since = Some(Instant::now());
                 self.forget();
-                Err(error)
             }
-            Err(_) => {
-                self.forget();
-                Err(DbErr::ConnectionAcquire(sea_orm::ConnAcquireErr::Timeout))
-            }
+            _ => *silent_since = None,
         }
+        if driver::state(&self.user).is_closed {
+            self.forget();
+        }
+        answer
+    }
+
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.pooled.load(Ordering::Relaxed)
+    }
+
+    /// Changes the epoch, because an outage can have passed unseen. Returns the new epoch.
+    pub(super) fn assume_outage(&self) -> u64 {
+        self.connects.fetch_add(1, Ordering::AcqRel) + 1
     }
 
     /// The unique part of the connection's `application_name`.
@@ -152,7 +186,7 @@ impl Monitor {
     }
 
     fn pool(&self, timeout: Duration) -> DatabaseConnection {
-        if self.shared || super::driver::state(&self.user).is_closed {
+        if self.shared {
             return self.user.clone();
         }
         self.pool
@@ -163,7 +197,15 @@ impl Monitor {
 
     /// The next question gets a new pool, with the user's options of then.
     pub(crate) fn forget(&self) {
-        *self.pool.lock() = None;
+        // An open pool would keep its socket until the answer arrives. On SQLite, the pool is the user's.
+        if let Some(pool) = self
+            .pool
+            .lock()
+            .take()
+            .filter(|pool| !driver::is_sqlite(pool))
+        {
+            driver::close(&pool).now_or_never();
+        }
     }
 }
 
@@ -190,10 +232,8 @@ fn single(user: &DatabaseConnection, timeout: Duration, monitor: &Monitor) -> Da
     match &user.inner {
         #[cfg(feature = "postgres")]
         DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
-            let connect = super::driver::postgres_options(
-                user.get_postgres_connection_pool(),
-                monitor.role(),
-            );
+            let connect =
+                driver::postgres_options(user.get_postgres_connection_pool(), monitor.role());
             let pool =
                 lonely::<sqlx::Postgres>(timeout, &monitor.connects).connect_lazy_with(connect);
             sea_orm::SqlxPostgresConnector::from_sqlx_postgres_pool(pool)

@@ -23,6 +23,7 @@ use tokio::{
 use super::{
     demand::Demand,
     driver,
+    monitor::POOLER_WAIT,
     session::Sessions,
     settings::{Limits, Role},
     watchdog::{self, PAUSE, Watchdog},
@@ -145,6 +146,12 @@ impl Pool {
         )
     }
 
+    /// The most connections. Behind a pooler, the system leaves room for a [closed](POOLER_WAIT) connection of the monitor.
+    pub(super) fn size(&self) -> usize {
+        let reserved = self.role == Role::System && self.watchdog.monitor.is_pooled();
+        (self.limits.size(self.role) as usize - usize::from(reserved)).max(1)
+    }
+
     /// Lets later callers get new connections.
     pub(super) fn renew(&self) {
         self.state.lock().renewed_at = Some(Instant::now());
@@ -165,7 +172,9 @@ impl Pool {
     }
 
     /// A connection. It returns to the pool when the result and its transactions are dropped.
-    pub(super) async fn acquire(self: &Arc<Self>) -> Result<DatabaseConnection, DbErr> {
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+    ) -> Result<(DatabaseConnection, Option<Sessions>), DbErr> {
         let since = Instant::now();
         loop {
             match self.available.try_acquire() {
@@ -180,13 +189,13 @@ impl Pool {
                 continue;
             }
             connection.used_at = Instant::now();
-            let mut db = connection.db.clone();
+            let (mut db, session) = (connection.db.clone(), connection.session.clone());
             let checkout = Checkout(Some((Arc::clone(self), connection)));
             // The callback is the only value of ours that SeaORM passes on to a transaction.
             db.set_metric_callback(move |_| {
                 let _owned = &checkout;
             });
-            return Ok(db);
+            return Ok((db, session));
         }
     }
 
@@ -236,7 +245,7 @@ impl Pool {
         } else {
             is_first && is_due && is_lasting
         };
-        if grows && let Ok(capacity) = Arc::clone(&self.capacity).try_acquire_owned() {
+        if grows && self.counts().0 < self.size() && let Ok(capacity) = Arc::clone(&self.capacity).try_acquire_owned() {
             (state.connecting, state.next_attempt) = (state.connecting + 1, Some(now + RECONNECT));
             drop(state);
             let connecting = Connecting(Arc::clone(self));
@@ -249,12 +258,17 @@ impl Pool {
     async fn connect(self: &Arc<Self>, capacity: OwnedSemaphorePermit, is_first: bool) {
         let (options, opened_at) = (driver::connect_options(&self.user), Instant::now());
         let db = driver::derive(&self.user, 1, self.role.name(), self.limits.acquire_timeout);
-        let mut taken = None;
+        let (mut taken, is_pooled) = (None, self.watchdog.monitor.is_pooled());
+        let limit = if is_pooled {
+            POOLER_WAIT
+        } else {
+            self.acquire_timeout()
+        };
         // sqlx does not report that PostgreSQL is full, and tries again until its time-out.
-        let give_up = timeout(self.acquire_timeout(), async {
+        let give_up = timeout(limit, async {
             while taken.is_none() {
                 sleep(RECONNECT).await;
-                if is_first {
+                if is_first && !is_pooled {
                     taken = self.take_from_other().await;
                 }
             }
@@ -271,6 +285,7 @@ impl Pool {
         match opened {
             Ok(session) => {
                 self.watchdog
+                    .monitor
                     .pooled
                     .store(session.is_none(), Ordering::Relaxed);
                 self.state.lock().next_attempt = None;
@@ -330,6 +345,11 @@ impl Pool {
     async fn add_after(self: Arc<Self>, mut connection: Connection, sql: String) {
         connection.used_at = Instant::now();
         let (db, limit) = (&connection.db, PAUSE.0.min(self.limits.statement_timeout));
+        if connection.session.is_none() && self.user.get_database_backend() == DbBackend::Postgres {
+            // The statement can wait in the pooler, which would keep counting a closed connection.
+            let _ = timeout(limit, db.execute_unprepared(&sql)).await;
+            return self.reclaim(connection).await;
+        }
         match answer(db, db.execute_unprepared(&sql), sleep(limit)).await {
             Ok(_) => self.add_idle(connection),
             Err(_) => connection.close().await,
@@ -367,6 +387,9 @@ impl Pool {
             let age = first_check.map(|at| at.elapsed()).unwrap_or_default();
             let any = Sessions::possibly_ours(self.user.get_database_backend(), age);
             let (session, monitor) = (connection.session.as_ref(), &self.watchdog.monitor);
+            if session.is_none() {
+                self.watchdog.watch();
+            }
             let is_running = session.unwrap_or(&any).is_running(monitor).await;
             first_check = first_check.or(is_running.is_ok().then(Instant::now));
             // The server has nothing to do, and yet no answer arrives. At the first check, the answer can be on its way.
@@ -376,10 +399,6 @@ impl Pool {
             let done = match (is_running, session) {
                 (Ok(true), Some(session)) => {
                     session.cancel(monitor, self.role == Role::Handlers).await
-                }
-                (Ok(true), None) => {
-                    self.watchdog.watch();
-                    Ok(())
                 }
                 (Ok(false), Some(session)) if is_dead => session.terminate(monitor).await,
                 (other, _) => other.map(drop),
@@ -427,7 +446,7 @@ async fn answer<T>(
 }
 
 /// Whether MySQL or PgBouncer has refused a connection because of a limit.
-fn is_server_full(error: &DbErr) -> bool {
+pub(super) fn is_server_full(error: &DbErr) -> bool {
     match code(error) {
         Some(Code::MySql(number)) => matches!(number, 1040 | 1203 | 1226),
         Some(Code::Postgres(code)) => code == "08P01",

@@ -32,7 +32,12 @@ impl Sessions {
                 "SELECT pid::bigint AS id, {POSTGRES_STAMP} AS stamp FROM pg_stat_get_activity(pg_backend_pid()) \
                  WHERE (SELECT reset_val FROM pg_settings WHERE name = 'application_name') LIKE 'outbox %'"
             );
-            return Ok(identify(db, sql).await?.map(|(pid, stamp)| match stamp {
+            let found = identify(db, sql).await?;
+            if found.is_some() {
+                // Otherwise the statements of a process that has ended keep waiting for their locks.
+                identify(db, "SET client_connection_check_interval = '5s'".to_owned()).await?;
+            }
+            return Ok(found.map(|(pid, stamp)| match stamp {
                 Some(stamp) => Self(format!("pid = {pid} AND {POSTGRES_STAMP} = {stamp}")),
                 // `SET ROLE` can hide the stamp.
                 None => Self(format!("pid = {pid} AND application_name LIKE 'outbox %'")),
@@ -112,7 +117,7 @@ impl Sessions {
     /// connections `of_handlers`, only statements on outbox's tables can be outside a transaction.
     pub(super) async fn cancel(&self, monitor: &Monitor, of_handlers: bool) -> Result<(), DbErr> {
         let postgres = format!(
-            "state = 'active' AND query !~* '^\\s*commit' AND wait_event IS DISTINCT FROM 'SyncRep' \
+            "state = 'active' AND query !~* '^\\s*(commit|rollback)' AND wait_event IS DISTINCT FROM 'SyncRep' \
              AND ({of_handlers} AND strpos(query, 'outbox_') = 0 OR wait_event_type = 'Lock' OR query ~ '^(/[^/]*/ )?SELECT')"
         );
         let mysql = "info NOT LIKE 'COMMIT%' AND info NOT LIKE 'ROLLBACK%' AND state NOT LIKE '%commit%' AND state NOT LIKE '%semi-sync%'";

@@ -5,7 +5,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Weak, atomic::AtomicBool},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -25,8 +25,6 @@ pub(super) const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration
 pub(crate) struct Watchdog {
     pub(super) monitor: Arc<Monitor>,
     pub(super) tag: String,
-    /// Whether a pooler was detected.
-    pub(super) pooled: AtomicBool,
     timeout: Duration,
     /// When a statement was last abandoned. `None` while no task watches.
     abandoned_at: Mutex<Option<Instant>>,
@@ -37,7 +35,6 @@ impl Watchdog {
         Self {
             monitor,
             tag: format!("/* outbox timeout={}ms */ ", timeout.as_millis()),
-            pooled: AtomicBool::new(false),
             timeout,
             abandoned_at: Mutex::default(),
         }
@@ -53,19 +50,21 @@ impl Watchdog {
         }
     }
 
-    /// Waits for the `rollback` of a handler's transaction, and cancels the statement that delays it.
-    pub(crate) async fn cancel_until<T>(
+    /// Waits for `work` in a handler's transaction. After `patience`, cancels the statement that delays it.
+    pub(crate) async fn cancel_after<T>(
         &self,
+        mut patience: Duration,
         session: &Sessions,
-        rollback: impl Future<Output = T>,
+        work: impl Future<Output = T>,
     ) -> T {
-        let mut rollback = pin!(rollback);
+        let mut work = pin!(work);
         loop {
-            if let Ok(done) = timeout(PAUSE.0, &mut rollback).await {
+            if let Ok(done) = timeout(patience, &mut work).await {
                 return done;
             }
-            // `rollback` is not polled meanwhile, so it cannot pass the session on to another client.
+            // `work` is not polled meanwhile, so it cannot pass the session on to another client.
             log(&session.cancel(&self.monitor, true).await);
+            patience = PAUSE.0;
         }
     }
 }
