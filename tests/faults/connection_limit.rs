@@ -354,10 +354,14 @@ async fn connections_that_the_network_has_lost_are_replaced(kind: Database) {
     proxy.lose_connections();
     let commits = join_all(open.into_iter().map(|tx| store.commit(tx))).await;
     assert!(commits.iter().all(Result::is_err));
-    for tx in tokio::time::timeout(DEADLINE, join_all((1..=3).map(insert)))
-        .await
-        .unwrap()
-    {
+    // One INSERT at a time. In InnoDB, one that has waited for a lost row keeps a lock on the gap, which blocks its neighbours.
+    let new =
+        join_all((1..=3).map(async |number| (number, store.begin(Pool::Consumer).await.unwrap())));
+    for (number, tx) in tokio::time::timeout(DEADLINE, new).await.unwrap() {
+        let sql = format!("INSERT INTO effects VALUES ({number})");
+        tokio::time::timeout(DEADLINE, run(&tx, &sql))
+            .await
+            .unwrap();
         store.commit(tx).await.unwrap();
     }
 }
@@ -439,6 +443,21 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
 }
 
 test_on!(the_pools_pass_connections_on_when_the_server_is_full: postgres, mariadb, mysql);
+
+async fn a_full_server_gets_spare_connections_back(kind: Database) {
+    outbox_tests::set_periods(|periods| periods.idle_connection = 4 * DEADLINE);
+    let db = kind.fresh().await;
+    let user = User::create(&db, 6).await;
+    let store = SeaOrm::new(user.pool.clone());
+    store.ping().await.unwrap();
+    drop(join_all((0..5).map(async |_| store.begin(Pool::Consumer).await.unwrap())).await);
+    eventually("room for others", DEADLINE, async || {
+        user.sessions(&db).await < 6
+    })
+    .await;
+}
+
+test_on!(a_full_server_gets_spare_connections_back: postgres, mariadb, mysql);
 
 /// Only the last connection can turn the write-ahead log off.
 #[tokio::test(flavor = "multi_thread")]

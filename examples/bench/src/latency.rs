@@ -8,7 +8,7 @@ use std::{
 use outbox::{Broker, Bus, HandlerError, SeaOrm, State, handler, handlers};
 use outbox_tests::{Database, connect};
 use parking_lot::Mutex;
-use sea_orm::{ConnectionTrait, DatabaseTransaction};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
 use crate::{
     Outcome,
@@ -26,6 +26,8 @@ struct Load {
     seconds: u32,
     /// The orders wait until the relay receives events by logical replication.
     needs_replication: bool,
+    /// The publisher uses `db.begin()`, so the relay is not notified of the commit.
+    plain_transaction: bool,
 }
 
 const REPLICATION: &str = "with logical replication";
@@ -33,6 +35,7 @@ const STEADY: Load = Load {
     rate: 200,
     seconds: 5,
     needs_replication: false,
+    plain_transaction: false,
 };
 
 /// When the handler of each order has started, and when its effect was written.
@@ -65,6 +68,22 @@ pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
         STEADY,
     )
     .await?;
+    for rate in [5, 200] {
+        let load = Load {
+            rate,
+            plain_transaction: true,
+            ..STEADY
+        };
+        through(
+            world,
+            report,
+            figure("JetStream, `db.begin()`"),
+            buses,
+            world.broker.clone(),
+            load,
+        )
+        .await?;
+    }
     // A service keeps its broker, so the other broker gets another database.
     let other = World::start(world.database).await?;
     let (buses, figure) = ((&other.bus, &other.bus), figure("broker in the database"));
@@ -98,6 +117,7 @@ async fn between_processes(world: &World, report: &mut Report) -> Outcome {
                     rate,
                     seconds,
                     needs_replication: name == REPLICATION,
+                    ..STEADY
                 },
             );
             through(world, report, figure, buses, world.broker.clone(), load).await?;
@@ -134,9 +154,15 @@ async fn through<B: Broker>(
         // Random gaps. Regular ones would meet the relay's polls always in the same phase.
         next += Duration::from_secs_f64((0.5 + fastrand::f64()) / f64::from(rate));
         tokio::time::sleep_until(next).await;
-        let tx = writer.begin().await?;
-        writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
-        tx.commit().await?;
+        if load.plain_transaction {
+            let tx = world.db.begin().await?;
+            writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
+            tx.commit().await?;
+        } else {
+            let tx = writer.begin().await?;
+            writer.publish(&tx, &Placed::new(number, PLAIN)).await?;
+            tx.commit().await?;
+        }
         committed.push(Instant::now());
     }
     let all = || effects.0.lock().len();

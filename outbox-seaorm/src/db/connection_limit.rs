@@ -5,30 +5,17 @@ use std::sync::Once;
 use outbox_core::error::StoreError;
 use sea_orm::DbBackend;
 
-use super::{Db, clock::Clock};
+use super::{
+    Db,
+    clock::Clock,
+    pools::server_limits::{MYSQL, POSTGRES},
+};
 
 const READ: &str = "read the database's connection limit";
 const REMEDY: &str =
     "raise the limit, or lower `max_connections` in `SeaOrm::builder` or in the application's pool";
 /// A process without a heartbeat for so many microseconds has ended.
 const SILENT: i64 = 60_000_000;
-
-/// One row per limit: its name, its value, and the open connections that count towards it.
-///
-/// No rows unless outbox has opened this session. Behind a pooler, the pooler's size counts.
-const POSTGRES: &str = "WITH open AS (SELECT usename, datname FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL) \
-    SELECT * FROM (SELECT 'the server''s `max_connections`', current_setting('max_connections')::bigint \
-      - current_setting('superuser_reserved_connections')::bigint, (SELECT COUNT(*) FROM open) \
-    UNION ALL SELECT 'the role''s `CONNECTION LIMIT`', rolconnlimit, (SELECT COUNT(*) FROM open WHERE usename = rolname) \
-      FROM pg_roles WHERE rolname = session_user AND NOT rolsuper \
-    UNION ALL SELECT 'the database''s `CONNECTION LIMIT`', datconnlimit, (SELECT COUNT(*) FROM open WHERE open.datname = d.datname) \
-      FROM pg_database AS d WHERE d.datname = current_database() AND current_setting('is_superuser') = 'off') AS limits(name, allowed, used) \
-    WHERE (SELECT reset_val FROM pg_settings WHERE name = 'application_name') LIKE 'outbox %'";
-/// Without the privilege `PROCESS`, the list has only the user's own connections.
-const MYSQL: &str = "SELECT 'the server''s `max_connections`' AS name, CAST(@@max_connections AS SIGNED) AS allowed, COUNT(*) AS used \
-      FROM information_schema.processlist \
-    UNION ALL SELECT '`max_user_connections`', CAST(@@max_user_connections AS SIGNED), COUNT(*) \
-      FROM information_schema.processlist WHERE user = SUBSTRING_INDEX(USER(), '@', 1)";
 
 /// Returns the problem if this process's maximum does not fit beside the connections that are open now.
 ///

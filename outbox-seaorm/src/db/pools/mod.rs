@@ -4,6 +4,7 @@ mod demand;
 mod driver;
 mod monitor;
 mod pool;
+pub(super) mod server_limits;
 mod session;
 mod settings;
 mod watchdog;
@@ -36,7 +37,8 @@ pub(crate) use self::{
 use self::{
     driver::{is_private_memory, is_sqlite, state},
     monitor::Monitor,
-    pool::{Pool, is_server_full},
+    pool::Pool,
+    server_limits::is_server_full,
     watchdog::{WatchOnDrop, Watchdog},
 };
 

@@ -8,7 +8,10 @@ use sea_orm::{
 use uuid::Uuid;
 
 use super::monitor::Monitor;
-use crate::db::{error::is_refusal, rows::read_all};
+use crate::db::{
+    error::{is_refusal, was_answered},
+    rows::read_all,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failover, another session can have the same id. These numbers tell the two apart.
@@ -33,9 +36,14 @@ impl Sessions {
                  WHERE (SELECT reset_val FROM pg_settings WHERE name = 'application_name') LIKE 'outbox %'"
             );
             let found = identify(db, sql).await?;
-            if found.is_some() {
-                // Otherwise the statements of a process that has ended keep waiting for their locks.
-                identify(db, "SET client_connection_check_interval = '5s'".to_owned()).await?;
+            // Otherwise the statements of a process that has ended keep waiting for their locks. Windows refuses the setting.
+            if found.is_some()
+                && let Err(error) = db
+                    .execute_unprepared("SET client_connection_check_interval = '5s'")
+                    .await
+                && !was_answered(&error)
+            {
+                return Err(error);
             }
             return Ok(found.map(|(pid, stamp)| match stamp {
                 Some(stamp) => Self(format!("pid = {pid} AND {POSTGRES_STAMP} = {stamp}")),
@@ -131,12 +139,21 @@ impl Sessions {
 
     /// Ends the idle ones. They can have an open transaction, with locks.
     pub(super) async fn terminate(&self, monitor: &Monitor) -> Result<(), DbErr> {
-        self.signal(
-            monitor,
-            ("pg_terminate_backend", POSTGRES_IDLE),
-            ("KILL", MYSQL_IDLE),
-        )
-        .await
+        // MariaDB shows an idle session as `Busy` while another client reads the list. Without the privilege, the session stays.
+        const TRIES: usize = 5;
+        for _ in 0..TRIES {
+            self.signal(
+                monitor,
+                ("pg_terminate_backend", POSTGRES_IDLE),
+                ("KILL", MYSQL_IDLE),
+            )
+            .await?;
+            if self.select(monitor, "", "TRUE").await?.is_empty() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
     }
 
     /// Each pair is a command and its condition. PostgreSQL finds and signals a session in one statement.
