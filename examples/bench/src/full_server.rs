@@ -64,10 +64,7 @@ async fn burst(limit: &str) -> Outcome<Duration> {
     let (url, handled) = (server.create_database().await, Handled::default());
     let mut processes = Vec::new();
     for process in 0..2 * SERVICES {
-        let bus = Bus::new(
-            &format!("service-{}", process / 2),
-            connect(&url, 10).await?,
-        );
+        let bus = Bus::new(format!("service-{}", process / 2), connect(&url, 10).await?);
         bus.migrate().await?;
         let consumers =
             (0..CONSUMERS).map(|number| handlers![slow].named(format!("slow-{number}")));
