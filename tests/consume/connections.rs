@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, handlers};
 use outbox_tests::{Database, Periods, Proxy, connect, eventually, set_periods, test_on};
-use sea_orm::{ConnectOptions, ConnectionTrait};
+use sea_orm::{ConnectOptions, ConnectionTrait, sqlx::postgres::PgListener};
 use tokio::time::sleep;
 use tower::timeout::TimeoutLayer;
 
@@ -179,21 +179,29 @@ async fn notifications_do_not_pile_up() {
     let db = Database::Postgres.fresh().await;
     let proxy = Proxy::start(&db.url).await;
     let bus = Bus::new("shop", connect(&proxy.through(&db.url), 1).await.unwrap());
+    let mut listener = PgListener::connect(&db.url).await.unwrap();
+    listener.listen("outbox_events").await.unwrap();
     proxy.pause();
-    let before = proxy.connections();
     for _ in 0..100 {
         bus.notify_relay();
         sleep(Duration::from_millis(6)).await;
     }
-    eventually("a notification", DEADLINE, async || {
-        proxy.connections() > before
-    })
-    .await;
-    assert_eq!(
-        proxy.connections(),
-        before + 1,
-        "the other system connections stay free"
-    );
+    proxy.restore().await;
+    tokio::time::timeout(DEADLINE, listener.recv())
+        .await
+        .unwrap()
+        .unwrap();
+    // These statements wait for a connection behind the notifications.
+    bus.migrate().await.unwrap();
+    db.connection
+        .execute_unprepared("NOTIFY outbox_events, 'end'")
+        .await
+        .unwrap();
+    let mut notifications = 1;
+    while listener.recv().await.unwrap().payload() != "end" {
+        notifications += 1;
+    }
+    assert!(notifications <= 2, "{notifications}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
