@@ -19,23 +19,18 @@
 //! ```
 
 pub use outbox_core::{
-    admin::{
-        Action, Activity, AdminError, Advice, Blocker, ConsumerOverview, DeadLetterCause,
-        DeadLetterSummary, DiscardedMessage, EntryKind, HistoryEntry, InvalidMessageRef,
-        KeyedMessage, MessageContent, MessageFilter, MessageHistory, MessageRef, MessageState,
-        Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, ReplayOptions,
-        ReplayOutcome, ReplayedMessage, Selection, Step, TargetOverview, View,
-    },
     broker::{ConsumerProgress, DeadLetterId, InvalidDeadLetterId, ServerInfo},
     store::{
-        AuditEntry, AuditState, Backlog, Component, ConsumerDescription, HandlerDescription,
-        HeldReason, Leader, Process, ProcessDescription, ProcessStatus, Replay, ReplayState,
-        Sample, SubjectTraffic, TargetDescription,
+        Backlog, Component, ConsumerDescription, HandlerDescription, HeldReason, Leader, Process,
+        ProcessDescription, ProcessStatus, Sample, TargetDescription,
     },
 };
-
-use crate::{SeaOrm, broker::DatabaseBroker};
-
-/// Shows and changes the messages of one service. Created with [`Bus::admin`](outbox_core::Bus::admin).
-/// [`outbox_core::admin::Admin`] lists the methods.
-pub type Admin<B = DatabaseBroker> = outbox_core::admin::Admin<SeaOrm, B>;
+#[doc(inline)]
+pub use outbox_seaorm::admin::{
+    Action, Activity, Admin, AdminError, Advice, AuditEntry, AuditState, Blocker, ConsumerOverview,
+    DeadLetterCause, DeadLetterSummary, DiscardedMessage, EntryKind, HistoryEntry,
+    InvalidMessageRef, KeyedMessage, MessageContent, MessageFilter, MessageHistory, MessageRef,
+    MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay,
+    ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage, Selection, Step, TargetOverview,
+    View,
+};

@@ -7,24 +7,8 @@
 #[allow(unused_extern_crates, reason = "used by what the macros expand to")]
 extern crate self as outbox;
 
-/// Publishes events through the outbox, and starts relay and consumers. Created with [`Bus::new`] from the service's
-/// name and a SeaORM connection.
-pub type Bus = outbox_core::Bus<SeaOrm>;
-
-/// Builds a [`Bus`] with other settings. Created with [`Bus::builder`].
-pub type BusBuilder = outbox_core::BusBuilder<SeaOrm>;
-
-/// Runs the relay and the consumers of one process. Created with [`Bus::runtime`].
-pub type Runtime<B = broker::DatabaseBroker> = outbox_core::Runtime<SeaOrm, B>;
-
-/// Compiles the engine as a part of this crate. Otherwise each program that starts a runtime compiles its own copy, which
-/// takes 10 seconds. Optimised builds always compile their own copy.
-#[cfg(all(debug_assertions, not(test)))]
-#[used]
-static ENGINE: fn(Runtime) = |runtime| drop(runtime.start());
-#[cfg(all(debug_assertions, not(test), feature = "nats"))]
-#[used]
-static ENGINE_OVER_JETSTREAM: fn(Runtime<JetStream>) = |runtime| drop(runtime.start());
+#[doc(inline)]
+pub use outbox_seaorm::{Bus, BusBuilder, Runtime};
 
 // Publishing.
 pub use outbox_core::{
@@ -66,11 +50,10 @@ pub mod admin;
 #[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
 pub mod kafka;
 
-/// The broker in the database, and descriptions of brokers.
+/// Conversions and descriptions of brokers.
 pub mod broker {
     pub use outbox_core::broker::IntoBroker;
     pub use outbox_core::broker::{BrokerInfo, StreamPosition};
-    pub use outbox_seaorm::{DatabaseBroker, QueuedBroker};
 }
 
 /// The formats of payloads: JSON, Protobuf, and your own.
@@ -121,7 +104,7 @@ pub mod relay {
     pub use outbox_core::Dispatched;
 
     /// Publishes the events of one outbox to a broker. A [`Runtime`](crate::Runtime) runs a relay.
-    pub type Relay<B> = outbox_core::Relay<crate::SeaOrm, B>;
+    pub type Relay = outbox_core::Relay<crate::SeaOrm>;
 }
 
 /// The settings of the tables and their connections.

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// A consumer or a relay. As text it is `consumer shipping` or `relay default`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Component {
     /// A consumer, by its name. While it is paused, its messages wait in the broker.
     Consumer(String),
@@ -18,7 +17,9 @@ pub enum Component {
 
 impl Component {
     /// The reverse of `to_string`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         match text.split_once(' ')? {
             ("consumer", name) => Some(Self::Consumer(name.to_owned())),
             ("relay", target) => Some(Self::Relay(target.to_owned())),

@@ -5,12 +5,12 @@
 #[allow(unused_extern_crates, reason = "used by what the macros expand to")]
 extern crate self as outbox_core;
 
-pub mod admin;
 pub mod broker;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 pub mod error;
+mod health;
 pub mod middleware;
 pub mod store;
 
@@ -20,13 +20,15 @@ pub mod failpoint;
 /// No part of the public interface.
 #[doc(hidden)]
 pub mod periods;
+/// No part of the public interface.
+#[doc(hidden)]
+pub mod serde_time;
 
 mod bus;
 mod component;
 mod consumer;
 #[cfg(feature = "sea-orm")]
 mod db_err;
-mod expiry;
 mod handler;
 mod message;
 mod name;
@@ -36,7 +38,6 @@ mod problem;
 mod relay;
 mod runtime;
 mod schedule;
-mod serde_time;
 mod telemetry;
 mod text;
 mod wake;
@@ -51,6 +52,7 @@ pub use handler::{
     Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, Json,
     MissingVersions, Payload, Rejection, Requirements, State, Unavailable, VersionError,
 };
+pub use health::{Health, HealthReport};
 pub use message::{binding, codec, foreign, media_type, subject, wire};
 pub use message::{
     envelope::{Envelope, TraceContext},
@@ -65,14 +67,26 @@ pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler a
 pub use policy::{Backoff, DeadKeyPolicy};
 pub use problem::{Problem, Severity, Trend};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
-pub use runtime::{
-    BrokerConflict, Health, HealthReport, NoBroker, Running, Runtime, RuntimeError, ShutdownReport,
-};
+pub use runtime::{BrokerConflict, Running, Runtime, RuntimeError, ShutdownReport};
 #[cfg(feature = "cron")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
 pub use schedule::Schedule;
 pub use schedule::ScheduleError;
 pub use store::{Cancellation, OpenTx, Store, TimerRef};
+
+/// Items for the other crates of outbox. No part of the public interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        bus::TestHooks,
+        health::expiry,
+        name::check as check_name,
+        problem::{STUCK_FAILURES, STUCK_TIME},
+        runtime::HandledMessages,
+        telemetry::{Chain, one_line},
+        text::{counted, rough},
+    };
+}
 
 /// Items for the code that the macros generate. No part of the public interface.
 #[doc(hidden)]

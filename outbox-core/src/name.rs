@@ -3,7 +3,7 @@
 const LONGEST: usize = 64;
 
 /// Says why a name is not allowed.
-pub(crate) fn check(name: &str) -> Result<(), String> {
+pub fn check(name: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if (1..=LONGEST).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());

@@ -27,11 +27,11 @@ pub struct Periods {
     pub outbox_backlog: Duration,
     /// How often a consumer asks the broker for its backlog.
     pub consumer_backlog: Duration,
-    /// How often a runtime counts the broker's dead letters.
+    /// How often a runtime counts the dead letters, and updates their copies in the DLQ.
     pub dead_letter_count: Duration,
-    /// How often a runtime looks for pauses and replays.
+    /// How often a runtime looks for pauses.
     pub operator_requests: Duration,
-    /// How often a consumer reads its queue of replayed messages in the database.
+    /// How often a consumer looks for replayed dead letters.
     pub replay_poll: Duration,
     /// How often a runtime checks the database's settings.
     pub settings_check: Duration,
@@ -57,10 +57,6 @@ pub struct Periods {
     pub database_ping: Duration,
     /// A handler is a problem after it has run for so long, or for half of its time-out.
     pub slow_handler: Duration,
-    /// The shortest time without an event that counts as the end of a subject.
-    pub subject_absence: Duration,
-    /// Equal events are reported as a loop after so long. A burst of equal events is shorter.
-    pub message_loop: Duration,
     /// How much earlier than the computed time a durable starts, if older messages would be handled twice. Clocks differ.
     pub start_margin: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
@@ -93,8 +89,6 @@ impl Periods {
         stalled: Duration::from_secs(10),
         database_ping: Duration::from_secs(20),
         slow_handler: Duration::from_secs(60),
-        subject_absence: Duration::from_secs(15),
-        message_loop: Duration::from_secs(10),
         start_margin: Duration::from_secs(60),
         settle: Duration::from_secs(30),
     };

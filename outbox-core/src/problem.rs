@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// A message that is retried is a problem after so many failures.
-pub(crate) const STUCK_FAILURES: u32 = 3;
+pub const STUCK_FAILURES: u32 = 3;
 /// A message that is retried is a problem if its failures and its next delay together take this long.
-pub(crate) const STUCK_TIME: Duration = Duration::from_secs(45);
+pub const STUCK_TIME: Duration = Duration::from_secs(45);
 
 /// Something that is wrong. The variants are in the order of their urgency.
 ///
@@ -161,16 +161,6 @@ pub enum Problem {
         consumer: String,
         count: u64,
         error: String,
-        #[serde(with = "serde_time")]
-        since: Option<SystemTime>,
-    },
-    /// A handler publishes the event that it handles, with the same payload, and repeats this at least twice per second.
-    MessageLoop { consumer: String, subject: String },
-    /// The service has stopped publishing `old`, which a consumer reads. At that time it began to publish `new`, which no
-    /// consumer reads.
-    SubjectRenamed {
-        old: String,
-        new: String,
         #[serde(with = "serde_time")]
         since: Option<SystemTime>,
     },
@@ -371,12 +361,6 @@ impl Problem {
             } => {
                 format!("consumer `{consumer}` retries {}", messages(count))
             }
-            Self::MessageLoop { consumer, subject } => {
-                format!("consumer `{consumer}` handles the same event `{subject}` in a loop")
-            }
-            Self::SubjectRenamed { old, new, .. } => {
-                format!("no consumer reads `{new}`, which seems to have replaced `{old}`")
-            }
             Self::Paused { component, by, .. } => format!("{component} is paused by {by}"),
             Self::DeadMessages { count, .. } => format!("{} could not be handled", messages(count)),
             Self::DeadEvents { count, .. } => {
@@ -448,7 +432,6 @@ impl Problem {
             | Self::EventsRefused { since, .. }
             | Self::HandlerSlow { since, .. }
             | Self::MessagesRetrying { since, .. }
-            | Self::SubjectRenamed { since, .. }
             | Self::Paused { since, .. }
             | Self::OutboxLag { since, .. }
             | Self::ConsumerLag { since, .. } => *since,
@@ -466,7 +449,6 @@ impl Problem {
             | Self::ConsumerFailing { consumer, .. }
             | Self::ProcessesFailing { consumer, .. }
             | Self::MessageIsolated { consumer, .. }
-            | Self::MessageLoop { consumer, .. }
             | Self::ConsumerError { consumer, .. }
             | Self::KeysBlocked {
                 consumer: Some(consumer),
@@ -500,7 +482,6 @@ impl Problem {
             | Self::DeadMessages { .. }
             | Self::DeadEvents { .. } => Severity::Dead,
             Self::MessageIsolated { .. }
-            | Self::MessageLoop { .. }
             | Self::EventsRefused { .. }
             | Self::HandlerSlow { .. }
             | Self::MessagesRetrying { .. }
@@ -512,7 +493,9 @@ impl Problem {
     }
 
     /// Equal for two reports of the same problem, whose counts and errors can differ.
-    pub(crate) fn identity(&self) -> (String, Option<Component>, Option<&str>) {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(&self) -> (String, Option<Component>, Option<&str>) {
         let detail = match self {
             Self::Unknown { what: detail, .. }
             | Self::SubjectUnavailable {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// A value with another JSON form than serde's own.
-pub(crate) trait Time: Sized {
+pub trait Time: Sized {
     type Json: Serialize + for<'de> Deserialize<'de>;
 
     fn to_json(&self) -> Option<Self::Json>;
@@ -53,13 +53,13 @@ impl<T: Time> Time for Option<T> {
     }
 }
 
-pub(crate) fn serialize<T: Time, S: Serializer>(time: &T, to: S) -> Result<S::Ok, S::Error> {
+pub fn serialize<T: Time, S: Serializer>(time: &T, to: S) -> Result<S::Ok, S::Error> {
     let json = time.to_json();
     json.ok_or_else(|| ser::Error::custom("a time is out of range"))?
         .serialize(to)
 }
 
-pub(crate) fn deserialize<'de, T: Time, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub fn deserialize<'de, T: Time, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     T::from_json(Deserialize::deserialize(from)?)
         .ok_or_else(|| de::Error::custom("not a time in RFC 3339, or a number of seconds"))
 }

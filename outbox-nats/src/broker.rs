@@ -3,9 +3,10 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
-    DeadLetterBroker, DeliveryHandle, FoundMessage, History, Instance, MessageQuery, Owner,
-    PublishingBroker, ServerInfo, StartAt, SubscribingBroker,
+    Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
+    DeliveryHandle, FoundMessage, History, Inspect, Instance, IntoBroker, MessageQuery, Owner,
+    Publisher, PublishingBroker, ServerInfo, StartAt, StreamPosition, SubscribingBroker,
+    Subscription, async_trait,
 };
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use crate::{
     api::Api,
     connection::{Client, ConnectSettings},
     consumer::{JetStreamSubscription, Reader},
-    dead_letter::{DeadLetterOptions, DeadLetters, REPLAY_SUFFIX},
+    dlq::{DeadLetterOptions, DeadLetters},
     durable::position::{Positions, oldest_unsettled},
     inspect::{
         permissions,
@@ -27,11 +28,11 @@ use crate::{
     publisher::JetStreamPublisher,
     scope::Scope,
     stream::spec::StreamSpec,
-    subscription::{Changed, Delivery, JetStreamDelivery, StreamSubscription},
+    subscription::{Delivery, JetStreamDelivery},
     topology::Topology,
 };
 
-/// The longest name of a durable that NATS accepts, less room for the suffixes of replays, stand-ins and instances.
+/// The longest name of a durable that NATS accepts, less room for the suffixes of stand-ins and instances.
 const MAX_DURABLE: usize = 240;
 
 /// NATS JetStream as the broker of an outbox.
@@ -48,7 +49,6 @@ pub struct JetStream {
 /// The parts that all owners share.
 pub(crate) struct Inner {
     pub(crate) settings: Arc<ConnectSettings>,
-    pub(crate) ack_timeout: Duration,
     pub(crate) api: Api,
     pub(crate) provision: Arc<Provision>,
     pub(crate) domain: Option<String>,
@@ -71,6 +71,16 @@ impl JetStream {
             scope,
             letters,
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_owner(&self, owner: &Owner) -> Self {
+        let scope = Scope {
+            owner: Some(Arc::new(owner.clone())),
+            ..self.scope.clone()
+        };
+        Self::new(self.inner.clone(), scope)
     }
 
     /// Whether the shared connection is up.
@@ -115,12 +125,6 @@ impl JetStream {
         Ok(())
     }
 
-    /// The dead letters, after their owner has been checked.
-    async fn own_letters(&self) -> Result<&DeadLetters, BrokerError> {
-        self.letters.check_owner().await?;
-        Ok(&self.letters)
-    }
-
     /// After how long a stream deletes a message. `None` if it has no age limit.
     async fn max_age(&self, stream: &str) -> Result<Option<Duration>, BrokerError> {
         match self.inner.api.stream(stream).await {
@@ -143,14 +147,12 @@ impl JetStream {
     }
 }
 
+#[async_trait]
 impl PublishingBroker for JetStream {
-    type Publisher = JetStreamPublisher;
-
-    async fn publisher(&self) -> Result<Self::Publisher, BrokerError> {
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
         let Inner {
             api,
             settings,
-            ack_timeout,
             provision,
             ..
         } = &*self.inner;
@@ -163,12 +165,12 @@ impl PublishingBroker for JetStream {
             // The broker is unavailable; the client goes on trying.
             Err(_) => {}
         }
-        Ok(JetStreamPublisher::new(
+        Ok(Arc::new(JetStreamPublisher::new(
             api.over(client),
             provision.clone(),
             self.scope.namespace.clone(),
-            *ack_timeout,
-        ))
+            api.timeout,
+        )))
     }
 
     fn describe(&self) -> BrokerInfo {
@@ -199,19 +201,10 @@ impl PublishingBroker for JetStream {
     }
 }
 
+#[async_trait]
 impl SubscribingBroker for JetStream {
-    type Subscription = JetStreamSubscription;
-
-    fn owned_by(&self, owner: &Owner) -> Self {
-        let scope = Scope {
-            owner: Some(Arc::new(owner.clone())),
-            ..self.scope.clone()
-        };
-        Self::new(self.inner.clone(), scope)
-    }
-
-    async fn take_over(&self) -> Result<Vec<String>, BrokerError> {
-        ownership::take_over(&self.inner.api, &self.scope, &self.letters).await
+    fn owned_by(&self, owner: &Owner) -> Arc<dyn SubscribingBroker> {
+        Arc::new(self.with_owner(owner))
     }
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
@@ -221,25 +214,21 @@ impl SubscribingBroker for JetStream {
         self.reader(spec).unsubscribe(subject).await
     }
 
-    async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
-        self.check_consumer(name)?;
-        let Inner { api, positions, .. } = &*self.inner;
-        ownership::remove_consumer(api, &self.scope, &self.letters, positions, name).await
-    }
-
-    async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Self::Subscription, BrokerError> {
+    async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
         // Another installation must not create a durable for a consumer that is new to the service.
         self.letters.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
-        JetStreamSubscription::open(self.reader(spec)).await
+        let subscription = JetStreamSubscription::open(self.reader(spec)).await?;
+        self.letters.ensure().await?;
+        Ok(subscription)
     }
 
     async fn subscribe_instance(
         &self,
         spec: &ConsumerSpec,
         instance: &Instance,
-    ) -> Result<Self::Subscription, BrokerError> {
+    ) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
         self.letters.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
@@ -267,22 +256,48 @@ impl SubscribingBroker for JetStream {
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {
         let Inner { api, positions, .. } = &*self.inner;
         let mut oldest = None;
-        let durable = self.scope.durable(&spec.name);
-        for name in [durable.clone(), durable + REPLAY_SUFFIX] {
-            let streams = positions.streams_of(&name);
-            if streams.is_empty() {
-                let message = format!("consumer `{name}` has not subscribed yet");
-                return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
-            }
-            for stream in streams {
-                oldest = oldest.max(oldest_unsettled(api, positions, &stream, &name).await?);
-            }
+        let name = self.scope.durable(&spec.name);
+        let streams = positions.streams_of(&name);
+        if streams.is_empty() {
+            let message = format!("consumer `{name}` has not subscribed yet");
+            return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+        }
+        for stream in streams {
+            oldest = oldest.max(oldest_unsettled(api, positions, &stream, &name).await?);
         }
         Ok(oldest)
     }
 
+    async fn copy_dead_letter(&self, letter: &DeadLetter) -> Result<(), BrokerError> {
+        self.letters.check_if_permitted().await?;
+        self.letters.store(letter).await.map(drop)
+    }
+
+    async fn delete_copy(
+        &self,
+        consumer: &str,
+        origin: &StreamPosition,
+    ) -> Result<(), BrokerError> {
+        self.letters.check_if_permitted().await?;
+        self.letters.delete(consumer, origin).await
+    }
+}
+
+#[async_trait]
+impl Inspect for JetStream {
+    async fn take_over(&self) -> Result<Vec<String>, BrokerError> {
+        ownership::take_over(&self.inner.api, &self.scope, &self.letters).await
+    }
+
+    async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
+        self.check_consumer(name)?;
+        let Inner { api, positions, .. } = &*self.inner;
+        ownership::remove_consumer(api, &self.scope, positions, name).await
+    }
+
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
         let Inner { api, positions, .. } = &*self.inner;
+        self.letters.check_if_permitted().await?;
         progress(api, &self.scope, positions, &self.letters).await
     }
 
@@ -330,7 +345,7 @@ impl SubscribingBroker for JetStream {
         if !is_subject || Delivery::parse(receipt).is_none() {
             return Ok(false);
         }
-        let delivery = JetStreamDelivery::new(self.inner.api.clone(), receipt.into(), None);
+        let delivery = JetStreamDelivery::new(self.inner.api.clone(), receipt.into());
         delivery.nak(Duration::ZERO).await.map(|()| true)
     }
 
@@ -369,75 +384,10 @@ impl SubscribingBroker for JetStream {
     }
 }
 
-impl DeadLetterBroker for JetStream {
-    async fn dead_letter(&self, letter: &DeadLetter) -> Result<u64, BrokerError> {
-        self.letters.check_if_permitted().await?;
-        self.letters.store(letter).await
-    }
-
-    async fn dead_letters(
-        &self,
-        consumer: Option<&str>,
-        after: u64,
-        limit: usize,
-    ) -> Result<Vec<(u64, DeadLetter)>, BrokerError> {
-        if let Some(consumer) = consumer {
-            check_name(consumer)?;
-        }
-        self.own_letters().await?.list(consumer, after, limit).await
-    }
-
-    async fn dead_letter_by_number(&self, number: u64) -> Result<Option<DeadLetter>, BrokerError> {
-        self.own_letters().await?.get(number).await
-    }
-
-    async fn dead_letter_count(&self) -> Result<u64, BrokerError> {
-        self.letters.count().await
-    }
-
-    async fn latest_dead_letters(
-        &self,
-        limit: usize,
-    ) -> Result<Vec<(u64, DeadLetter)>, BrokerError> {
-        self.own_letters().await?.latest(limit).await
-    }
-
-    async fn replay(&self, number: u64) -> Result<bool, BrokerError> {
-        self.own_letters().await?.replay(number).await
-    }
-
-    async fn discard(&self, number: u64) -> Result<bool, BrokerError> {
-        self.own_letters().await?.discard(number).await
-    }
-
-    async fn subscribe_replays(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> Result<Self::Subscription, BrokerError> {
-        self.check_consumer(&spec.name)?;
-        let letters = &*self.letters;
-        letters.ensure().await?;
-        let durable = letters.replays(&spec.name, spec.ack_wait);
-        let Inner {
-            api,
-            provision,
-            positions,
-            ..
-        } = &*self.inner;
-        let position = positions.of(&durable.stream, &durable.name);
-        let info = durable
-            .ensure(api, provision.topology, &position, spec.history)
-            .await?;
-        let letters = Some(letters.clone());
-        let replays = StreamSubscription::new(
-            api.clone(),
-            durable,
-            position,
-            &info,
-            letters,
-            Changed::default(),
-        );
-        Ok(JetStreamSubscription::of(vec![replays]))
+#[diagnostic::do_not_recommend]
+impl IntoBroker for JetStream {
+    fn into_broker(self) -> Broker {
+        Broker::Direct(Arc::new(self))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     broker::{Inner, JetStream},
     connection::{Client, ConnectSettings},
     credentials::Credentials,
-    dead_letter::DeadLetterOptions,
+    dlq::DeadLetterOptions,
     durable::position::Positions,
     namespace::Namespace,
     provision::Provision,
@@ -23,7 +23,6 @@ use crate::{
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl JetStream {
     /// Connects with default settings. [`JetStreamBuilder::connect`] describes the URL.
@@ -67,7 +66,6 @@ pub struct JetStreamBuilder {
     connect_timeout: Duration,
     ping_interval: Duration,
     request_timeout: Duration,
-    ack_timeout: Duration,
     domain: Option<String>,
     namespace: Option<String>,
     streams: Vec<StreamSpec>,
@@ -87,7 +85,6 @@ impl Default for JetStreamBuilder {
             connect_timeout: CONNECT_TIMEOUT,
             ping_interval: PING_INTERVAL,
             request_timeout: REQUEST_TIMEOUT,
-            ack_timeout: ACK_TIMEOUT,
             domain: None,
             namespace: None,
             streams: Vec::new(),
@@ -202,15 +199,9 @@ impl JetStreamBuilder {
         self
     }
 
-    /// The time-out for acknowledging messages, and for requests to the JetStream API. Default 5 s.
+    /// The time-out for publishing and acknowledging messages, and for requests to the JetStream API. Default 5 s.
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
-        self
-    }
-
-    /// The time-out for the confirmation of a published message. Default 5 s.
-    pub const fn ack_timeout(mut self, timeout: Duration) -> Self {
-        self.ack_timeout = timeout;
         self
     }
 
@@ -264,7 +255,7 @@ impl JetStreamBuilder {
     }
 
     /// The maximum size of the dead-letter stream, in bytes. Default: no limit. Some NATS accounts require a limit.
-    /// While the stream is full, messages that cannot be handled stay in their own stream.
+    /// While the stream is full, new dead letters are only in the database.
     pub const fn dead_letter_max_bytes(mut self, bytes: u64) -> Self {
         self.dead_letters.max_bytes = Some(bytes);
         self
@@ -323,7 +314,6 @@ impl JetStreamBuilder {
         Ok(JetStream::new(
             Inner {
                 settings,
-                ack_timeout: self.ack_timeout,
                 api,
                 provision,
                 domain: self.domain,

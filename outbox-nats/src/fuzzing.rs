@@ -1,6 +1,6 @@
 //! The parsers of foreign bytes.
 
-use crate::{api::readable, dead_letter, servers::Servers, subscription::Delivery};
+use crate::{servers::Servers, subscription::Delivery};
 
 /// Neither the server nor an error shows the credentials.
 pub fn server_url(url: &str) {
@@ -23,11 +23,4 @@ pub fn server_url(url: &str) {
 /// The reply subject of a delivered message.
 pub fn reply_subject(subject: &str) {
     let _ = Delivery::parse(subject);
-}
-
-/// A message of the dead-letter stream.
-pub fn dead_letter(place: &str, headers: &[u8]) {
-    if let Some(headers) = readable(headers) {
-        dead_letter::parse(place, &headers);
-    }
 }

@@ -7,7 +7,7 @@ mod builder;
 mod connection;
 mod consumer;
 mod credentials;
-mod dead_letter;
+mod dlq;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 #[allow(missing_docs, reason = "for `tests/fuzz` only")]
@@ -30,8 +30,5 @@ mod wire;
 
 pub use broker::JetStream;
 pub use builder::JetStreamBuilder;
-pub use consumer::JetStreamSubscription;
-pub use publisher::JetStreamPublisher;
 pub use stream::spec::StreamSpec;
-pub use subscription::JetStreamDelivery;
 pub use topology::Topology;

@@ -4,7 +4,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use crate::{
     api::{Api, ConsumerInfo, Settings},
-    dead_letter::{DeadLetters, REPLAY_SUFFIX},
+    dlq::DeadLetters,
     durable::{position::Positions, settings::mark},
     scope::{Ownership, Scope, installation_of},
 };
@@ -93,11 +93,7 @@ async fn candidates(
             error.while_doing(format_args!("list the consumers of stream `{stream}`"))
         })?;
         for (name, info) in durables {
-            let mut consumer = name.strip_prefix(&prefix);
-            if *stream == letters.stream {
-                consumer = consumer.and_then(|consumer| consumer.strip_suffix(REPLAY_SUFFIX));
-            }
-            let Some(consumer) = consumer.map(str::to_owned) else {
+            let Some(consumer) = name.strip_prefix(&prefix).map(str::to_owned) else {
                 continue;
             };
             let takes = match scope.ownership(&info.config, Some(&consumer)) {
@@ -125,20 +121,16 @@ fn is_pull_durable(settings: &Settings) -> bool {
     settings.contains_key("durable_name") && !settings.contains_key("deliver_subject")
 }
 
-/// Deletes a consumer's durables in all streams, and the durable of its replays. Returns whether there was one.
+/// Deletes a consumer's durables in all streams. Returns whether there was one.
 pub(crate) async fn remove_consumer(
     api: &Api,
     scope: &Scope,
-    letters: &DeadLetters,
     positions: &Positions,
     consumer: &str,
 ) -> Result<bool, BrokerError> {
     let mut own = Vec::new();
     for stream in streams(api, scope).await? {
-        let mut name = scope.durable(consumer);
-        if stream == letters.stream {
-            name.push_str(REPLAY_SUFFIX);
-        }
+        let name = scope.durable(consumer);
         let what = format!("consumer `{name}` of stream `{stream}`");
         match api.consumer(&stream, &name).await {
             // The durable belongs to another service or consumer, so this consumer has none here.

@@ -11,9 +11,12 @@
     )
 )]
 
-mod admin;
+pub mod admin;
+mod audit;
 mod builder;
+mod bus;
 mod db;
+mod dead_letter;
 #[cfg(all(fuzzing, feature = "replication"))]
 #[doc(hidden)]
 #[allow(missing_docs, reason = "for `tests/fuzz` only")]
@@ -22,6 +25,7 @@ mod inbox;
 mod ingest;
 mod notify;
 mod outbox;
+mod process;
 mod queue;
 #[cfg(feature = "replication")]
 mod replication;
@@ -33,15 +37,13 @@ mod store;
 pub mod testing;
 
 pub use builder::SeaOrmBuilder;
+pub use bus::{Bus, BusBuilder, Runtime};
 pub use db::{
     clock::{Clock, ManualClock},
     error::DatabaseError,
     tables::NameError,
 };
-pub use ingest::{
-    OrderedBroker, OrderedDelivery, OrderedSubscription, QueuedBroker, QueuedSubscription,
-};
 pub use outbox::{in_transaction::InTransaction, transaction::Transaction};
-pub use queue::{DatabaseBroker, DatabaseDelivery, DatabasePublisher, DatabaseSubscription};
+
 pub use schema::migration_sql;
 pub use store::SeaOrm;

@@ -20,15 +20,16 @@ use sea_orm::DbBackend;
 use tokio::sync::OnceCell;
 use uuid::Uuid;
 
-#[cfg(feature = "replication")]
-use crate::replication::Replication;
 use crate::{
-    db::{Db, batches::Batches, error::refused, guard},
+    db::{Db, batches::Batches, error::refused, guard, service::Service},
     state::{
         handled_counts::HandledCounts, in_flight::InFlight, notifier::Notifier,
-        ready::Subscriptions,
+        ready::Subscriptions, source_problems::Problems,
     },
 };
+
+#[cfg(feature = "replication")]
+use crate::replication::Replication;
 
 /// Stores events through SeaORM, in PostgreSQL, MySQL, MariaDB or SQLite.
 ///
@@ -72,6 +73,8 @@ pub(crate) struct Inner {
     pub(crate) held: AtomicU64,
     /// Those to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
+    /// By the lease of the transfer. A loss is still reported after the consumer has subscribed again.
+    pub(crate) source_problems: Mutex<HashMap<String, Problems>>,
     pub(crate) notifier: Notifier,
     /// One per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
@@ -119,6 +122,17 @@ impl SeaOrm {
                 message,
             ))
         })
+    }
+
+    /// A store that sees only the consumers, dead letters and audit log of this service. It shares the connections and the outboxes.
+    pub(crate) fn for_service(&self, service: &str) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            db: Arc::new(Db {
+                service: Service::new(service),
+                ..Db::clone(self)
+            }),
+        }
     }
 }
 

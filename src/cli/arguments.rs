@@ -4,10 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use humantime::parse_duration;
-use outbox_core::{
-    admin::{MessageRef, MessageState, ReplayOptions},
-    store::Component,
-};
+use outbox_core::store::Component;
+use outbox_seaorm::admin::{MessageRef, MessageState, ReplayOptions};
 
 use super::{
     change::ChangeOptions,
@@ -127,6 +125,9 @@ impl Command {
                 | Self::Resume(_)
                 | Self::Forget(_)
                 | Self::Audit { .. }
+                | Self::Dead(_)
+                | Self::Replays(_)
+                | Self::Show { .. }
         )
     }
 }
@@ -184,16 +185,6 @@ pub(crate) enum Replays {
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Continue a stopped replay
-    Resume {
-        /// The replay's number
-        id: i64,
-        /// Do not wait for its end. A running process of the service does the work
-        #[arg(long)]
-        detach: bool,
-        #[command(flatten)]
-        options: ChangeOptions,
-    },
 }
 
 #[derive(Debug, Args)]
@@ -228,7 +219,7 @@ pub(crate) struct Pace {
     /// The most dead letters to replay per second. Default 200
     #[arg(long, conflicts_with = "ids", value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     per_second: Option<u32>,
-    /// Do not wait for the end. A running process of the service does the work
+    /// Wait only for the canary
     #[arg(long, conflicts_with = "ids")]
     pub(crate) detach: bool,
 }

@@ -1,6 +1,5 @@
 //! `outbox audit`.
 
-use outbox_core::{Broker, store::AuditState};
 use serde_json::json;
 
 use super::{
@@ -12,8 +11,9 @@ use super::{
     selection::Limit,
     session::{Session, operator},
 };
+use crate::admin::AuditState;
 
-pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
     let entries = session.admin.audit_log(None, limit.to_read()).await?;
     limit.show(&entries, "entries in the audit log", |entries| {
         let header = [
@@ -38,7 +38,7 @@ pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> R
     Ok(())
 }
 
-pub(crate) async fn original(session: &Session<'_, impl Broker>, entry: i64) -> Result<(), Error> {
+pub(crate) async fn original(session: &Session<'_>, entry: i64) -> Result<(), Error> {
     let payload = session
         .admin
         .original(entry, &operator())

@@ -1,10 +1,7 @@
 //! The one path of every change: plan, show the plan, ask, apply, report.
 
 use clap::Args;
-use outbox_core::{
-    Broker,
-    admin::{Action, Outcome, Plan},
-};
+use outbox_seaorm::admin::{Action, Outcome, Plan};
 use serde::Serialize;
 
 use super::{
@@ -43,7 +40,7 @@ struct DryRun<'a> {
 
 /// Returns `None` for a dry run.
 pub(crate) async fn run(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     action: Action,
     options: &ChangeOptions,
 ) -> Result<Option<Outcome>, Error> {
@@ -101,7 +98,7 @@ fn show(plan: &Plan, most: usize, out: &Output) {
     }
 }
 
-fn check_found(session: &Session<'_, impl Broker>, plan: &Plan) -> Result<(), Error> {
+fn check_found(session: &Session<'_>, plan: &Plan) -> Result<(), Error> {
     let Some(first) = plan.missing().first() else {
         return Ok(());
     };

@@ -1,6 +1,5 @@
 //! `outbox check`.
 
-use outbox_core::Broker;
 use serde_json::json;
 
 use super::{
@@ -14,7 +13,7 @@ use super::{
 };
 use crate::causes::with_causes;
 
-pub(crate) async fn run(session: &Session<'_, impl Broker>) -> Status {
+pub(crate) async fn run(session: &Session<'_>) -> Status {
     let Session { admin, out, .. } = session;
     let found = session.overview().await.problems;
     for problem in &found {

@@ -1,9 +1,8 @@
 //! The commands as a part of another program.
 
-use std::process::ExitCode;
+use std::{pin::Pin, process::ExitCode};
 
 use clap::Args;
-use outbox_core::Broker;
 
 use super::{
     arguments::Command,
@@ -37,15 +36,22 @@ impl Commands {
     /// `program` is what an operator types before a command, such as `shop outbox`. Suggested commands begin with it.
     ///
     /// This method blocks its thread while it reads the standard input or writes the output.
-    pub async fn run<B: Broker>(self, program: &str, admin: Admin<B>) -> ExitCode {
-        let out = &Output::new(self.json);
-        let session = Session {
-            admin,
-            out,
-            program,
-            connections: Connections::default(),
-        };
-        let result = dispatch(session, &self.command).await;
-        finish(result, matches!(*self.command, Command::Check), out)
+    #[must_use = "the command runs when this is awaited"]
+    pub fn run(
+        self,
+        program: &str,
+        admin: Admin,
+    ) -> Pin<Box<dyn Future<Output = ExitCode> + Send + '_>> {
+        Box::pin(async move {
+            let out = &Output::new(self.json);
+            let session = Session {
+                admin,
+                out,
+                program,
+                connections: Connections::default(),
+            };
+            let result = dispatch(session, &self.command).await;
+            finish(result, matches!(*self.command, Command::Check), out)
+        })
     }
 }

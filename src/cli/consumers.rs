@@ -1,10 +1,7 @@
 //! `outbox consumers`.
 
-use outbox_core::{
-    Broker, Problem,
-    admin::{ConsumerOverview, MessageFilter, MessageState, Overview},
-    store::Component,
-};
+use outbox_core::{Problem, store::Component};
+use outbox_seaorm::admin::{ConsumerOverview, MessageFilter, MessageState, Overview};
 use serde_json::{Value, json};
 
 use super::{
@@ -20,7 +17,7 @@ use super::{
 
 const LATEST_FAILURES: u32 = 5;
 
-pub(crate) async fn list(session: &Session<'_, impl Broker>) -> Result<(), Error> {
+pub(crate) async fn list(session: &Session<'_>) -> Result<(), Error> {
     let overview = session.overview().await;
     for consumer in &overview.consumers {
         session
@@ -32,10 +29,17 @@ pub(crate) async fn list(session: &Session<'_, impl Broker>) -> Result<(), Error
     if overview.consumers.is_empty() {
         note("no consumers");
     }
+    let unread = session.admin.subjects_without_consumer().await?;
+    if !unread.is_empty() {
+        note(format!(
+            "published subjects without a consumer: {}",
+            unread.join(", ")
+        ));
+    }
     Ok(())
 }
 
-pub(crate) async fn show(session: &Session<'_, impl Broker>, name: &str) -> Result<(), Error> {
+pub(crate) async fn show(session: &Session<'_>, name: &str) -> Result<(), Error> {
     let filter = MessageFilter {
         consumer: Some(name.to_owned()),
         limit: LATEST_FAILURES,

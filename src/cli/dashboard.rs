@@ -2,7 +2,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use outbox_core::Broker;
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -13,7 +12,7 @@ use super::{
 };
 
 /// Serves the pages to the operator of this computer until the command is interrupted.
-pub(crate) async fn serve(session: &Session<'_, impl Broker>, port: u16) -> Result<(), Error> {
+pub(crate) async fn serve(session: &Session<'_>, port: u16) -> Result<(), Error> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener = listener
         .map_err(|error| Error::new("io", format!("cannot listen on port {port}: {error}")))?;

@@ -1,9 +1,6 @@
 //! The lists of `outbox dead`.
 
-use outbox_core::{
-    Broker,
-    admin::{DeadLetterCause, DeadLetterSummary},
-};
+use outbox_seaorm::admin::{DeadLetterCause, DeadLetterSummary};
 use serde_json::{Value, json};
 
 use super::{
@@ -17,7 +14,7 @@ use super::{
 };
 
 pub(crate) async fn list(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     filter: &Filter,
     limit: &Limit,
 ) -> Result<(), Error> {
@@ -55,7 +52,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn causes(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     filter: &Filter,
     limit: &Limit,
 ) -> Result<(), Error> {
@@ -68,7 +65,7 @@ pub(crate) async fn causes(
 }
 
 pub(crate) async fn discarded(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     filter: &Filter,
     limit: &Limit,
 ) -> Result<(), Error> {

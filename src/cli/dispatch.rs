@@ -6,10 +6,7 @@ use std::{
     path::Path,
 };
 
-use outbox_core::{
-    Broker,
-    admin::{Action, Selection},
-};
+use outbox_seaorm::admin::{Action, Selection};
 
 use super::{
     arguments::{Change, Command, Dead, Replays},
@@ -23,10 +20,7 @@ use super::{
     show, status, trace,
 };
 
-pub(crate) async fn dispatch(
-    mut session: Session<'_, impl Broker>,
-    command: &Command,
-) -> Result<Status, Error> {
+pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Result<Status, Error> {
     if !matches!(command, Command::Status | Command::Watch) {
         session.introduce().await;
     }
@@ -40,15 +34,10 @@ pub(crate) async fn dispatch(
     let session = &session;
     if let Some((action, options)) = as_change(command)? {
         let outcome = change::run(session, action, options).await?;
-        let replay = outcome.and_then(|outcome| match command {
-            Command::Dead(Dead::Replay { pace, .. }) if !pace.detach => outcome.replay,
-            Command::Replays(Replays::Resume {
-                id, detach: false, ..
-            }) => Some(*id),
-            _ => None,
-        });
-        if let Some(id) = replay {
-            replays::follow(session, id).await?;
+        if let Some(id) = outcome.and_then(|it| it.replay)
+            && let Command::Dead(Dead::Replay { pace, .. }) = command
+        {
+            replays::follow(session, id, pace.detach).await?;
         }
         return Ok(Status::Success);
     }
@@ -119,9 +108,6 @@ fn as_change(command: &Command) -> Result<Option<(Action, &ChangeOptions)>, Erro
         Command::Dead(Dead::Restore(change)) => of(change, Action::Restore),
         Command::Dead(Dead::Erase(change)) => of(change, Action::Erase),
         Command::Replays(Replays::Stop { id, options }) => (Action::StopReplay(*id), options),
-        Command::Replays(Replays::Resume { id, options, .. }) => {
-            (Action::ResumeReplay(*id), options)
-        }
         Command::Pause(it) => (Action::Pause(it.component()), &it.options),
         Command::Resume(it) => (Action::Resume(it.component()), &it.options),
         Command::AcknowledgeLoss(it) => (Action::AcknowledgeLoss(it.name.clone()), &it.options),

@@ -3,10 +3,10 @@
 use std::io;
 
 use outbox_core::{
-    admin::AdminError,
     broker::BrokerError,
     error::{StoreError, StoreErrorKind},
 };
+use outbox_seaorm::admin::AdminError;
 use serde::Serialize;
 
 use crate::causes::with_causes;

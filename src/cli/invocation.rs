@@ -1,9 +1,7 @@
 //! Command lines that the commands suggest.
 
-use outbox_core::{
-    admin::{Action, Step, View},
-    store::Component,
-};
+use outbox_core::store::Component;
+use outbox_seaorm::admin::{Action, Step, View};
 
 /// The command line that takes a step of a problem's advice. `program` runs the [`Commands`](super::Commands).
 ///
@@ -45,7 +43,6 @@ fn name(component: &Component) -> String {
     match component {
         Component::Consumer(name) => quote(name),
         Component::Relay(target) => format!("--relay {}", quote(target)),
-        _ => String::new(),
     }
 }
 

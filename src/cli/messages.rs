@@ -1,9 +1,6 @@
 //! `outbox messages`.
 
-use outbox_core::{
-    Broker,
-    admin::{MessageState, PendingMessage},
-};
+use outbox_seaorm::admin::{MessageState, PendingMessage};
 
 use super::{
     error::Error,
@@ -16,7 +13,7 @@ use super::{
 };
 
 pub(crate) async fn list(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     state: MessageState,
     filter: &Filter,
     limit: &Limit,

@@ -1,6 +1,6 @@
 //! Prints problems with their advice.
 
-use outbox_core::{Broker, Problem, Severity};
+use outbox_core::{Problem, Severity};
 use serde_json::{Value, json};
 
 use super::{
@@ -12,10 +12,11 @@ use super::{
     },
     session::Session,
 };
+use crate::admin::Advice;
 
 /// The problem's own fields, and what people are told.
 pub(crate) fn to_json(problem: &Problem, program: &str) -> Value {
-    let advice = problem.advice();
+    let advice = Advice::of(problem);
     let mut object = json!({
         "summary": problem.summary(),
         "severity": problem.severity(),
@@ -35,8 +36,8 @@ pub(crate) fn code(problem: &Problem) -> Text {
     }
 }
 
-pub(crate) fn show(session: &Session<'_, impl Broker>, problem: &Problem) {
-    let (out, advice) = (session.out, problem.advice());
+pub(crate) fn show(session: &Session<'_>, problem: &Problem) {
+    let (out, advice) = (session.out, Advice::of(problem));
     let since = problem
         .since()
         .map(|at| format!(", since {} ({})", format::time(at), format::relative(at)));

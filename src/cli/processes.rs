@@ -1,6 +1,6 @@
 //! `outbox processes`.
 
-use outbox_core::{Broker, store::Process};
+use outbox_core::store::Process;
 use serde_json::json;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     session::Session,
 };
 
-pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
     let (mut processes, out) = (session.processes().await?, session.out);
     processes.reverse();
     processes.sort_by_key(|process| !process.is_live());

@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use outbox_core::{
-    Broker,
-    admin::ReplayOutcome,
-    store::{Replay, ReplayState},
-};
+use outbox_seaorm::admin::ReplayOutcome;
 use tokio::time::sleep;
 
 use super::{
@@ -19,34 +15,26 @@ use super::{
     selection::Limit,
     session::Session,
 };
-use crate::causes::with_causes;
+use crate::admin::{Replay, ReplayState};
 
 const POLL: Duration = Duration::from_millis(200);
-const RETRY: Duration = Duration::from_secs(2);
 
-/// Waits for the end of a replay. This process does the work, unless a process of the service does.
-pub(crate) async fn follow(session: &Session<'_, impl Broker>, id: i64) -> Result<(), Error> {
+/// Shows the progress of a replay until it ends. With `detach`, reports only a failed canary.
+pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Result<(), Error> {
     let Session {
         admin,
         out,
         program,
         ..
     } = session;
-    note(dim(
-        "If you interrupt this command, a running process of the service continues the replay",
-    ));
-    let working = async {
-        loop {
-            if let Err(error) = admin.run_replays().await {
-                note(format!("{}; trying again", with_causes(&error)));
-            }
-            sleep(RETRY).await;
+    let has_stopped = |it: &Replay| it.id == id && matches!(it.state, ReplayState::Stopped(_));
+    if !admin.replays().await?.iter().any(has_stopped) {
+        if detach {
+            return Ok(());
         }
-    };
-    let replay = tokio::select! {
-        replay = await_end(session, id) => replay?,
-        never = working => never,
-    };
+        note(dim("If you interrupt this command, the replay continues"));
+    }
+    let replay = await_end(session, id).await?;
     out.json(&replay);
     out.line(format!(
         "{} of {} replayed",
@@ -55,15 +43,12 @@ pub(crate) async fn follow(session: &Session<'_, impl Broker>, id: i64) -> Resul
     let ReplayState::Stopped(reason) = &replay.state else {
         return Ok(());
     };
-    if replay.position() >= replay.planned {
-        return Err(Error::new("replay-stopped", reason));
-    }
     let message =
         format!("replay {id} has stopped, and the other dead letters are unchanged: {reason}");
-    Err(Error::new("replay-stopped", message).suggest(format!("{program} replays resume {id}")))
+    Err(Error::new("replay-stopped", message).suggest(format!("{program} replays show {id}")))
 }
 
-async fn await_end(session: &Session<'_, impl Broker>, id: i64) -> Result<Replay, Error> {
+async fn await_end(session: &Session<'_>, id: i64) -> Result<Replay, Error> {
     let mut progress = None;
     loop {
         // The work reports outages.
@@ -82,7 +67,7 @@ async fn await_end(session: &Session<'_, impl Broker>, id: i64) -> Result<Replay
     }
 }
 
-pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
     limit.show(&session.admin.replays().await?, "replays", |replays| {
         let header = [
             "REPLAY", "STARTED", "OPERATOR", "SUBJECT", "REPLAYED", "STATE",
@@ -105,11 +90,7 @@ pub(crate) async fn list(session: &Session<'_, impl Broker>, limit: &Limit) -> R
     Ok(())
 }
 
-pub(crate) async fn show(
-    session: &Session<'_, impl Broker>,
-    id: i64,
-    limit: &Limit,
-) -> Result<(), Error> {
+pub(crate) async fn show(session: &Session<'_>, id: i64, limit: &Limit) -> Result<(), Error> {
     let results = session.admin.replayed(id, 0, limit.to_read()).await?;
     if results.is_empty() && session.admin.replays().await?.iter().all(|it| it.id != id) {
         let error = Error::not_found(format!("there is no replay {id}"));

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args, value_parser};
 use humantime::parse_duration;
-use outbox_core::admin::{MessageFilter, MessageRef, Selection};
+use outbox_seaorm::admin::{MessageFilter, MessageRef, Selection};
 
 use super::output::{note, text::dim};
 

@@ -2,7 +2,8 @@
 
 use std::env;
 
-use outbox_core::{Broker, Problem, admin::Overview, store::Process};
+use outbox_core::{Problem, store::Process};
+use outbox_seaorm::admin::Overview;
 
 use super::{
     error::Error,
@@ -10,8 +11,8 @@ use super::{
 };
 use crate::admin::Admin;
 
-pub(crate) struct Session<'a, B: Broker> {
-    pub(crate) admin: Admin<B>,
+pub(crate) struct Session<'a> {
+    pub(crate) admin: Admin,
     pub(crate) out: &'a Output,
     /// The program with the flags that each command needs, such as `outbox --service shop`.
     pub(crate) program: &'a str,
@@ -27,7 +28,7 @@ pub(crate) struct Connections {
     pub(crate) broker_error: Option<Error>,
 }
 
-impl<B: Broker> Session<'_, B> {
+impl Session<'_> {
     /// The processes of this service, in the order of their starts.
     pub(crate) async fn processes(&self) -> Result<Vec<Process>, Error> {
         let mut processes = self.admin.processes().await?;

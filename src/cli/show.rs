@@ -1,9 +1,6 @@
 //! `outbox show`.
 
-use outbox_core::{
-    Broker,
-    admin::{DeadLetterSummary, MessageRef, MessageState, PendingMessage},
-};
+use outbox_seaorm::admin::{DeadLetterSummary, MessageRef, MessageState, PendingMessage};
 use serde_json::json;
 
 use super::{
@@ -18,7 +15,7 @@ use super::{
 };
 
 pub(crate) async fn run(
-    session: &Session<'_, impl Broker>,
+    session: &Session<'_>,
     id: &MessageRef,
     payload: bool,
 ) -> Result<(), Error> {

@@ -2,11 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox_core::{
-    Broker,
-    admin::{Overview, TargetOverview},
-    store::{Backlog, HeldReason},
-};
+use outbox_core::store::{Backlog, HeldReason};
+use outbox_seaorm::admin::{Overview, TargetOverview};
 use serde_json::{Value, json};
 
 use super::{
@@ -22,13 +19,13 @@ use super::{
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run(session: &Session<'_, impl Broker>) -> Result<(), Error> {
+pub(crate) async fn run(session: &Session<'_>) -> Result<(), Error> {
     let overview = session.overview().await;
     show(session, &overview);
     problems::check_known(&overview.problems)
 }
 
-pub(crate) async fn watch(session: &Session<'_, impl Broker>) {
+pub(crate) async fn watch(session: &Session<'_>) {
     loop {
         let overview = session.overview().await;
         session.out.clear();
@@ -41,7 +38,7 @@ pub(crate) async fn watch(session: &Session<'_, impl Broker>) {
     }
 }
 
-fn show(session: &Session<'_, impl Broker>, overview: &Overview) {
+fn show(session: &Session<'_>, overview: &Overview) {
     let out = session.out;
     let found = overview.problems.iter();
     let mut object = json!(overview);

@@ -1,9 +1,6 @@
 //! `outbox trace`.
 
-use outbox_core::{
-    Broker,
-    admin::{EntryKind, MessageRef},
-};
+use outbox_seaorm::admin::{EntryKind, MessageRef};
 
 use super::{
     error::Error,
@@ -15,10 +12,7 @@ use super::{
     session::Session,
 };
 
-pub(crate) async fn by_id(
-    session: &Session<'_, impl Broker>,
-    id: &MessageRef,
-) -> Result<(), Error> {
+pub(crate) async fn by_id(session: &Session<'_>, id: &MessageRef) -> Result<(), Error> {
     let Session {
         admin,
         out,
@@ -68,11 +62,7 @@ pub(crate) async fn by_id(
     }
 }
 
-pub(crate) async fn by_key(
-    session: &Session<'_, impl Broker>,
-    key: &str,
-    limit: &Limit,
-) -> Result<(), Error> {
+pub(crate) async fn by_key(session: &Session<'_>, key: &str, limit: &Limit) -> Result<(), Error> {
     let mut messages = session.admin.with_key(key).await?;
     if messages.is_empty() {
         return Err(Error::not_found(format!(

@@ -27,12 +27,13 @@ mod schemas;
 
 use std::collections::BTreeMap;
 
-use outbox_core::{Runtime, Store, media_type, wire};
+use outbox_core::{media_type, wire};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
+use crate::{IntegrationEvent, Runtime};
+
 pub use self::compare::{misfits, misfits_among};
-use crate::IntegrationEvent;
 
 /// The events that a service publishes and handles.
 #[derive(Debug, Clone)]
@@ -66,7 +67,7 @@ impl Contract {
 
     /// A contract with all handlers of a runtime. Add the [`schema`](Self::schema) of each event that they take: [`misfits`] reports a
     /// missing one. A runtime does not know which events its service [publishes](Self::publishes).
-    pub fn of<S: Store, B>(runtime: &Runtime<S, B>, version: impl Into<String>) -> Self {
+    pub fn of(runtime: &Runtime, version: impl Into<String>) -> Self {
         let (service, handlers) = runtime.handled_messages();
         let mut contract = Self::new(service, version);
         for it in handlers {

@@ -17,16 +17,12 @@ use super::{
     state::{App, AppState},
     text::capitalized,
 };
-use crate::{
-    Broker,
-    admin::{Action, Admin, AdminError, Outcome, Plan, Selection},
-    causes::with_causes,
-};
+use crate::admin::{Action, Admin, AdminError, Outcome, Plan, Selection};
 
 const NOT_CHANGED: &str = "Nothing was changed";
 
 /// Shows what an action would change.
-pub(super) async fn plan<B: Broker>(app: App<B>, form: VerifiedForm) -> Response {
+pub(super) async fn plan(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Admin) {
         return response;
     }
@@ -39,7 +35,7 @@ pub(super) async fn plan<B: Broker>(app: App<B>, form: VerifiedForm) -> Response
 }
 
 /// Applies the plan that the operator has seen, or asks again.
-pub(super) async fn apply<B: Broker>(app: App<B>, form: VerifiedForm) -> Response {
+pub(super) async fn apply(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Admin) {
         return response;
     }
@@ -109,8 +105,8 @@ fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
 }
 
 /// Makes the plan again. The inner error is a plan that differs from the one in the question.
-async fn confirmed_plan<B: Broker>(
-    admin: &Admin<B>,
+async fn confirmed_plan(
+    admin: &Admin,
     form: &VerifiedForm,
 ) -> Result<Result<Plan, Plan>, AdminError> {
     let plan = admin.plan(action_field(form)?).await?;
@@ -136,33 +132,12 @@ async fn confirmed_plan<B: Broker>(
 }
 
 /// Runs in a task, so that a closed tab or a proxy's time-out does not stop a change halfway.
-async fn run<B: Broker>(
-    app: Arc<AppState<B>>,
-    plan: Plan,
-    form: &VerifiedForm,
-) -> Result<Outcome, AdminError> {
+async fn run(app: Arc<AppState>, plan: Plan, form: &VerifiedForm) -> Result<Outcome, AdminError> {
     let operator = form.user.operator.name.clone();
     let reason = form.get("reason").unwrap_or_default().trim().to_owned();
-    let task = tokio::spawn(async move {
-        let outcome = app.admin.apply(&plan, &operator, &reason).await?;
-        if matches!(
-            plan.action(),
-            Action::StartReplay(..) | Action::ResumeReplay(_)
-        ) {
-            tokio::spawn(run_replays(app));
-        }
-        Ok(outcome)
-    });
+    let task = tokio::spawn(async move { app.admin.apply(&plan, &operator, &reason).await });
     let interrupted = |_| Err(AdminError::Refused("the change was interrupted".to_owned()));
     task.await.unwrap_or_else(interrupted)
-}
-
-/// Starts at once. The service's runtimes would notice the replay some seconds later.
-async fn run_replays<B: Broker>(app: Arc<AppState<B>>) {
-    if let Err(error) = app.admin.run_replays().await {
-        let error = with_causes(&error);
-        tracing::warn!(%error, "a replay of dead letters was interrupted; a process with a runtime continues it");
-    }
 }
 
 fn unchanged(form: &VerifiedForm, outcome: &Outcome) -> Page {

@@ -19,7 +19,6 @@ use super::{
     urls::Urls,
 };
 use crate::{
-    Broker,
     admin::{AdminError, AuditEntry, Overview},
     causes::with_causes,
     health::Problem,
@@ -102,12 +101,12 @@ struct Done {
     done: i64,
 }
 
-impl<B: Broker> FromRequestParts<Arc<AppState<B>>> for Frame {
+impl FromRequestParts<Arc<AppState>> for Frame {
     type Rejection = StatusCode;
 
     async fn from_request_parts(
         parts: &mut Parts,
-        app: &Arc<AppState<B>>,
+        app: &Arc<AppState>,
     ) -> Result<Self, StatusCode> {
         let user = parts.extensions.get::<Authenticated>().cloned();
         let mut frame = Self::load(app, user.ok_or(StatusCode::UNAUTHORIZED)?).await;
@@ -123,7 +122,7 @@ impl<B: Broker> FromRequestParts<Arc<AppState<B>>> for Frame {
 }
 
 impl Frame {
-    pub(super) async fn load<B: Broker>(app: &AppState<B>, user: Authenticated) -> Self {
+    pub(super) async fn load(app: &AppState, user: Authenticated) -> Self {
         let overview = app.admin.overview().await;
         Self {
             user,

@@ -40,12 +40,13 @@ use axum::{
 };
 use uuid::Uuid;
 
-pub use self::auth::{Access, AccessError, Operator, Role};
 use self::{
     auth::{Authenticator, sign_in},
     state::AppState,
 };
-use crate::{Broker, admin::Admin};
+use crate::admin::Admin;
+
+pub use self::auth::{Access, AccessError, Operator, Role};
 
 const MAX_FORM: usize = 64 << 10;
 /// The form of a change can contain a payload, or thousands of ids.
@@ -53,7 +54,7 @@ const MAX_CHANGE: usize = 16 << 20;
 
 /// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum does not answer at the
 /// prefix with a trailing slash.
-pub fn dashboard<B: Broker>(admin: Admin<B>, access: Access) -> Router {
+pub fn dashboard(admin: Admin, access: Access) -> Router {
     router(admin, Authenticator::new(access))
 }
 
@@ -61,7 +62,7 @@ pub fn dashboard<B: Broker>(admin: Admin<B>, access: Access) -> Router {
 /// and query of a sign-in link that works once.
 ///
 /// The pages are below a secret path, because browsers send a cookie to every port of a host that has the cookie's path.
-pub fn local<B: Broker>(admin: Admin<B>, operator: &str) -> (Router, String) {
+pub fn local(admin: Admin, operator: &str) -> (Router, String) {
     let [secret, code] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
     let operator = Operator {
         name: operator.to_owned(),
@@ -74,7 +75,7 @@ pub fn local<B: Broker>(admin: Admin<B>, operator: &str) -> (Router, String) {
     )
 }
 
-fn router<B: Broker>(admin: Admin<B>, auth: Authenticator) -> Router {
+fn router(admin: Admin, auth: Authenticator) -> Router {
     let auth = Arc::new(auth);
     let file = |kind: &'static str, text: &'static str| {
         get(move || async move { ([(CONTENT_TYPE, kind)], text) })

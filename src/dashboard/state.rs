@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use axum::extract::State;
 
-use crate::{Broker, admin::Admin};
+use crate::admin::Admin;
 
-pub(super) struct AppState<B: Broker> {
-    pub(super) admin: Admin<B>,
+pub(super) struct AppState {
+    pub(super) admin: Admin,
 }
 
 /// The extractor of [`AppState`].
-pub(super) type App<B> = State<Arc<AppState<B>>>;
+pub(super) type App = State<Arc<AppState>>;

@@ -15,11 +15,11 @@ use std::{
 };
 
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, BrokerInfo, PublishingBroker, ReconnectingPublisher, SourceSpec,
+    BrokerError, BrokerErrorKind, BrokerInfo, Publisher, PublishingBroker, ReconnectingPublisher,
+    SourceSpec, async_trait,
 };
 use parking_lot::Mutex;
 
-pub use self::source::KafkaSource;
 use self::{
     client::blocking, group::Group, session::KafkaSession, settings::Settings, topics::Topics,
 };
@@ -175,12 +175,13 @@ impl fmt::Debug for KafkaBuilder {
     }
 }
 
+#[async_trait]
 impl PublishingBroker for Kafka {
-    type Publisher = ReconnectingPublisher;
-
-    async fn publisher(&self) -> Result<ReconnectingPublisher, BrokerError> {
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
         let kafka = self.clone();
-        ReconnectingPublisher::start(move || kafka.session()).await
+        Ok(Arc::new(
+            ReconnectingPublisher::start(move || kafka.session()).await?,
+        ))
     }
 
     fn describe(&self) -> BrokerInfo {

@@ -7,7 +7,7 @@ use std::{collections::HashMap, fmt, mem, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt};
 use outbox_core::broker::{
-    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage,
+    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage, async_trait,
 };
 use rdkafka::{
     Message, Offset, TopicPartitionList,
@@ -30,7 +30,7 @@ const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 const SKIP_FOR: Duration = Duration::from_secs(1);
 
 /// The records of one consumer in Kafka.
-pub struct KafkaSource {
+pub(super) struct KafkaSource {
     consumer: Arc<Detached<StreamConsumer<Context>>>,
     group: Arc<Group>,
     subjects: Vec<String>,
@@ -60,9 +60,8 @@ impl KafkaSource {
     }
 }
 
+#[async_trait]
 impl SourceBroker for Kafka {
-    type Source = KafkaSource;
-
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         self.topics.validate(spec)
     }
@@ -83,8 +82,8 @@ impl SourceBroker for Kafka {
         self.on_group(spec, Group::start_at_end).await
     }
 
-    async fn open(&self, spec: &SourceSpec) -> Result<KafkaSource, BrokerError> {
-        KafkaSource::open(self, spec)
+    async fn open(&self, spec: &SourceSpec) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(Box::new(KafkaSource::open(self, spec)?))
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
@@ -102,6 +101,7 @@ impl SourceBroker for Kafka {
     }
 }
 
+#[async_trait]
 impl Source for KafkaSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
         let (mut messages, began) = (Vec::new(), Instant::now());
@@ -160,7 +160,7 @@ impl Source for KafkaSource {
         Ok(())
     }
 
-    async fn close(self) {
+    async fn close(self: Box<Self>) {
         // Leaves the group, so that the next reader does not wait for the session's end. A running commit does that later.
         if let Some(consumer) = Arc::into_inner(self.consumer) {
             consumer.close().await;

@@ -12,13 +12,16 @@ mod transport;
 
 use std::{fmt, sync::Arc};
 
-use outbox_core::broker::{BrokerError, BrokerInfo, PublishingBroker, ReconnectingPublisher};
+use outbox_core::broker::{
+    BrokerError, BrokerInfo, Publisher, PublishingBroker, ReconnectingPublisher, async_trait,
+};
 
-pub use self::{builder::RabbitMqBuilder, source::RabbitMqSource};
 use self::{
     connection::{Connection, Endpoint},
     session::RabbitMqSession,
 };
+
+pub use self::builder::RabbitMqBuilder;
 
 /// A topic exchange of RabbitMQ, as the broker of a runtime or as a target of its relay. Cheap to clone.
 ///
@@ -53,12 +56,14 @@ impl RabbitMq {
     }
 }
 
+#[async_trait]
 impl PublishingBroker for RabbitMq {
-    type Publisher = ReconnectingPublisher;
-
-    async fn publisher(&self) -> Result<ReconnectingPublisher, BrokerError> {
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
         let endpoint = Arc::clone(&self.endpoint);
-        ReconnectingPublisher::start(move || RabbitMqSession::open(Arc::clone(&endpoint))).await
+        Ok(Arc::new(
+            ReconnectingPublisher::start(move || RabbitMqSession::open(Arc::clone(&endpoint)))
+                .await?,
+        ))
     }
 
     fn describe(&self) -> BrokerInfo {

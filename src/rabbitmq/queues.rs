@@ -8,12 +8,15 @@ use lapin::{
     },
     types::{AMQPValue, FieldTable, ShortString},
 };
-use outbox_core::broker::{BrokerError, SourceBacklog, SourceBroker, SourceSpec};
+use outbox_core::broker::{
+    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, async_trait,
+};
 use uuid::Uuid;
 
 use super::{
-    RabbitMq, RabbitMqSource,
+    RabbitMq,
     connection::{NOT_FOUND, PRECONDITION_FAILED, reply_code, short_string},
+    source::RabbitMqSource,
 };
 
 impl RabbitMq {
@@ -66,9 +69,8 @@ impl RabbitMq {
     }
 }
 
+#[async_trait]
 impl SourceBroker for RabbitMq {
-    type Source = RabbitMqSource;
-
     /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange. So an unused
     /// exchange has the installation id in that argument.
     async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
@@ -119,8 +121,10 @@ impl SourceBroker for RabbitMq {
         self.on_queue("declare", &queue, declare).await
     }
 
-    async fn open(&self, spec: &SourceSpec) -> Result<RabbitMqSource, BrokerError> {
-        RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?).await
+    async fn open(&self, spec: &SourceSpec) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(Box::new(
+            RabbitMqSource::open(&self.endpoint, self.queue(&spec.name)?).await?,
+        ))
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {

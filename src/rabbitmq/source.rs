@@ -8,7 +8,7 @@ use lapin::{
     options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions},
     types::{FieldTable, ShortString},
 };
-use outbox_core::broker::{BrokerError, Source, WireMessage};
+use outbox_core::broker::{BrokerError, Source, WireMessage, async_trait};
 
 use super::{
     connection::{Connection, Endpoint},
@@ -19,7 +19,7 @@ use super::{
 const PREFETCH: u16 = 500;
 
 /// Reads one queue of a [`RabbitMq`](super::RabbitMq) over its own connection. Dropping it closes the connection.
-pub struct RabbitMqSource {
+pub(super) struct RabbitMqSource {
     // Dropped first. A dropped consumer is cancelled, and the next reader could then overtake its unacknowledged messages.
     connection: Connection,
     channel: Channel,
@@ -60,6 +60,7 @@ impl RabbitMqSource {
     }
 }
 
+#[async_trait]
 impl Source for RabbitMqSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
         let mut messages = Vec::new();
@@ -92,7 +93,7 @@ impl Source for RabbitMqSource {
         acknowledged.map_err(|error| self.error(&error))
     }
 
-    async fn close(self) {
+    async fn close(self: Box<Self>) {
         self.connection.close().await;
     }
 }

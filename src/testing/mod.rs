@@ -57,19 +57,20 @@ use std::{
 
 use outbox_core::{
     Bytes, Headers,
-    broker::{Publisher, PublishingBroker, StreamPosition, WireMessage},
+    broker::{PublishingBroker, StreamPosition, WireMessage},
 };
 use sea_orm::DatabaseConnection;
 
-pub use self::{
-    crash::{CrashError, Scenario, crash_everywhere},
-    golden::{golden, golden_as},
-};
 use crate::{
     Bus, BusBuilder, IntegrationEvent, SeaOrm,
     admin::{AdminError, DeadLetterSummary, MessageFilter},
     error::StoreError,
     store::{Clock, ManualClock},
+};
+
+pub use self::{
+    crash::{CrashError, Scenario, crash_everywhere},
+    golden::{golden, golden_as},
 };
 
 /// An error of a [`Test`].

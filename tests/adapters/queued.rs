@@ -119,10 +119,7 @@ impl Service {
         }
     }
 
-    fn runtime(
-        &self,
-        consumer: Consumer,
-    ) -> outbox::Runtime<outbox::broker::QueuedBroker<RabbitMq>> {
+    fn runtime(&self, consumer: Consumer) -> outbox::Runtime {
         let runtime = self.bus.runtime().broker(self.broker.clone());
         runtime.state(self.control.clone()).consumer(consumer)
     }

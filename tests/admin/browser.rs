@@ -57,10 +57,6 @@ async fn title(browser: &Browser) -> String {
 /// nginx, which ends TLS, strips the prefix, and does not pass on the host.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_deploy_is_repaired_in_a_browser_behind_nginx() {
-    // The orders end, and the replay publishes a subject without a consumer. After slow clicks, that looks like a rename.
-    outbox_tests::set_periods(|periods| {
-        periods.subject_absence = std::time::Duration::from_hours(1)
-    });
     let shop = Shop::open(Database::Postgres.fresh().await).await;
     let repaired = Arc::new(AtomicBool::new(false));
     let works = Arc::clone(&repaired);

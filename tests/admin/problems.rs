@@ -29,7 +29,7 @@ fn codes(overview: &Overview) -> Vec<String> {
 async fn await_problems(
     what: &str,
     bus: &Bus,
-    broker: &impl Broker,
+    broker: &(impl IntoBroker + Clone),
     expected: &[&str],
 ) -> Overview {
     eventually(what, DEADLINE, async || {

@@ -40,13 +40,12 @@ async fn incident(db: TestDatabase) -> (Shop, Running, Script) {
     }
     shop.await_dead_letters(ORDERS as usize).await;
     repaired.store(true, Ordering::SeqCst);
-    // A runtime would take the work over.
     relay.stop().await;
     (shop, consumer, script)
 }
 
 /// Starts a replay of all dead letters without a canary. Returns its number.
-async fn start_replay(admin: &Admin<impl Broker>, per_second: u32, operator: &str) -> i64 {
+async fn start_replay(admin: &Admin, per_second: u32, operator: &str) -> i64 {
     let mut options = ReplayOptions::default();
     (options.canary, options.per_second) = (0, per_second);
     let action = Action::StartReplay(MessageFilter::default().into(), options);
@@ -58,11 +57,7 @@ async fn start_replay(admin: &Admin<impl Broker>, per_second: u32, operator: &st
         .unwrap()
 }
 
-async fn await_replay<B: Broker>(
-    admin: &Admin<B>,
-    what: &str,
-    is: impl Fn(&Replay) -> bool,
-) -> Replay {
+async fn await_replay(admin: &Admin, what: &str, is: impl Fn(&Replay) -> bool) -> Replay {
     eventually(what, DEADLINE, async || {
         let replay = admin.replays().await.unwrap().remove(0);
         if is(&replay) {
@@ -74,7 +69,7 @@ async fn await_replay<B: Broker>(
     .await
 }
 
-async fn replayed_and_waiting<B: Broker>(bus: &Bus, broker: B) {
+async fn replayed_and_waiting(bus: &Bus, broker: Broker) {
     let (script, _) = broken();
     let runtime = bus.runtime().broker(broker.clone()).relay(relay());
     let running = Running::start(runtime.state(script).consumer(shipping()));
@@ -106,71 +101,79 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let in_database = Bus::new("shop", SeaOrm::builder(shop.db.connection.clone()).prefix("own_").build().unwrap());
         in_database.migrate().await.unwrap();
-        replayed_and_waiting(&shop.bus, shop.broker.clone()).await;
-        replayed_and_waiting(&in_database, in_database.broker()).await;
+        replayed_and_waiting(&shop.bus, Broker::new(shop.broker.clone())).await; replayed_and_waiting(&in_database, in_database.broker()).await;
     }
 
-    /// The process that replays is killed. Another one continues, each message is handled once, and nothing is counted twice.
-    async fn a_replay_survives_its_process(db: TestDatabase) {
+    /// No process runs while all letters become due. Two processes then share the rate.
+    async fn a_replay_keeps_its_rate_after_an_outage(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
-        let admin = Arc::new(shop.bus.admin().broker(shop.broker.clone()));
-        consumer.abort().await;
-        start_replay(&admin, 10, "ann").await;
-        let worker = Arc::clone(&admin);
-        let worker = tokio::spawn(async move { worker.run_replays().await });
-        await_replay(&admin, "the first letters", |replay| replay.replayed > 3).await;
-        worker.abort();
-        let _ = worker.await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        consumer.stop().await;
+        start_replay(&admin, 5, "ann").await;
+        let overdue = "UPDATE outbox_dead_letter SET replay_at = dead_at";
+        sea_orm::ConnectionTrait::execute_unprepared(&shop.db.connection, overdue).await.unwrap();
         let replay = admin.replays().await.unwrap().remove(0);
-        assert_eq!((replay.state, replay.planned), (ReplayState::Running, ORDERS as u64));
-        assert!(replay.replayed < ORDERS as u64, "{}", replay.replayed);
+        assert_eq!((replay.state, replay.planned, replay.replayed), (ReplayState::Running, ORDERS as u64, 0));
 
-        let consumer = shop.consumer(&Script::always_ship(), shipping());
-        let replay = await_replay(&admin, "the end", |replay| replay.state == ReplayState::Done).await;
+        let began = std::time::Instant::now();
+        let consumers = [(); 2].map(|()| shop.consumer(&Script::always_ship(), shipping()));
+        let replay = await_replay(&admin, "the end", |replay| {
+            assert!(replay.replayed as f64 <= 2.0 + 5.0 * began.elapsed().as_secs_f64(), "{replay:?}");
+            replay.state == ReplayState::Done
+        })
+        .await;
         assert_eq!((replay.replayed, replay.operator.as_str()), (ORDERS as u64, "ann"));
         shop.await_effects(1..=ORDERS).await;
+        for consumer in consumers {
+            consumer.stop().await;
+        }
         let results = admin.replayed(replay.id, 0, 1000).await.unwrap();
         assert_eq!(results.len(), ORDERS as usize);
         assert!(results.iter().all(|it| it.outcome == ReplayOutcome::Done), "{results:?}");
-        consumer.stop().await;
     }
 
-    /// Two people start the same replay, and two processes run it.
+    async fn replays_for_a_removed_consumer_are_not_forgotten(db: TestDatabase) {
+        let (shop, consumer, _) = incident(db).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        consumer.stop().await;
+        start_replay(&admin, 1000, "ann").await;
+        admin.run(Action::RemoveConsumer("shipping".to_owned()), "ann", "").await.unwrap();
+        assert_eq!(shop.dead_letters().await.len(), ORDERS as usize);
+
+        assert!(admin.replay(MessageFilter::default()).await.unwrap());
+        let problems = admin.overview().await.problems;
+        assert!(problems.iter().any(|it| it.code() == "consumer-inactive"), "{problems:?}");
+    }
+
+    /// Two people start the same replay.
     async fn the_same_replay_runs_once(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
         let admin = shop.bus.admin().broker(shop.broker.clone());
         // Without a runtime, the replay waits for the second person.
         consumer.stop().await;
-        let first = start_replay(&admin, 1000, "ann").await;
-        assert_eq!(start_replay(&admin, 1000, "bob").await, first);
+        let action = Action::StartReplay(MessageFilter::default().into(), ReplayOptions::default());
+        start_replay(&admin, 1000, "ann").await;
+        assert_eq!(admin.run(action, "bob", "").await.unwrap().replay, None);
         let consumer = shop.consumer(&Script::always_ship(), shipping());
-        let (one, other) = tokio::join!(admin.run_replays(), admin.run_replays());
-        one.unwrap();
-        other.unwrap();
         let replay = await_replay(&admin, "the end", |replay| replay.state == ReplayState::Done).await;
         assert_eq!(replay.replayed, ORDERS as u64);
         shop.await_effects(1..=ORDERS).await;
         consumer.stop().await;
     }
 
-    /// A stopped replay leaves the other letters alone. It continues when it is resumed.
-    async fn a_replay_is_stopped_and_resumed(db: TestDatabase) {
+    /// A stopped replay leaves the other letters alone.
+    async fn a_replay_is_stopped_and_started_again(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
         let admin = shop.bus.admin().broker(shop.broker.clone());
-        let id = start_replay(&admin, 10, "ann").await;
-        let stopping = async {
-            await_replay(&admin, "the first letters", |replay| replay.replayed > 3).await;
-            admin.run(Action::StopReplay(id), "bob", "too early").await.unwrap();
-        };
-        let (ran, ()) = tokio::join!(admin.run_replays(), stopping);
-        ran.unwrap();
+        let id = start_replay(&admin, 2, "ann").await;
+        await_replay(&admin, "the first letters", |replay| replay.replayed > 3).await;
+        admin.run(Action::StopReplay(id), "bob", "too early").await.unwrap();
         let replay = admin.replays().await.unwrap().remove(0);
         assert_eq!(replay.state, ReplayState::Stopped("bob has stopped it".to_owned()));
         let left = shop.dead_letters().await.len() as u64;
         assert!(left > 0 && replay.replayed + left == ORDERS as u64, "{left} left of {replay:?}");
         assert!(admin.plan(Action::StopReplay(id)).await.is_err(), "it does not run");
-        admin.run(Action::ResumeReplay(id), "ann", "").await.unwrap();
-        admin.run_replays().await.unwrap();
+        start_replay(&admin, 1000, "ann").await;
         shop.await_effects(1..=ORDERS).await;
         consumer.stop().await;
     }

@@ -247,7 +247,7 @@ on_every_database! {
         let proxy = Proxy::start(url).await;
         let broker = JetStream::builder()
             .stream(StreamSpec::new("SHOP", ["shop.>"]))
-            .ack_timeout(Duration::from_secs(1))
+            .request_timeout(Duration::from_secs(1))
             .ping_interval(Duration::from_secs(3))
             .connect(proxy.through(url))
             .await

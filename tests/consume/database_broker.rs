@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use outbox::{Runtime, admin::MessageFilter};
-use outbox_core::broker::{SubscribingBroker, Subscription};
-use outbox_tests::Operate;
-use outbox_tests::{TestDatabase, eventually, on_every_database};
+use outbox_core::{
+    broker::{SubscribingBroker, Subscription},
+    store::QueueStore,
+};
+use outbox_tests::{Operate, TestDatabase, eventually, on_every_database};
 
-use crate::nats::spec;
-use crate::support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping};
+use crate::{
+    nats::spec,
+    support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping},
+};
 
 /// A process that relays and ships.
 fn process(shop: &Shop, script: &Script) -> Runtime {
@@ -29,7 +33,7 @@ on_every_database! {
         let shop = Shop::open(db).await;
         let spec = spec("shipping", &["shop.orders.placed"]);
 
-        let mut subscription = shop.bus.broker().subscribe(&spec).await.unwrap();
+        let mut subscription = shop.bus.store().subscribe(&shop.bus.broker(), &spec).await.unwrap();
         let none = subscription.pull_within(1, Duration::from_millis(1)).await.unwrap();
         assert!(none.is_empty());
         let closed = subscription.close().now_or_never();

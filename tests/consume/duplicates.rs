@@ -10,10 +10,8 @@ use outbox_tests::{Database, TestDatabase, eventually, on_databases, on_every_da
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use uuid::Uuid;
 
-use crate::{
-    consume::identity::publish,
-    support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop},
-};
+use super::formats::identity::publish;
+use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop};
 
 const STOP: Duration = Duration::from_secs(5);
 

@@ -1,7 +1,7 @@
 //! Events with the version of an entity: each change is applied once, in the order of the versions.
 
 use outbox::{BoxError, Context, handler, handlers};
-use outbox_core::store::VersionStore;
+use outbox_core::store::InboxStore;
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 

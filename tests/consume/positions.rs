@@ -3,15 +3,12 @@
 use std::time::Duration;
 
 use outbox::{Bus, SeaOrm, StartAt, health::ConsumerState};
-use outbox_tests::sentences;
-use outbox_tests::{Proxy, TestDatabase, eventually, on_databases, on_every_database};
+use outbox_tests::{Proxy, TestDatabase, eventually, on_databases, on_every_database, sentences};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
-use crate::{
-    consume::identity::publish,
-    support::shop::{Act, DEADLINE, Running, Script, Shop, shipping},
-};
+use super::formats::identity::publish;
+use crate::support::shop::{Act, DEADLINE, Running, Script, Shop, shipping};
 
 /// Waits until the consumer has a durable.
 async fn await_durable(shop: &Shop) {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox::{DeadKeyPolicy, Running};
-use outbox_core::store::LeaseStore;
+use outbox_core::store::RelayStore;
 use outbox_tests::{Database, eventually, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;

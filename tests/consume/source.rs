@@ -1,11 +1,10 @@
 //! The brokers whose messages are moved into the queues in the database: RabbitMQ and Kafka.
 
-use std::{env, sync::Mutex};
+use std::{
+    env,
+    sync::{Arc, Mutex},
+};
 
-#[cfg(feature = "kafka")]
-use outbox::Kafka;
-#[cfg(feature = "rabbitmq")]
-use outbox::RabbitMq;
 use outbox_core::{
     broker::{
         FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker, SourceBroker,
@@ -18,6 +17,11 @@ use outbox_tests::{eventually, unique};
 use super::cell::Broker;
 use crate::support::shop::DEADLINE;
 
+#[cfg(feature = "kafka")]
+use outbox::Kafka;
+#[cfg(feature = "rabbitmq")]
+use outbox::RabbitMq;
+
 /// The variables that lead another process to the broker of a cell.
 const ADDRESS: &str = "CELL_SOURCE_ADDRESS";
 const NAME: &str = "CELL_SOURCE_NAME";
@@ -25,9 +29,9 @@ const NAME: &str = "CELL_SOURCE_NAME";
 /// A broker, and a publisher that writes to it.
 pub(super) enum Client {
     #[cfg(feature = "rabbitmq")]
-    RabbitMq(RabbitMq, <RabbitMq as PublishingBroker>::Publisher),
+    RabbitMq(RabbitMq, Arc<dyn Publisher>),
     #[cfg(feature = "kafka")]
-    Kafka(Kafka, <Kafka as PublishingBroker>::Publisher),
+    Kafka(Kafka, Arc<dyn Publisher>),
 }
 
 /// Evaluates an expression with the broker and the publisher of a [`Client`].
@@ -79,7 +83,7 @@ impl Client {
     }
 }
 
-async fn connected_publisher<B: PublishingBroker>(broker: &B) -> B::Publisher {
+async fn connected_publisher<B: PublishingBroker>(broker: &B) -> Arc<dyn Publisher> {
     let publisher = broker.publisher().await.unwrap();
     eventually("a connection", DEADLINE, async || publisher.connection()).await;
     publisher

@@ -5,7 +5,8 @@ use std::time::Duration;
 use outbox::{
     DeadKeyPolicy, JetStream, StreamSpec,
     admin::{
-        Action, Admin, AdminError, Component, EntryKind, MessageFilter, MessageState, Step as Next,
+        Action, Admin, AdminError, Advice, Component, EntryKind, MessageFilter, MessageState,
+        Step as Next,
     },
     health::Problem,
 };
@@ -14,7 +15,7 @@ use outbox_tests::{Database, Operate, chain, eventually};
 use super::{
     cell::{Broker, Cell, Mode},
     service::{Step, jobs, of_one_key},
-    world::{World, with_direct_broker},
+    world::World,
 };
 use crate::support::shop::DEADLINE;
 
@@ -32,7 +33,7 @@ fn worker() -> Component {
 }
 
 /// Waits until the overview has a problem with this code. These tests run no relay, so that problem is left out.
-async fn until_first(admin: &Admin<impl outbox::Broker>, code: &str) -> Problem {
+async fn until_first(admin: &Admin, code: &str) -> Problem {
     eventually(code, DEADLINE, async || {
         let mut problems = admin.overview().await.problems;
         problems.retain(|it| !matches!(it, Problem::NoRelay { .. } | Problem::Settings { .. }));
@@ -52,7 +53,7 @@ macro_rules! on_both_brokers {
 
             async fn run(broker: Broker) {
                 let world = open(broker, Mode::$mode, Database::$database).await;
-                with_direct_broker!(world, broker => super::$name(&world, &world.bus.admin().broker(broker)).await);
+                super::$name(&world, &world.admin()).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
@@ -68,10 +69,7 @@ macro_rules! on_both_brokers {
     };
 }
 
-async fn a_handler_that_always_fails_is_named_before_a_message_dies(
-    world: &World,
-    admin: &Admin<impl outbox::Broker>,
-) {
+async fn a_handler_that_always_fails_is_named_before_a_message_dies(world: &World, admin: &Admin) {
     let patient = Mode::Plain
         .consumer()
         .options(|options| options.max_attempts(20));
@@ -91,11 +89,14 @@ async fn a_handler_that_always_fails_is_named_before_a_message_dies(
     .await;
 
     // The advice follows the state.
-    assert_eq!(failing.advice().step, Next::Apply(Action::Pause(worker())));
+    assert_eq!(
+        Advice::of(&failing).step,
+        Next::Apply(Action::Pause(worker()))
+    );
     admin.act(Action::Pause(worker())).await.unwrap();
     let paused = until_first(admin, "paused").await;
     assert_eq!(
-        (paused.error(), paused.advice().step),
+        (paused.error(), Advice::of(&paused).step),
         (failing.error(), Next::Apply(Action::Resume(worker())))
     );
     world.probe.repair();
@@ -109,10 +110,7 @@ on_both_brokers!(
     Postgres
 );
 
-async fn a_handler_that_hangs_is_named_before_its_time_out(
-    world: &World,
-    admin: &Admin<impl outbox::Broker>,
-) {
+async fn a_handler_that_hangs_is_named_before_its_time_out(world: &World, admin: &Admin) {
     outbox_tests::shorten_periods(|periods| periods.slow_handler = Duration::from_secs(5));
     let running = world.start().await;
     world
@@ -146,10 +144,7 @@ on_both_brokers!(
     Postgres
 );
 
-async fn a_blocked_message_names_the_message_that_blocks_it(
-    world: &World,
-    admin: &Admin<impl outbox::Broker>,
-) {
+async fn a_blocked_message_names_the_message_that_blocks_it(world: &World, admin: &Admin) {
     let running = world
         .start_consumer(Mode::Ordered.consumer().on_dead_event(DeadKeyPolicy::Block))
         .await;
@@ -235,7 +230,7 @@ async fn messages_that_expire_are_a_problem_before_and_a_counted_loss_after() {
         "{expiring:?}"
     );
     assert_eq!(
-        expiring.advice().step,
+        Advice::of(&expiring).step,
         Next::Apply(Action::Resume(worker()))
     );
 
@@ -251,7 +246,7 @@ async fn messages_that_expire_are_a_problem_before_and_a_counted_loss_after() {
         matches!(expired, Problem::MessagesExpired { count: 10, .. }),
         "{expired:?}"
     );
-    let Next::Apply(acknowledge) = expired.advice().step else {
+    let Next::Apply(acknowledge) = Advice::of(&expired).step else {
         panic!("no action")
     };
     admin.act(acknowledge).await.unwrap();

@@ -3,16 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use async_nats::jetstream;
-use outbox::admin::Action;
 use outbox::{
     Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
-    admin::{AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
+    admin::{Action, Admin, AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
     health::ConsumerState,
     store::{Clock, ManualClock},
 };
-use outbox_core::{broker::SubscribingBroker, store::OrderedStore};
-use outbox_tests::{Database, NatsServer, TestDatabase, eventually};
-use outbox_tests::{Operate, sentences};
+use outbox_core::{broker::SubscribingBroker, store::QueueStore};
+use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, sentences};
 use sea_orm::ConnectionTrait;
 
 use super::{
@@ -22,32 +20,6 @@ use super::{
     source::Source,
 };
 use crate::support::shop::{DEADLINE, connect, numbers};
-
-/// Evaluates an expression with the world's broker, whose type depends on the cell.
-macro_rules! with_broker {
-    ($world:expr, $broker:ident => $body:expr) => {
-        if let Some(source) = &$world.source {
-            $crate::consume::source::with_client!(&source.client, $broker, _ => $body)
-        } else {
-            $crate::consume::world::with_direct_broker!($world, $broker => $body)
-        }
-    };
-}
-
-/// The same for tests without RabbitMQ and Kafka. The expression is compiled half as often.
-macro_rules! with_direct_broker {
-    ($world:expr, $broker:ident => $body:expr) => {
-        if let Some(nats) = &$world.nats {
-            let $broker = nats.broker.clone();
-            $body
-        } else {
-            let $broker = $world.bus.broker();
-            $body
-        }
-    };
-}
-
-pub(super) use {with_broker, with_direct_broker};
 
 pub(super) struct World {
     pub(super) cell: Cell,
@@ -107,6 +79,20 @@ impl World {
         world
     }
 
+    pub(super) fn broker(&self) -> outbox::Broker {
+        match (&self.source, &self.nats) {
+            (Some(source), _) => {
+                super::source::with_client!(&source.client, broker, _ => outbox::Broker::new(broker))
+            }
+            (None, Some(nats)) => outbox::Broker::new(nats.broker.clone()),
+            (None, None) => self.bus.broker(),
+        }
+    }
+
+    pub(super) fn admin(&self) -> Admin {
+        self.bus.admin().broker(self.broker())
+    }
+
     pub(super) async fn run(&self, sql: &str) {
         self.db.connection.execute_unprepared(sql).await.unwrap();
     }
@@ -128,8 +114,9 @@ impl World {
 
     /// Adds only the broker.
     pub(super) async fn start_as_it_is(&self, runtime: Runtime) -> Running {
-        let running: Running =
-            with_broker!(self, broker => Box::pin(runtime.broker(broker).start()).await.unwrap());
+        let running: Running = Box::pin(runtime.broker(self.broker()).start())
+            .await
+            .unwrap();
         // A runtime also starts if a busy RabbitMQ has not declared its queues in time.
         if self.source.is_some() {
             eventually("the subscriptions", DEADLINE, async || {
@@ -211,9 +198,8 @@ impl World {
 
     /// Whether the broker has no message for any consumer.
     pub(super) async fn is_settled(&self) -> bool {
-        if let Some(nats) = &self.nats {
-            let owned = self.bus.store().ordered(nats.broker.clone());
-            let consumers = owned.consumers().await.unwrap();
+        if self.nats.is_some() {
+            let consumers = self.bus.store().consumers(&self.broker()).await.unwrap();
             if consumers
                 .iter()
                 .any(|consumer| consumer.pending + consumer.ack_pending > 0)
@@ -222,7 +208,8 @@ impl World {
             }
         }
         // One statement, because a backfill can fill the queue and end between two.
-        let waiting = "(SELECT 1 AS one FROM outbox_queue WHERE state <> 'live' UNION ALL SELECT 1 FROM outbox_queue_message) AS waiting";
+        let waiting = "(SELECT 1 AS one FROM outbox_queue WHERE state <> 'live' UNION ALL SELECT 1 FROM outbox_queue_message \
+                       UNION ALL SELECT 1 FROM outbox_dead_letter WHERE state = 'replaying') AS waiting";
         self.is_transferred().await && self.count(waiting).await == 0
     }
 
@@ -232,7 +219,7 @@ impl World {
             return true;
         };
         let queues = self.bus.broker();
-        for queue in Box::pin(queues.consumers()).await.unwrap() {
+        for queue in self.bus.store().consumers(&queues).await.unwrap() {
             let stored = source.count_stored(&queue.subjects);
             // In Kafka, the backlog of a stopped consumer also has the records that it would skip.
             if stored == 0 {
@@ -325,7 +312,7 @@ impl World {
 
     pub(super) async fn dead_letters(&self) -> Vec<DeadLetterSummary> {
         let all = MessageFilter::default();
-        with_broker!(self, broker => self.bus.admin().broker(broker).dead_letters(&all).await.unwrap())
+        self.admin().dead_letters(&all).await.unwrap()
     }
 
     pub(super) async fn until_dead(&self) -> DeadLetterSummary {
@@ -337,48 +324,42 @@ impl World {
     }
 
     pub(super) async fn replay(&self, letter: &DeadLetterSummary) {
-        assert!(
-            with_broker!(self, broker => self.bus.admin().broker(broker).replay(letter.id).await.unwrap())
-        );
+        assert!(self.admin().replay(letter.id).await.unwrap());
     }
 
     pub(super) async fn discard(&self, letter: &DeadLetterSummary) {
-        assert!(
-            with_broker!(self, broker => self.bus.admin().broker(broker).discard(letter.id).await.unwrap())
-        );
+        assert!(self.admin().discard(letter.id).await.unwrap());
     }
 
     pub(super) async fn remove_consumer(&self, name: &str) -> Result<(), AdminError> {
-        with_broker!(self, broker => self.bus.admin().broker(broker).act(Action::RemoveConsumer(name.to_owned())).await.map(drop))
+        self.admin()
+            .act(Action::RemoveConsumer(name.to_owned()))
+            .await
+            .map(drop)
     }
 
     /// The consumers as operators see them.
     pub(super) async fn consumers(&self) -> Vec<ConsumerProgress> {
-        with_broker!(self, broker => self.bus.admin().broker(broker).overview().await)
+        self.admin()
+            .overview()
+            .await
             .consumers
             .into_iter()
             .map(|it| it.progress.unwrap())
             .collect()
     }
 
-    /// Lets the broker refuse dead letters, or accept them again.
+    /// Lets the database refuse dead letters, or accept them again.
     pub(super) async fn refuse_dead_letters(&self, refuse: bool) {
-        match &self.nats {
-            Some(nats) => {
-                let stream = nats.jetstream.get_stream("OUTBOX_DLQ_shop").await.unwrap();
-                let mut config = stream.cached_info().config.clone();
-                config.max_bytes = if refuse { 1 } else { -1 };
-                nats.jetstream.update_stream(config).await.unwrap();
-            }
-            None if refuse => {
-                self.run("ALTER TABLE outbox_dead_letter RENAME COLUMN error TO other")
-                    .await
-            }
-            None => {
-                self.run("ALTER TABLE outbox_dead_letter RENAME COLUMN other TO error")
-                    .await
-            }
-        }
+        let change = if refuse {
+            "error TO other"
+        } else {
+            "other TO error"
+        };
+        self.run(&format!(
+            "ALTER TABLE outbox_dead_letter RENAME COLUMN {change}"
+        ))
+        .await;
     }
 }
 

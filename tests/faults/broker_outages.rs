@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy, Placement};
 use outbox::{Bus, IntegrationEvent, JetStream, SeaOrm, StreamSpec};
-use outbox_tests::sentences;
 use outbox_tests::{
     Database, Direction, NatsConfig, NatsServer, Proxy, TestDatabase, count_messages,
-    create_stream, eventually, nats_cluster, on_every_database,
+    create_stream, eventually, nats_cluster, on_every_database, sentences,
 };
 use sea_orm::{ConnectionTrait, TransactionTrait};
 use serde::{Deserialize, Serialize};
@@ -27,7 +26,7 @@ struct NewsWritten {
 async fn behind(proxy: &Proxy, nats: &NatsServer) -> JetStream {
     JetStream::builder()
         .stream(StreamSpec::new("SHOP", ["shop.>"]))
-        .ack_timeout(Duration::from_secs(1))
+        .request_timeout(Duration::from_secs(1))
         .connect(&proxy.through(nats.nats().url()))
         .await
         .unwrap()
@@ -240,7 +239,7 @@ async fn shop_on_a_cluster(
         JetStream::builder()
             .stream(StreamSpec::new("SHOP", ["shop.>"]).replicas(replicas))
             .dead_letter_replicas(replicas)
-            .ack_timeout(Duration::from_secs(1))
+            .request_timeout(Duration::from_secs(1))
             .connect(&urls)
             .await
     })

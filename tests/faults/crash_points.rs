@@ -61,7 +61,7 @@ const QUEUES: [&str; 6] = [
     "delete settled messages: ",
     "change when a message is delivered again: ",
     "store a dead letter: ",
-    "replay a dead letter: ",
+    "replay dead letters: ",
 ];
 
 /// The broker of the events.

@@ -273,7 +273,7 @@ on_servers! {
         // A process that starts now cannot record itself, and waits.
         let late = start();
         for number in 1..=5 {
-            crate::consume::identity::publish(&shop, "shop", uuid::Uuid::now_v7(), number).await;
+            crate::consume::formats::identity::publish(&shop, "shop", uuid::Uuid::now_v7(), number).await;
         }
         eventually("deliveries in vain", DEADLINE, async || {
             let seen = deliveries(&shop).await;

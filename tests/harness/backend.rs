@@ -3,8 +3,7 @@
 use futures_util::future::LocalBoxFuture;
 use sea_orm::{ConnectionTrait, DatabaseConnection};
 
-use crate::database_server::connect;
-use crate::{SqliteFile, shared_mysql, shared_postgres};
+use crate::{SqliteFile, servers::database_server::connect, shared_mysql, shared_postgres};
 
 /// A kind of database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -34,34 +34,23 @@
 
 #[cfg(feature = "all")]
 pub mod history;
+mod servers;
 
 mod backend;
 #[cfg(feature = "all")]
 mod browser;
 mod child;
-mod database_server;
 mod eventually;
-#[cfg(feature = "kafka")]
-mod kafka;
 mod log;
-mod mysql;
-mod nats;
-mod nats_cluster;
-mod nats_config;
 mod nats_raw;
-mod nginx;
 mod operate;
 mod periods;
-mod pgbouncer;
 mod ports;
-mod postgres;
 mod process;
 mod process_table;
 mod proxy;
-mod rabbitmq;
 mod rotation;
 mod rustc;
-mod sqlite;
 mod startup;
 mod stream;
 mod template;
@@ -74,27 +63,27 @@ pub use self::backend::{Database, TestDatabase, block_on};
 #[cfg(feature = "all")]
 pub use self::browser::{Browser, keys};
 pub use self::child::Child;
-pub use self::database_server::{DatabaseServer, connect};
 pub use self::eventually::{Probe, eventually};
-#[cfg(feature = "kafka")]
-pub use self::kafka::{KAFKA_SERVERS, KafkaCluster};
 pub use self::log::{Log, chain};
-pub use self::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
-pub use self::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};
-pub use self::nats_cluster::nats_cluster;
-pub use self::nats_config::NatsConfig;
 pub use self::nats_raw::publish_raw;
-pub use self::nginx::Nginx;
 pub use self::periods::{PERIODS, Periods, set_periods, shorten_periods, use_test_periods};
-pub use self::pgbouncer::PgBouncer;
 pub use self::ports::free_port;
-pub use self::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
 pub use self::process::{Recipe, ServerProcess};
 pub use self::proxy::{Direction, Proxy};
-pub use self::rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq};
 pub use self::rotation::rotation;
 pub use self::rustc::Rustc;
-pub use self::sqlite::SqliteFile;
+pub use self::servers::database_server::{DatabaseServer, connect};
+#[cfg(feature = "kafka")]
+pub use self::servers::kafka::{KAFKA_SERVERS, KafkaCluster};
+pub use self::servers::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
+pub use self::servers::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};
+pub use self::servers::nats_cluster::nats_cluster;
+pub use self::servers::nats_config::NatsConfig;
+pub use self::servers::nginx::Nginx;
+pub use self::servers::pgbouncer::PgBouncer;
+pub use self::servers::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
+pub use self::servers::rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq};
+pub use self::servers::sqlite::SqliteFile;
 pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
 pub use self::template::{TEMPLATES, templates};
 pub use self::tools::{is_enabled, program};

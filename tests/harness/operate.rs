@@ -1,7 +1,6 @@
 //! Short forms of the administration API.
 
 use outbox::{
-    Broker,
     admin::{Action, Admin, AdminError, Selection},
     health::HealthReport,
 };
@@ -28,7 +27,7 @@ pub trait Operate {
     }
 }
 
-impl<B: Broker> Operate for Admin<B> {
+impl Operate for Admin {
     async fn act(&self, action: Action) -> Result<bool, AdminError> {
         Ok(!self.run(action, "ann", "").await?.changed.is_empty())
     }

@@ -33,8 +33,6 @@ const SHORT: Periods = Periods {
     consumer_lag: Duration::from_secs(24),
     stalled: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
-    subject_absence: Duration::from_secs(8),
-    message_loop: Duration::from_secs(5),
     ..Periods::DEFAULT
 };
 

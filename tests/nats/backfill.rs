@@ -3,8 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use outbox::{JetStream, StreamSpec, nats::Topology};
-use outbox_core::broker::{ConsumerSpec, DeliveryHandle, StartAt, SubscribingBroker, Subscription};
-use outbox_nats::JetStreamSubscription;
+use outbox_core::broker::{
+    ConsumerSpec, DeliveryHandle, Inspect, StartAt, SubscribingBroker, Subscription,
+};
 use outbox_tests::NatsServer;
 use serde_json::json;
 
@@ -13,10 +14,10 @@ use super::{SOON, owner, publish, publisher, pull, servers, shop, spec, text};
 /// A new process of the service.
 async fn connect(server: &NatsServer) -> JetStream {
     let broker = shop().namespace("test").connect(server.nats().url()).await;
-    broker.expect("connect").owned_by(&owner("shop", "one"))
+    broker.expect("connect").with_owner(&owner("shop", "one"))
 }
 
-async fn subscribe(server: &NatsServer, subjects: &[&str]) -> JetStreamSubscription {
+async fn subscribe(server: &NatsServer, subjects: &[&str]) -> Box<dyn Subscription> {
     connect(server)
         .await
         .subscribe(&spec("c", subjects))
@@ -33,7 +34,7 @@ async fn publish_all(broker: &JetStream, words: &str) {
 }
 
 /// Acknowledges `words`, and asserts that nothing else waits. The server then has skipped the rest of the stream.
-async fn drain(subscription: &mut JetStreamSubscription, words: &str) {
+async fn drain(subscription: &mut Box<dyn Subscription>, words: &str) {
     for word in words.split(' ') {
         let delivered = pull(subscription, SOON).await;
         assert_eq!(text(&delivered), word);
@@ -46,7 +47,7 @@ async fn drain(subscription: &mut JetStreamSubscription, words: &str) {
     assert!(rest.expect("an answer").is_empty());
 }
 
-async fn page(subscription: &mut JetStreamSubscription, max: usize, in_order: bool) -> String {
+async fn page(subscription: &mut Box<dyn Subscription>, max: usize, in_order: bool) -> String {
     let page = subscription.backfill(max, in_order).await.expect("a page");
     let words: Vec<_> = page
         .iter()
@@ -55,7 +56,7 @@ async fn page(subscription: &mut JetStreamSubscription, max: usize, in_order: bo
     words.join(" ")
 }
 
-async fn needs_backfill(subscription: &JetStreamSubscription) -> bool {
+async fn needs_backfill(subscription: &Box<dyn Subscription>) -> bool {
     subscription
         .pending()
         .await
@@ -200,7 +201,7 @@ async fn an_unsubscribed_subject_comes_back_with_its_handler() {
             .connect(server.nats().url())
             .await
             .expect("connect");
-        let verifying = verifying.owned_by(&owner("shop", "one"));
+        let verifying = verifying.with_owner(&owner("shop", "one"));
         assert!(
             !verifying
                 .unsubscribe(&narrow, "shop.b")

@@ -1,13 +1,12 @@
 //! Three servers, of which any may go.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use outbox::{JetStream, StreamSpec};
-use outbox_core::broker::{
-    DeadLetterBroker, DeliveryHandle, Publisher, SubscribingBroker, Subscription,
-};
-use outbox_nats::JetStreamSubscription;
+use outbox_core::broker::{DeliveryHandle, Inspect, Publisher, SubscribingBroker, Subscription};
 use outbox_tests::{NatsServer, eventually, nats_cluster};
 
 use super::{RECOVERY, SOON, message, publish_at_last, publisher, pull, spec, text};
@@ -29,7 +28,7 @@ async fn broker(servers: &[NatsServer]) -> JetStream {
     .await
 }
 
-async fn next(subscription: &mut JetStreamSubscription, broker: &JetStream) -> String {
+async fn next(subscription: &mut Box<dyn Subscription>, broker: &JetStream) -> String {
     loop {
         match tokio::time::timeout(RECOVERY, subscription.pull(1))
             .await
@@ -87,7 +86,7 @@ async fn any_server_may_be_replaced() {
         // The others must not go before this one has caught up.
         eventually("a cluster that works", RECOVERY, async || {
             let direct = JetStream::connect(server.nats().url()).await?;
-            direct.dead_letter_count().await
+            direct.consumers().await
         })
         .await;
         tokio::time::sleep(Duration::from_secs(2)).await;

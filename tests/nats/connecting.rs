@@ -1,12 +1,12 @@
 //! Connecting: what is wrong is said at once, and by its name.
 
-use std::error::Error;
-use std::time::{Duration, Instant};
+use std::{
+    error::Error,
+    time::{Duration, Instant},
+};
 
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
-use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, DeadLetterBroker, Publisher, PublishingBroker,
-};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, Inspect, Publisher, PublishingBroker};
 use outbox_tests::{Log, NatsConfig, NatsServer, WorkDir, chain, eventually, free_port};
 use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
@@ -236,8 +236,7 @@ async fn renewed_credentials_are_used_for_the_next_connection() {
 /// The text says what happened, and the source says why. Nothing is said twice.
 #[tokio::test]
 async fn errors_have_their_causes_as_sources() {
-    let account =
-        r#"{ publish: { allow: ">", deny: "$JS.API.STREAM.INFO.OUTBOX_DLQ" }, subscribe: ">" }"#;
+    let account = r#"{ publish: { allow: ">", deny: "$JS.API.STREAM.NAMES" }, subscribe: ">" }"#;
     let config = NatsConfig::default().user_with_permissions("app", "app", account);
     let server = NatsServer::start_with(config).await;
     let url = server.nats().url();
@@ -264,7 +263,7 @@ async fn errors_have_their_causes_as_sources() {
             "JetStream error",
         ),
         (
-            broker.dead_letter_count().await.expect_err("refused"),
+            broker.consumers().await.expect_err("refused"),
             "Permissions Violation",
         ),
     ] {

@@ -3,28 +3,23 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, RetentionPolicy, StorageType};
-use outbox::admin::Action;
 use outbox::{
     Bus, JetStream, SeaOrm, StreamSpec,
-    admin::{DeadLetterId, MessageFilter},
+    admin::{Action, DeadLetterId, MessageFilter},
 };
-use outbox_core::{
-    broker::Publisher,
-    broker::{
-        BrokerErrorKind, DeadLetter, DeadLetterBroker, DeadReason, Delivered, DeliveryHandle,
-        SubscribingBroker, Subscription,
-    },
+use outbox_core::broker::{
+    BrokerErrorKind, DeadLetter, DeadReason, Delivered, DeliveryHandle, Publisher,
+    SubscribingBroker, Subscription,
 };
-use outbox_nats::JetStreamSubscription;
 use outbox_tests::{
-    Database, NatsConfig, NatsServer, Proxy, count_messages, eventually, read_stream,
+    Database, NatsConfig, NatsServer, Proxy, StoredMessage, count_messages, eventually, read_stream,
 };
 
 use super::{SOON, message, owner, publisher, pull, shop, spec};
 
 const MAX_PAYLOAD: usize = 65_536;
 
-fn letter<H>(delivered: &Delivered<H>) -> DeadLetter {
+fn letter(delivered: &Delivered) -> DeadLetter {
     let mut message = delivered.message.clone();
     message.headers = message
         .headers
@@ -41,7 +36,7 @@ fn letter<H>(delivered: &Delivered<H>) -> DeadLetter {
         first_error: Some("first\r\nNats-Rollup: all\r\n\r\n".to_owned()),
         attempts: 5,
         deliveries: delivered.deliveries,
-        replays: delivered.replay.unwrap_or_default(),
+        replays: 0,
         first_failed_at: None,
         dead_at: std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000),
     }
@@ -53,7 +48,7 @@ async fn server() -> NatsServer {
 
 pub(crate) async fn give_up(
     broker: &JetStream,
-    subscription: &mut JetStreamSubscription,
+    subscription: &mut Box<dyn Subscription>,
     size: usize,
 ) -> DeadLetter {
     let mut large = message("shop.a", &"x".repeat(size));
@@ -66,8 +61,11 @@ pub(crate) async fn give_up(
         .expect("published");
     let delivered = pull(subscription, SOON).await;
     let letter = letter(&delivered);
-    broker.dead_letter(&letter).await.expect("stored");
-    broker.dead_letter(&letter).await.expect("stored again");
+    broker.copy_dead_letter(&letter).await.expect("stored");
+    broker
+        .copy_dead_letter(&letter)
+        .await
+        .expect("stored again");
     delivered
         .handle
         .terminate("given up")
@@ -82,7 +80,7 @@ async fn the_stream_keeps_each_letter_once_and_drops_none() {
     let broker = shop().connect(server.nats().url()).await.expect("connect");
     drop(
         broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
+            .subscribe(&spec("c", &["shop.a"]))
             .await
             .expect("subscribe"),
     );
@@ -99,89 +97,39 @@ async fn the_stream_keeps_each_letter_once_and_drops_none() {
     assert_eq!(config.max_messages_per_subject, 1);
 }
 
-/// A letter that fits only without its history goes in two messages, which nobody notices.
 #[tokio::test]
-async fn a_letter_of_any_size_is_stored_shown_and_replayed() {
-    let server = server().await;
-    let broker = shop().connect(server.nats().url()).await.expect("connect");
-    let jetstream = server.nats().jetstream().await;
-    let spec = spec("c", &["shop.a"]);
-    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
-    for (size, messages) in [(60_000, 1), (65_400, 2)] {
-        let sent = give_up(&broker, &mut subscription, size).await;
-        assert_eq!(
-            count_messages(&jetstream, "OUTBOX_DLQ").await,
-            messages,
-            "{size}"
-        );
-        assert_eq!(broker.dead_letter_count().await.expect("a count"), 1);
-        let letters = broker
-            .dead_letters(Some("c"), 0, 10)
-            .await
-            .expect("letters");
-        let (number, shown) = &letters[0];
-        assert!(shown.message == sent.message);
-        assert_eq!(shown.origin, sent.origin);
-        assert!(
-            (1_000..=1_024).contains(&shown.error.len()),
-            "{}",
-            shown.error.len()
-        );
-        assert_eq!(
-            shown.first_error.as_deref(),
-            Some("first\\r\\nNats-Rollup: all")
-        );
-
-        // It dies again, twice; then it is handled.
-        assert!(broker.replay(*number).await.expect("replayed"));
-        for round in 1..=2 {
-            let delivered = pull(&mut replays, SOON).await;
-            assert!(delivered.message == sent.message);
-            assert_eq!(delivered.replay, Some(round));
-            broker
-                .dead_letter(&letter(&delivered))
-                .await
-                .expect("stored");
-            delivered
-                .handle
-                .terminate("given up")
-                .await
-                .expect("terminated");
-            let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-            assert_eq!((letters.len(), letters[0].1.replays), (1, round));
-            assert!(broker.replay(letters[0].0).await.expect("replayed"));
-        }
-        let delivered = pull(&mut replays, SOON).await;
-        assert!(delivered.message == sent.message);
-        delivered.handle.ack().await.expect("acknowledged");
-        assert_eq!(count_messages(&jetstream, "OUTBOX_DLQ").await, 0, "{size}");
-    }
-}
-
-#[tokio::test]
-async fn discarding_a_large_letter_leaves_nothing() {
+async fn a_letter_of_any_size_is_copied_and_deleted() {
     let server = server().await;
     let broker = shop().connect(server.nats().url()).await.expect("connect");
     let mut subscription = broker
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
-    drop(
+    for (size, messages) in [(60_000, 1), (65_400, 2)] {
+        let sent = give_up(&broker, &mut subscription, size).await;
+        broker.copy_dead_letter(&sent).await.expect("stored before");
+        let stored = copies(&server).await;
+        assert_eq!(stored.len(), messages, "{size}");
+        assert!(stored[0].payload == sent.message.payload);
+        assert!((1_000..=1_024).contains(&header(&stored[messages - 1], "outbox-error").len()));
+        assert_eq!(
+            header(&stored[messages - 1], "outbox-first-error"),
+            "first\\r\\nNats-Rollup: all"
+        );
         broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
+            .delete_copy("c", &sent.origin)
             .await
-            .expect("subscribe"),
-    );
-    give_up(&broker, &mut subscription, 65_400).await;
-    let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-    // The number of the body's message is no letter.
-    assert!(!broker.discard(letters[0].0 - 1).await.expect("no letter"));
-    assert!(broker.discard(letters[0].0).await.expect("discarded"));
-    assert_eq!(
-        count_messages(&server.nats().jetstream().await, "OUTBOX_DLQ").await,
-        0
-    );
+            .expect("deleted");
+        assert!(copies(&server).await.is_empty(), "{size}");
+    }
+}
+
+async fn copies(server: &NatsServer) -> Vec<StoredMessage> {
+    read_stream(&server.nats().jetstream().await, "OUTBOX_DLQ").await
+}
+
+fn header<'a>(copy: &'a StoredMessage, name: &str) -> &'a str {
+    copy.headers.get(name).expect(name).as_str()
 }
 
 /// Headers near the limit leave no room for the history; they move to the body's message.
@@ -193,12 +141,6 @@ async fn headers_near_their_limit_are_kept() {
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
-    drop(
-        broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
-            .await
-            .expect("subscribe"),
-    );
     let mut large = message("shop.a", "a");
     for number in 0..64 {
         large
@@ -212,11 +154,13 @@ async fn headers_near_their_limit_are_kept() {
         .expect("published");
     let delivered = pull(&mut subscription, SOON).await;
     broker
-        .dead_letter(&letter(&delivered))
+        .copy_dead_letter(&letter(&delivered))
         .await
         .expect("stored");
-    let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-    assert_eq!(letters[0].1.message.headers, large.headers);
+    let letters = copies(&server).await;
+    for (name, value) in large.headers.iter() {
+        assert_eq!(header(&letters[0], name), value);
+    }
 }
 
 /// Headers that mean something to the server or to us are not taken over from the original.
@@ -228,12 +172,6 @@ async fn reserved_headers_are_not_taken_over() {
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
-    drop(
-        broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
-            .await
-            .expect("subscribe"),
-    );
     let mut sly = message("shop.a", "a");
     sly.headers.append("Nats-Expected-Stream", "SHOP");
     sly.headers.append("outbox-reason", "rejected");
@@ -246,19 +184,14 @@ async fn reserved_headers_are_not_taken_over() {
         .expect("published");
     let delivered = pull(&mut subscription, SOON).await;
     broker
-        .dead_letter(&letter(&delivered))
+        .copy_dead_letter(&letter(&delivered))
         .await
         .expect("stored");
-    let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-    let letter = &letters[0].1;
-    assert_eq!(letter.reason, DeadReason::OutOfAttempts);
-    assert_eq!(letter.consumer, "c");
-    assert_eq!(letter.message.id, id);
-    assert!(
-        letter.message.headers.is_empty(),
-        "{:?}",
-        letter.message.headers
-    );
+    let letters = copies(&server).await;
+    assert_eq!(header(&letters[0], "outbox-reason"), "out-of-attempts");
+    assert_eq!(header(&letters[0], "outbox-consumer"), "c");
+    assert_eq!(header(&letters[0], "outbox-message-id").parse().ok(), id);
+    assert!(letters[0].headers.get("Outbox-Consumer").is_none());
     let stored = read_stream(&server.nats().jetstream().await, "OUTBOX_DLQ").await;
     assert!(
         stored[0]
@@ -277,12 +210,6 @@ async fn a_full_queue_is_an_error() {
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
-    drop(
-        broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
-            .await
-            .expect("subscribe"),
-    );
     let jetstream = server.nats().jetstream().await;
     let stream = jetstream
         .get_stream("OUTBOX_DLQ")
@@ -299,49 +226,14 @@ async fn a_full_queue_is_an_error() {
         .expect("published");
     let delivered = pull(&mut subscription, SOON).await;
     let error = broker
-        .dead_letter(&letter(&delivered))
+        .copy_dead_letter(&letter(&delivered))
         .await
         .expect_err("full");
-    assert_eq!(error.kind(), BrokerErrorKind::Unavailable, "{error}");
+    assert_eq!(error.kind(), BrokerErrorKind::Refused, "{error}");
     // The one that is there is still recognised.
-    broker.dead_letter(&kept).await.expect("stored before");
-    let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-    let error = broker
-        .replay(letters[0].0)
-        .await
-        .expect_err("no room for the copy");
-    assert_eq!(error.kind(), BrokerErrorKind::Unavailable, "{error}");
-    assert_eq!(broker.dead_letter_count().await.expect("a count"), 1);
-}
+    broker.copy_dead_letter(&kept).await.expect("stored before");
 
-/// A crash between the copy and the end of the letter is repaired by asking again.
-#[tokio::test]
-async fn a_replay_that_was_interrupted_is_finished() {
-    let server = NatsServer::start().await;
-    let broker = shop().connect(server.nats().url()).await.expect("connect");
-    let spec = spec("c", &["shop.a"]);
-    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
-    let sent = give_up(&broker, &mut subscription, 10).await;
-    let jetstream = server.nats().jetstream().await;
-    let number = broker.dead_letters(None, 0, 10).await.expect("letters")[0].0;
-    let stored = read_stream(&jetstream, "OUTBOX_DLQ").await;
-    // As a process that died after it had published the copy.
-    let copy = format!(
-        "{}.{number}",
-        stored[0].subject.replace(".letter.", ".replay.")
-    );
-    let ack =
-        jetstream.publish_with_headers(copy, stored[0].headers.clone(), stored[0].payload.clone());
-    ack.await.expect("published").await.expect("stored");
-    assert!(broker.replay(number).await.expect("replayed"));
-    let delivered = pull(&mut replays, SOON).await;
-    assert!(delivered.message == sent.message);
-    delivered.handle.ack().await.expect("acknowledged");
-    assert_eq!(count_messages(&jetstream, "OUTBOX_DLQ").await, 0);
-    tokio::time::timeout(Duration::from_millis(300), pull(&mut replays, SOON))
-        .await
-        .expect_err("only once");
+    assert_eq!(copies(&server).await.len(), 1);
 }
 
 /// The queue is put back where it may be.
@@ -354,16 +246,17 @@ async fn the_letter_of_a_replay_replaces_the_one_before() {
     let first = give_up(&broker, &mut subscription, 10).await;
     let again = DeadLetter {
         replays: 1,
+        dead_at: std::time::SystemTime::now(),
         error: "again".to_owned(),
         ..first
     };
-    broker.dead_letter(&again).await.unwrap();
-    let letters = broker.dead_letters(None, 0, 10).await.unwrap();
+    broker.copy_dead_letter(&again).await.unwrap();
+    let letters = copies(&server).await;
     let found: Vec<_> = letters
         .iter()
-        .map(|(_, letter)| (letter.replays, letter.error.as_str()))
+        .map(|it| (header(it, "outbox-replays"), header(it, "outbox-error")))
         .collect();
-    assert_eq!(found, [(1, "again")]);
+    assert_eq!(found, [("1", "again")]);
 }
 
 #[tokio::test]
@@ -374,9 +267,15 @@ async fn a_missing_queue_is_made() {
         .subscribe(&spec("c", &["shop.a"]))
         .await
         .expect("subscribe");
-    assert_eq!(broker.dead_letters(None, 0, 10).await.expect("none"), []);
+    server
+        .nats()
+        .jetstream()
+        .await
+        .delete_stream("OUTBOX_DLQ")
+        .await
+        .expect("deleted");
     give_up(&broker, &mut subscription, 10).await;
-    assert_eq!(broker.dead_letter_count().await.expect("a count"), 1);
+    assert_eq!(copies(&server).await.len(), 1);
 }
 
 /// A letter is known by its message, not by a sequence that may be used again.
@@ -392,99 +291,10 @@ async fn a_used_again_sequence_is_another_letter() {
     let mut second = first.clone();
     second.origin.stored_at += Duration::from_micros(1);
     second.message.payload = "other".into();
-    broker.dead_letter(&second).await.expect("stored");
-    let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
+    broker.copy_dead_letter(&second).await.expect("stored");
+    let letters = copies(&server).await;
     assert_eq!(letters.len(), 2);
-    assert_eq!(letters[1].1.message.payload, "other");
-}
-
-/// A page takes limited memory. A listing goes on after a short page.
-#[tokio::test(flavor = "multi_thread")]
-async fn large_letters_come_in_short_pages_and_none_is_missing() {
-    let server = NatsServer::start().await;
-    let db = Database::Sqlite.fresh().await;
-    let store = SeaOrm::new(db.connection.clone());
-    store.migrate().await.expect("migrate");
-    let bus = Bus::new("shop", store);
-    let broker = shop().connect(server.nats().url()).await.expect("connect");
-    let broker = broker.owned_by(&owner("shop", "earlier"));
-    let mut subscription = broker
-        .subscribe(&spec("c", &["shop.a"]))
-        .await
-        .expect("subscribe");
-    for _ in 0..20 {
-        give_up(&broker, &mut subscription, 950_000).await;
-    }
-    let mut numbers = Vec::new();
-    loop {
-        let after = numbers.last().copied().unwrap_or_default();
-        let page = broker.dead_letters(None, after, 100).await.expect("a page");
-        if page.is_empty() {
-            break;
-        }
-        let bytes: usize = page
-            .iter()
-            .map(|(_, letter)| letter.message.payload.len())
-            .sum();
-        assert!(bytes < 18_000_000, "{bytes}");
-        numbers.extend(page.into_iter().map(|(number, _)| number));
-    }
-    assert_eq!(numbers.len(), 20);
-
-    drop(subscription);
-    bus.admin()
-        .broker(broker.clone())
-        .run(Action::TakeOver, "test", "new database")
-        .await
-        .expect("taken over");
-    let listed = bus
-        .admin()
-        .broker(broker)
-        .dead_letters(&MessageFilter::default())
-        .await;
-    let listed = listed
-        .expect("a listing")
-        .into_iter()
-        .map(|letter| letter.id);
-    let expected: Vec<_> = numbers.into_iter().map(DeadLetterId::Consumer).collect();
-    assert_eq!(listed.collect::<Vec<_>>(), expected);
-}
-
-/// A pull may be dropped at any moment, also while it reads a body that is stored apart: what it had complete
-/// by then comes with the next.
-#[tokio::test]
-async fn replays_with_their_bodies_apart_survive_a_dropped_pull() {
-    let server = server().await;
-    let near = shop().connect(server.nats().url()).await.expect("connect");
-    let spec = spec("c", &["shop.a"]);
-    let mut subscription = near.subscribe(&spec).await.expect("subscribe");
-    for _ in 0..4 {
-        give_up(&near, &mut subscription, 65_400).await;
-    }
-    let proxy = Proxy::start(server.nats().url()).await;
-    let far = shop()
-        .connect(proxy.through(server.nats().url()))
-        .await
-        .expect("connect");
-    let mut replays = far.subscribe_replays(&spec).await.expect("subscribe");
-    for (number, _) in near.dead_letters(None, 0, 10).await.expect("letters") {
-        assert!(near.replay(number).await.expect("replayed"));
-    }
-    // There is time for one body in each pull, and not for four.
-    proxy.delay(Duration::from_millis(30));
-    let mut seen = 0;
-    eventually(
-        "all replays, before they are delivered again",
-        SOON,
-        async || {
-            let pulling = replays.pull(4);
-            if let Ok(pulled) = tokio::time::timeout(Duration::from_millis(100), pulling).await {
-                seen += pulled.expect("deliveries").len();
-            }
-            if seen == 4 { Ok(()) } else { Err(seen) }
-        },
-    )
-    .await;
+    assert_eq!(letters[1].payload, "other");
 }
 
 /// An account may require a size for each stream: it can be set for the dead letters as well, and the error
@@ -511,7 +321,7 @@ async fn an_account_that_requires_sizes_gets_them() {
         };
         let spec = spec("c", &["shop.a"]);
         let broker = sized().connect(&url).await.expect("connect");
-        let refused = broker.subscribe_replays(&spec).await.map(drop);
+        let refused = broker.subscribe(&spec).await.map(drop);
         let error = refused.expect_err("no size").to_string();
         for part in ["`OUTBOX_DLQ`", "JetStreamBuilder::dead_letter_max_bytes"] {
             assert!(error.contains(part), "{error}");
@@ -519,9 +329,7 @@ async fn an_account_that_requires_sizes_gets_them() {
 
         let broker = sized().dead_letter_max_bytes(1_000_000);
         let broker = broker.connect(&url).await.expect("connect");
-        drop(broker.subscribe_replays(&spec).await.expect("subscribe"));
         let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
         give_up(&broker, &mut subscription, 10).await;
-        assert_eq!(broker.dead_letter_count().await.expect("a count"), 1);
     }
 }

@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 use async_nats::jetstream::consumer::pull;
 use outbox::JetStream;
 use outbox_core::broker::{
-    BrokerErrorKind, ConsumerSpec, DeadLetterBroker, DeliveryHandle, Publisher, SubscribingBroker,
+    BrokerErrorKind, ConsumerSpec, DeliveryHandle, Inspect, Publisher, SubscribingBroker,
     Subscription,
 };
-use outbox_nats::JetStreamSubscription;
 use outbox_tests::{Direction, Log, NatsConfig, NatsServer, Proxy, eventually};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -17,13 +16,13 @@ use super::{
 };
 
 /// Leaves a pull request at the server, as a consumer that has been idle.
-async fn idle(subscription: &mut JetStreamSubscription) {
+async fn idle(subscription: &mut Box<dyn Subscription>) {
     let pulled = tokio::time::timeout(Duration::from_millis(500), subscription.pull(4)).await;
     assert!(pulled.is_err());
 }
 
 /// Publishes on a working connection, and waits for the delivery.
-async fn resumes(server: &NatsServer, subscription: &mut JetStreamSubscription, what: &str) {
+async fn resumes(server: &NatsServer, subscription: &mut Box<dyn Subscription>, what: &str) {
     let direct = shop().connect(server.nats().url()).await.expect("connect");
     let publisher = publisher(&direct).await;
     let start = Instant::now();
@@ -412,7 +411,7 @@ async fn ends_while_messages_are_in_flight(server: NatsServer) {
     let others = far.clone();
     let others = tokio::spawn(async move {
         loop {
-            let _ = others.dead_letter_count().await;
+            let _ = others.consumers().await;
         }
     });
     let spec = spec("c", &["shop.a"]);

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use outbox_core::broker::{
-    ConsumerSpec, DeadLetter, DeadLetterBroker, DeadReason, Delivered, DeliveryHandle,
-    SubscribingBroker, Subscription,
+    ConsumerSpec, DeadLetter, DeadReason, Delivered, DeliveryHandle, SubscribingBroker,
+    Subscription,
 };
-use outbox_nats::JetStreamDelivery;
-use outbox_tests::{NatsServer, publish_raw};
+use outbox_tests::{NatsServer, publish_raw, read_stream};
 
 use super::{SOON, publish, publisher, shop, spec, text};
 
-fn give_up(delivered: &Delivered<JetStreamDelivery>) -> DeadLetter {
+fn give_up(delivered: &Delivered) -> DeadLetter {
     DeadLetter {
         consumer: "c".to_owned(),
         origin: delivered.origin.clone(),
@@ -39,7 +38,6 @@ async fn unreadable_headers_stop_nothing() {
         ..spec("c", &["shop.a"])
     };
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
     let publisher = publisher(&broker).await;
 
     publish(&publisher, "shop.a", "good 1").await;
@@ -73,7 +71,7 @@ async fn unreadable_headers_stop_nothing() {
                 delivered.message.headers.iter().collect::<Vec<_>>()
             );
             broker
-                .dead_letter(&give_up(&delivered))
+                .copy_dead_letter(&give_up(&delivered))
                 .await
                 .expect("stored");
             delivered
@@ -83,22 +81,15 @@ async fn unreadable_headers_stop_nothing() {
                 .expect("terminated");
         }
     }
-    let letters = broker.dead_letters(None, 0, 100).await.expect("letters");
+    let letters = read_stream(&server.nats().jetstream().await, "OUTBOX_DLQ").await;
     assert_eq!(letters.len(), bad.len());
     assert!(
-        letters.iter().all(|(_, letter)| letter
-            .message
-            .headers
-            .get("outbox-raw-headers")
-            .is_some())
+        letters
+            .iter()
+            .all(|it| it.headers.get("outbox-raw-headers").is_some())
     );
     let pending = subscription.pending().await.expect("pending");
     assert_eq!((pending.pending, pending.ack_pending), (0, 0));
-
-    // A replay of one breaks nothing.
-    assert!(broker.replay(letters[0].0).await.expect("replayed"));
-    let again = super::pull(&mut replays, Duration::from_secs(10)).await;
-    assert_eq!(text(&again), "bad");
 }
 
 /// Strange messages that can be read are delivered as they are.

@@ -17,14 +17,13 @@ mod publishing;
 mod streams;
 mod topology;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetter, DeadReason, Delivered, History, Owner,
     Publisher, PublishingBroker, StartAt, Subscription, WireMessage,
 };
-use outbox_nats::{JetStreamDelivery, JetStreamPublisher, JetStreamSubscription};
 use outbox_tests::{NatsConfig, NatsServer};
 use uuid::Uuid;
 
@@ -67,7 +66,7 @@ fn owner(service: &str, database: &str) -> Owner {
     }
 }
 
-fn dead_letter<H>(consumer: &str, delivered: &Delivered<H>) -> DeadLetter {
+fn dead_letter(consumer: &str, delivered: &Delivered) -> DeadLetter {
     DeadLetter {
         consumer: consumer.to_owned(),
         origin: delivered.origin.clone(),
@@ -102,11 +101,11 @@ async fn servers() -> [NatsServer; 2] {
     ]
 }
 
-async fn publisher(broker: &JetStream) -> JetStreamPublisher {
+async fn publisher(broker: &JetStream) -> Arc<dyn Publisher> {
     broker.publisher().await.expect("a publisher")
 }
 
-async fn publish(publisher: &JetStreamPublisher, subject: &str, text: &str) {
+async fn publish(publisher: &Arc<dyn Publisher>, subject: &str, text: &str) {
     publisher
         .publish(message(subject, text))
         .await
@@ -114,7 +113,7 @@ async fn publish(publisher: &JetStreamPublisher, subject: &str, text: &str) {
 }
 
 /// Publishes one message, trying for as long as it takes.
-async fn publish_at_last(publisher: &JetStreamPublisher, subject: &str, text: &str) {
+async fn publish_at_last(publisher: &Arc<dyn Publisher>, subject: &str, text: &str) {
     let message = message(subject, text);
     outbox_tests::eventually("a confirmation", RECOVERY, async || {
         publisher.publish(message.clone()).await
@@ -122,10 +121,7 @@ async fn publish_at_last(publisher: &JetStreamPublisher, subject: &str, text: &s
     .await;
 }
 
-async fn pull(
-    subscription: &mut JetStreamSubscription,
-    within: Duration,
-) -> Delivered<JetStreamDelivery> {
+async fn pull(subscription: &mut Box<dyn Subscription>, within: Duration) -> Delivered {
     let mut pulled = tokio::time::timeout(within, subscription.pull(1))
         .await
         .expect("a delivery in time")
@@ -134,6 +130,6 @@ async fn pull(
     pulled.remove(0)
 }
 
-fn text<H>(delivered: &Delivered<H>) -> &str {
+fn text(delivered: &Delivered) -> &str {
     std::str::from_utf8(&delivered.message.payload).expect("a payload in UTF-8")
 }

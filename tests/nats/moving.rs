@@ -9,7 +9,7 @@ use async_nats::jetstream::{
 };
 use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{
-    BrokerErrorKind, ConsumerSpec, DeliveryHandle, History, StartAt, SubscribingBroker,
+    BrokerErrorKind, ConsumerSpec, DeliveryHandle, History, Inspect, StartAt, SubscribingBroker,
     Subscription,
 };
 use outbox_tests::{NatsServer, Periods, create_stream, eventually, read_stream, shorten_periods};

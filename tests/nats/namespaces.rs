@@ -2,7 +2,7 @@
 
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{
-    DeadLetterBroker, DeliveryHandle, MessageQuery, Publisher, PublishingBroker, SubscribingBroker,
+    DeliveryHandle, Inspect, MessageQuery, Publisher, PublishingBroker, SubscribingBroker,
     WireMessage,
 };
 use outbox_tests::{NatsServer, count_messages, create_stream, eventually};
@@ -44,7 +44,7 @@ async fn namespaces_share_nothing() {
     let mut brokers = Vec::new();
     for (builder, stream, prefix) in systems {
         let broker = builder.connect(server.nats().url()).await.expect("connect");
-        let broker = broker.owned_by(&owner("shop", stream));
+        let broker = broker.with_owner(&owner("shop", stream));
         let publisher = publisher(&broker).await;
         publisher.publish(event(stream)).await.expect("published");
         assert_eq!(publisher.stream_of("shop.a").await.as_deref(), Some(stream));
@@ -56,7 +56,7 @@ async fn namespaces_share_nothing() {
         );
         assert_eq!(delivered.message.headers.get("outbox-namespace"), None);
         broker
-            .dead_letter(&dead_letter("mails", &delivered))
+            .copy_dead_letter(&dead_letter("mails", &delivered))
             .await
             .expect("stored");
         let durable = format!("{prefix}shop_mails");
@@ -84,23 +84,6 @@ async fn namespaces_share_nothing() {
             .map(|consumer| (&*consumer.name, consumer.subjects.join(",")))
             .collect();
         assert_eq!(consumers, [("mails", "shop.a".to_owned())]);
-
-        let mut replays = broker.subscribe_replays(&mails).await.expect("subscribe");
-        let letters = broker
-            .dead_letters(Some("mails"), 0, 10)
-            .await
-            .expect("letters");
-        assert_eq!(
-            (letters.len(), &*letters[0].1.message.subject),
-            (1, "shop.a")
-        );
-        assert!(broker.replay(letters[0].0).await.expect("replayed"));
-        let replayed = pull(&mut replays, SOON).await;
-        assert_eq!(
-            (&*replayed.message.subject, text(&replayed)),
-            ("shop.a", stream)
-        );
-        replayed.handle.ack().await.expect("acknowledged");
     }
 }
 

@@ -5,16 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::admin::Action;
 use outbox::{
     Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
-    handler, handlers, nats::Topology,
+    admin::Action, handler, handlers, nats::Topology,
 };
 use outbox_core::broker::{
-    BrokerErrorKind, DeadLetterBroker, DeliveryHandle, FailureKind, Owner, Publisher,
-    SubscribingBroker, Subscription,
+    BrokerErrorKind, DeliveryHandle, FailureKind, Inspect, Owner, Publisher, SubscribingBroker,
+    Subscription,
 };
-use outbox_tests::{Database, NatsConfig, NatsServer, chain, create_stream, eventually};
+use outbox_tests::{Database, NatsConfig, NatsServer, Operate, chain, create_stream, eventually};
 use sea_orm::TransactionTrait;
 use serde::{Deserialize, Serialize};
 
@@ -152,9 +151,8 @@ async fn server_with_roles(owner: &Owner) -> NatsServer {
         .connect(url(&server, "admin"))
         .await
         .expect("connect")
-        .owned_by(owner);
+        .with_owner(owner);
     drop(setup.subscribe(&spec).await.expect("subscribe"));
-    drop(setup.subscribe_replays(&spec).await.expect("subscribe"));
     server
 }
 
@@ -167,7 +165,7 @@ async fn bound(server: &NatsServer, user: &str, owner: &Owner) -> JetStream {
         .connect(url(server, user))
         .await
         .expect("connect")
-        .owned_by(owner)
+        .with_owner(owner)
 }
 
 /// The table in the crate's documentation, as a server sees it.
@@ -182,12 +180,14 @@ async fn the_documented_permissions_are_enough() {
 
     let broker = bound(&server, "consumer", &owner).await;
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-    let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
     let delivered = pull(&mut subscription, SOON).await;
     delivered.handle.in_progress().await.expect("sent");
     let letter = dead_letter("shipping", &delivered);
-    broker.dead_letter(&letter).await.expect("stored");
-    broker.dead_letter(&letter).await.expect("stored again");
+    broker.copy_dead_letter(&letter).await.expect("stored");
+    broker
+        .copy_dead_letter(&letter)
+        .await
+        .expect("stored again");
     assert_eq!(
         broker.redelivery_horizon(&spec).await.expect("a horizon"),
         None
@@ -199,12 +199,10 @@ async fn the_documented_permissions_are_enough() {
         .expect("terminated");
 
     let operator = bound(&server, "operator", &owner).await;
-    assert_eq!(operator.dead_letter_count().await.expect("a count"), 1);
-    let letters = operator.dead_letters(None, 0, 10).await.expect("letters");
-    assert!(operator.replay(letters[0].0).await.expect("replayed"));
-    let replayed = pull(&mut replays, SOON).await;
-    assert_eq!(text(&replayed), "a");
-    replayed.handle.ack().await.expect("acknowledged");
+    operator
+        .delete_copy("shipping", &letter.origin)
+        .await
+        .expect("deleted");
     assert!(
         start.elapsed() < SOON,
         "something timed out: {:?}",
@@ -259,12 +257,11 @@ async fn missing_permissions_are_found_without_any_effect() {
     );
     let of_the_relay = missing("relay", &publishes, &reads).await;
     let wanted = [
-        "$JS.ACK.OUTBOX_DLQ_shop.shop_shipping-replay.outbox-check",
         "$JS.ACK.SHOP.shop_shipping.outbox-check",
-        "$JS.API.CONSUMER.INFO.OUTBOX_DLQ_shop.shop_shipping-replay",
         "$JS.API.CONSUMER.INFO.SHOP.shop_shipping",
-        "$JS.API.CONSUMER.MSG.NEXT.OUTBOX_DLQ_shop.shop_shipping-replay",
         "$JS.API.CONSUMER.MSG.NEXT.SHOP.shop_shipping",
+        "$JS.API.STREAM.MSG.DELETE.OUTBOX_DLQ_shop",
+        "$JS.API.STREAM.MSG.GET.OUTBOX_DLQ_shop",
         "cellar.b",
         "outbox.dlq.shop.letter.shipping.SHOP.0.0",
     ];
@@ -344,7 +341,7 @@ async fn the_documented_permissions_cause_no_violation() {
         relay.start().await.expect("the relay starts"),
         consumer.start().await.expect("the consumer starts"),
     ];
-    let operator = bound(&server, "operator", &owner).await;
+    let operator = bus.admin().broker(bound(&server, "operator", &owner).await);
     for number in [1, 2] {
         let tx = db.connection.begin().await.expect("begin");
         bus.publish(&tx, &OrderPlaced { number })
@@ -352,11 +349,11 @@ async fn the_documented_permissions_cause_no_violation() {
             .expect("published");
         tx.commit().await.expect("commit");
         let letters = eventually("a dead letter", RECOVERY, async || {
-            let letters = operator.dead_letters(None, 0, 10).await.ok()?;
+            let letters = operator.dead_letters(&Default::default()).await.ok()?;
             (letters.len() == 1 && health.report().dead_letters == Some(1)).then_some(letters)
         })
         .await;
-        assert!(operator.replay(letters[0].0).await.expect("replayed"));
+        assert!(operator.replay(letters[0].id).await.expect("replayed"));
         eventually("a replay", RECOVERY, async || {
             let seen = seen.lock().expect("no panic").clone();
             seen.ends_with(&[number, number]) && health.report().dead_letters == Some(0)
@@ -383,14 +380,11 @@ async fn a_missing_permission_does_not_fill_the_log() {
         .await
         .expect("connect");
     for _ in 0..5 {
-        let error = broker.dead_letter_count().await.expect_err("refused");
+        let error = broker.consumers().await.expect_err("refused");
         assert_eq!(error.kind(), BrokerErrorKind::Configuration);
-        assert!(
-            chain(&error).contains("$JS.API.STREAM.INFO.OUTBOX_DLQ"),
-            "{error}"
-        );
+        assert!(chain(&error).contains("$JS.API.STREAM.NAMES"), "{error}");
     }
-    let question = "$JS.API.STREAM.INFO.OUTBOX_DLQ";
+    let question = "$JS.API.STREAM.NAMES";
     assert_eq!(
         server.log().matches(question).count(),
         1,

@@ -5,10 +5,9 @@ use std::time::Duration;
 use async_nats::jetstream::stream::{Config, ConsumerLimits, RetentionPolicy};
 use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
-    BrokerErrorKind, ConsumerSpec, DeadLetterBroker, DeliveryHandle, History, StartAt,
-    SubscribingBroker, Subscription,
+    BrokerErrorKind, ConsumerSpec, DeliveryHandle, History, StartAt, SubscribingBroker,
+    Subscription,
 };
-use outbox_nats::JetStreamSubscription;
 use outbox_tests::{NatsServer, Proxy, eventually};
 
 use super::{
@@ -30,7 +29,7 @@ fn from_now(name: &str) -> ConsumerSpec {
 pub(crate) async fn handle_until(
     broker: &JetStream,
     spec: &ConsumerSpec,
-    subscription: &mut JetStreamSubscription,
+    subscription: &mut Box<dyn Subscription>,
     expected: &[&str],
 ) -> Vec<String> {
     let mut seen = Vec::new();
@@ -187,7 +186,7 @@ async fn ahead(server: &NatsServer, retention: RetentionPolicy, new: &[&str]) {
     let spec = from_now("c");
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
     let before = publisher(&direct).await;
-    let handle_one = async |subscription: &mut JetStreamSubscription, text: &str| {
+    let handle_one = async |subscription: &mut Box<dyn Subscription>, text: &str| {
         publish(&before, "shop.a", text).await;
         let delivered = pull_one(subscription, SOON).await;
         delivered.handle.ack().await.expect("acknowledged");
@@ -275,48 +274,6 @@ async fn a_new_process_notices_a_durable_ahead_of_its_stream() {
     };
     let mut subscription = broker.subscribe(&known).await.expect("subscribe");
     assert_eq!(text(&pull_one(&mut subscription, SOON).await), "new");
-}
-
-/// Replayed dead letters have a separate durable, in a stream that loses its end as well.
-#[tokio::test]
-async fn a_replay_reaches_a_durable_that_is_gone_or_ahead() {
-    for server in servers().await {
-        let broker = shop().connect(server.nats().url()).await.expect("connect");
-        let spec = spec("c", &["shop.a"]);
-        let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
-        let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
-        let replay = async |subscription: &mut JetStreamSubscription| {
-            give_up(&broker, subscription, 10).await;
-            let letters = broker.dead_letters(None, 0, 10).await.expect("letters");
-            assert!(broker.replay(letters[0].0).await.expect("replayed"));
-        };
-        server.save();
-        for _ in 0..2 {
-            replay(&mut subscription).await;
-            let replayed = pull_one(&mut replays, SOON).await;
-            replayed.handle.ack().await.expect("acknowledged");
-        }
-        drop((subscription, replays));
-        server.lose_messages_since_saved().await;
-        let mut subscription = eventually("a subscription", RECOVERY, async || {
-            broker.subscribe(&spec).await
-        })
-        .await;
-        replay(&mut subscription).await;
-        let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
-        let replayed = pull_one(&mut replays, SOON).await;
-        assert_eq!(replayed.replay, Some(1));
-        replayed.handle.ack().await.expect("acknowledged");
-
-        let jetstream = server.nats().jetstream().await;
-        let stream = jetstream.get_stream("OUTBOX_DLQ").await;
-        let stream = stream.expect("the stream");
-        stream.delete_consumer("c-replay").await.expect("deleted");
-        replay(&mut subscription).await;
-        replays.pull(1).await.map(drop).expect_err("it is gone");
-        let mut replays = broker.subscribe_replays(&spec).await.expect("subscribe");
-        assert_eq!(pull_one(&mut replays, SOON).await.replay, Some(1));
-    }
 }
 
 /// The server gives a consumer what its stream's `consumer_limits` say.

@@ -1,18 +1,20 @@
 //! Publishing: what is not confirmed is told apart.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::join_all;
 use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{Confirmed, FailureKind, PublishFailure, Publisher};
-use outbox_nats::JetStreamPublisher;
 use outbox_tests::{
     NatsConfig, NatsServer, Proxy, count_messages, create_stream, eventually, read_stream,
 };
 
 use super::{RECOVERY, SOON, message, publish, publisher, shop};
 
-async fn failure(publisher: &JetStreamPublisher, subject: &str, text: &str) -> PublishFailure {
+async fn failure(publisher: &Arc<dyn Publisher>, subject: &str, text: &str) -> PublishFailure {
     publisher
         .publish(message(subject, text))
         .await
@@ -72,7 +74,7 @@ async fn a_verified_stream_is_not_made_again() {
 #[tokio::test]
 async fn a_full_stream_is_not_the_fault_of_the_message() {
     let server = NatsServer::start().await;
-    let stream = StreamSpec::new("SHOP", ["shop.>"]).max_messages(2);
+    let stream = StreamSpec::new("SHOP", ["shop.>"]).setting("max_msgs", 2.into());
     let broker = JetStream::builder()
         .stream(stream)
         .connect(server.nats().url())
@@ -246,7 +248,7 @@ async fn a_dying_server_ends_what_is_in_flight() {
 async fn a_silent_server_times_out() {
     let server = NatsServer::start().await;
     let broker = shop()
-        .ack_timeout(Duration::from_secs(1))
+        .request_timeout(Duration::from_secs(1))
         .ping_interval(Duration::from_secs(1))
         .connect(server.nats().url())
         .await

@@ -5,9 +5,8 @@ use std::time::Duration;
 use async_nats::jetstream::stream::{Config, RetentionPolicy, Source, SubjectTransform};
 use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{
-    ConsumerSpec, DeadLetterBroker, History, Instance, StartAt, SubscribingBroker, Subscription,
+    ConsumerSpec, History, Inspect, Instance, StartAt, SubscribingBroker, Subscription,
 };
-use outbox_nats::JetStreamSubscription;
 use outbox_tests::{NatsServer, create_stream, eventually};
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
 /// A new process of the service.
 async fn connect(server: &NatsServer) -> JetStream {
     let broker = JetStream::connect(server.nats().url()).await;
-    broker.expect("connect").owned_by(&owner("shop", "one"))
+    broker.expect("connect").with_owner(&owner("shop", "one"))
 }
 
 async fn streams_of(broker: &JetStream) -> Vec<String> {
@@ -54,13 +53,13 @@ async fn a_wildcard_reads_each_stream_that_it_overlaps() {
         assert_eq!(streams_of(&broker).await, ["ORDERS, PAYMENTS, STOCK"]);
 
         // Not the dead letters of another service, nor the data of NATS.
-        let other = broker.owned_by(&owner("other", "two"));
+        let other = broker.with_owner(&owner("other", "two"));
         let mut failing = other
             .subscribe(&super::spec("c", &["shop.orders.old"]))
             .await
             .expect("subscribe");
         let letter = dead_letter("c", &pull(&mut failing, SOON).await);
-        other.dead_letter(&letter).await.expect("stored");
+        other.copy_dead_letter(&letter).await.expect("stored");
         let _audit = broker
             .subscribe(&super::spec("audit", &[">"]))
             .await
@@ -275,7 +274,7 @@ async fn unsubscribe_a_canary(stored: &str) {
 }
 
 /// Closes the subscription when its process knows that the server has all acknowledgements.
-async fn until_acknowledged(mut subscription: JetStreamSubscription) {
+async fn until_acknowledged(mut subscription: Box<dyn Subscription>) {
     eventually("the acknowledgements", SOON, async || {
         subscription.pending().await.expect("a backlog").ack_pending == 0
     })
@@ -306,7 +305,7 @@ async fn the_rest_of_a_moved_subject_is_read_with_verify() {
 
     let broker = JetStream::builder().topology(Topology::Verify);
     let broker = broker.connect(server.nats().url()).await.expect("connect");
-    let broker = broker.owned_by(&owner("shop", "one"));
+    let broker = broker.with_owner(&owner("shop", "one"));
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
     assert_eq!(subscription.pending().await.expect("a backlog").pending, 2);
     handle_until(&broker, &spec, &mut subscription, &["old", "new"]).await;

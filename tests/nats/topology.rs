@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
-use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
+use async_nats::jetstream::{
+    consumer::{AckPolicy, DeliverPolicy, pull},
+    stream::{Config, DiscardPolicy, RetentionPolicy, StorageType},
+};
 use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{
-    BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetterBroker, DeliveryHandle, StartAt,
-    SubscribingBroker, Subscription,
+    BrokerError, BrokerErrorKind, ConsumerSpec, DeliveryHandle, StartAt, SubscribingBroker,
+    Subscription,
 };
 use outbox_tests::{Log, NatsConfig, NatsServer, chain, create_stream};
 use serde_json::json;
@@ -553,12 +555,6 @@ async fn what_a_stream_can_lose_is_warned_of() {
             .await
             .expect("subscribe"),
     );
-    drop(
-        broker
-            .subscribe_replays(&spec("c", &["shop.a"]))
-            .await
-            .expect("subscribe"),
-    );
     assert_eq!(warnings(), [""; 0], "of what the framework made");
     for (config, expected) in streams {
         let (name, before) = (config.name.clone(), warnings().len());
@@ -603,12 +599,6 @@ async fn many_may_start_at_once() {
             .subscribe(&spec("c", &["shop.a"]))
             .await
             .expect("subscribe");
-        drop(
-            broker
-                .subscribe_replays(&spec("c", &["shop.a"]))
-                .await
-                .expect("subscribe"),
-        );
         subscription.pending().await.expect("pending");
     };
     futures_util::future::join_all((0..8).map(|_| start())).await;
@@ -626,8 +616,8 @@ async fn a_stream_agrees_with_the_code_that_created_it() {
                 .replicas(1)
                 .max_age(Duration::from_secs(60))
                 .max_bytes(0)
-                .max_messages(1_000)
-                .compressed()
+                .setting("max_msgs", 1_000.into())
+                .setting("compression", "s2".into())
                 .setting("metadata", json!({ "team": "shop" }))
                 .setting(
                     "republish",
@@ -640,7 +630,6 @@ async fn a_stream_agrees_with_the_code_that_created_it() {
             let broker = broker.connect(server.nats().url()).await.expect("agrees");
             let spec = spec("c", &["shop.a"]);
             drop(broker.subscribe(&spec).await.expect("agrees"));
-            drop(broker.subscribe_replays(&spec).await.expect("agrees"));
         }
     }
     assert_eq!(log.lines(), [""]);

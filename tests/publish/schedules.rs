@@ -13,6 +13,7 @@ use outbox::{
     store::{Clock, ManualClock},
     testing::Test,
 };
+use outbox_core::store::RuntimeStore;
 use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
@@ -135,7 +136,7 @@ async fn close(_: CloseDay, tx: &DatabaseTransaction, cx: Context) -> Result<(),
     Ok(())
 }
 
-async fn three_processes_handle_each_period_once(service: Service, broker: impl Broker) {
+async fn three_processes_handle_each_period_once(service: Service, broker: Broker) {
     let db = &service.db.connection;
     db.execute_unprepared("CREATE TABLE closed (number BIGINT NOT NULL)")
         .await
@@ -220,7 +221,7 @@ on_every_database! {
 
 /// Two processes have read the same state. The inbox would hide the second timer for some days.
 async fn only_one_process_sets_the_timer_of_a_period(kind: Database) {
-    use outbox_core::store::{OutboxRecord, ScheduleStore};
+    use outbox_core::store::{OutboxRecord, RuntimeStore};
     let service = Service::open(kind.fresh().await, "06-01T12:00").await;
     let store = service.bus.store();
     let mut record = OutboxRecord::new(uuid::Uuid::now_v7(), "a", "shop.a", "0");
@@ -241,7 +242,7 @@ outbox_tests::test_on!(only_one_process_sets_the_timer_of_a_period: postgres, ma
 async fn a_schedule_runs_once_per_period_over_jetstream() {
     let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
     let nats = NatsServer::start().await;
-    three_processes_handle_each_period_once(service, connect(&nats).await).await;
+    three_processes_handle_each_period_once(service, Broker::new(connect(&nats).await)).await;
 }
 
 /// Berlin skips 02:00 to 03:00 on 30 March at 01:00 UTC, and repeats that hour on 26 October from 01:00 UTC.

@@ -119,9 +119,9 @@ async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
     bus.publish_all(&tx, late).await.unwrap();
     tx.commit().await.unwrap();
     stored(SUBJECTS + 2).await;
-    let traffic = running.health().report().relay.unwrap().published;
-    assert!(traffic.len() <= 2, "{} subjects", traffic.len());
-    assert_eq!(traffic[0].subject, "shop.*.orders.placed");
+    let subjects = running.health().report().relay.unwrap().subjects;
+    assert!(subjects.len() <= 2, "{} subjects", subjects.len());
+    assert!(subjects.contains("shop.*.orders.placed"));
     let series = Vec::from_iter(metrics.values().into_keys());
     assert!((1..30).contains(&series.len()), "{}", series.len());
     running.stop().await.unwrap();

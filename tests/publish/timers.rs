@@ -281,7 +281,7 @@ test_on!(an_open_cancellation_stalls_nothing_else: postgres, mariadb, mysql);
 
 /// The search has found the timers, and a transaction locks or deletes them before the relay moves them.
 async fn the_relay_skips_a_timer_that_is_cancelled_after_its_search(kind: Database) {
-    use outbox_core::store::{Lease, LeaseStore, RelayStore};
+    use outbox_core::store::{Lease, RelayStore};
     let timers = Timers::open(kind.fresh().await).await;
     let (bus, store) = (&timers.bus, &timers.store);
     for (name, number) in [("gone", 1), ("locked", 2), ("free", 3)] {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, Placement, RetentionPolicy};
 use outbox::{IntegrationEvent, JetStream, RelayOptions};
-use outbox_tests::sentences;
 use outbox_tests::{
     Database, NatsServer, Proxy, TestDatabase, eventually, nats_cluster, on_every_database,
+    sentences,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -141,7 +141,7 @@ on_every_database! {
 
     async fn a_row_is_written_as_it_always_was(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let bus = outbox_core::Bus::builder("shop", outbox_seaorm::SeaOrm::new(shop.db.connection.clone())).source("old shop").build();
+        let bus = outbox::Bus::builder("shop", outbox_seaorm::SeaOrm::new(shop.db.connection.clone())).source("old shop").build();
         let options = PublishOptions::new().id(Uuid::parse_str(ID).unwrap()).correlation_id("c 1").header("tenant", "Zoë");
         let tx = shop.db.connection.begin().await.unwrap();
         let order = OrderPlaced { number: 7, customer: Some(KEY.to_owned()) };

@@ -13,19 +13,18 @@ use outbox::{
     health::RelayState,
     store::{Clock, ManualClock},
 };
-use outbox_core::store::{
-    AttemptStart, AttemptStore, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store,
+use outbox_core::store::{AttemptStart, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store};
+use outbox_tests::{
+    Database, Log, Operate, TestDatabase, eventually, on_every_database, sentences, test_on,
 };
-use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database, test_on};
-use outbox_tests::{Operate, sentences};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::support::recorder::Metrics;
-use crate::support::server::Server;
-use crate::support::shop::{
-    Act, DEADLINE, OrderPlaced, Running, Script, Shop, run_until, shipping,
+use crate::support::{
+    recorder::Metrics,
+    server::Server,
+    shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, run_until, shipping},
 };
 
 /// Makes the rows of an outbox two hours older.
@@ -172,7 +171,8 @@ on_every_database! {
     /// The runtime prunes what the inbox has remembered for long enough, unasked.
     async fn the_inbox_shrinks_by_itself(db: TestDatabase) {
         let clock = ManualClock::default();
-        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone())).build().unwrap().for_service("shop");
+        let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone())).build().unwrap();
+        let store = Bus::new("shop", store).store().clone();
         store.migrate().await.unwrap();
         for days in [2, 6, 0] {
             let tx = store.begin(Pool::Consumer).await.unwrap();

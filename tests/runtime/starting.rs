@@ -73,7 +73,7 @@ async fn refused(shop: &Shop, consumers: Vec<Consumer>) -> RuntimeError {
     must_not_start(runtime).await
 }
 
-async fn must_not_start<B: Broker>(runtime: Runtime<B>) -> RuntimeError {
+async fn must_not_start(runtime: Runtime) -> RuntimeError {
     // On a busy machine, the reason may come after `start` has returned.
     let start = run_until(runtime, CancellationToken::new());
     let ended = tokio::time::timeout(DEADLINE, start).await;
@@ -424,7 +424,7 @@ async fn starts_and_stops_on_a_link_that_breaks_all_the_time_end() {
     let start = async |url: &str| {
         let broker = JetStream::builder()
             .stream(StreamSpec::new("SHOP", ["shop.>"]))
-            .ack_timeout(Duration::from_secs(2))
+            .request_timeout(Duration::from_secs(2))
             .connect(url)
             .await
             .unwrap();

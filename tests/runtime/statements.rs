@@ -222,7 +222,7 @@ async fn processes_that_start_together_write_no_error_to_the_servers_log() {
     };
     let starts = (0..3).map(async |_| {
         let store = SeaOrm::new(shop.db.connection.clone());
-        Store::migrate(&store).await.unwrap();
+        store.migrate().await.unwrap();
         let runtime = idle_runtime(store, Consumer::ordered);
         runtime.broker(shop.broker.clone()).start().await.unwrap()
     });

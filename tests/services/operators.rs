@@ -15,14 +15,20 @@ async fn dead_letters_are_separate(kind: Database, sharing: Sharing) {
     let pair = Pair::new(kind, sharing).await;
     let (shop, depot) = (&pair.shop, &pair.depot);
     match &shop.nats {
-        Some(nats) => letters_of(&pair, [nats.clone(), nats.clone()]).await,
+        Some(nats) => {
+            letters_of(
+                &pair,
+                [Broker::new(nats.clone()), Broker::new(nats.clone())],
+            )
+            .await
+        }
         None => letters_of(&pair, [shop.bus.broker(), depot.bus.broker()]).await,
     }
 }
 
 test_sharing!(dead_letters_are_separate: postgres, mariadb, mysql, sqlite);
 
-async fn letters_of<B: Broker>(pair: &Pair, [of_shop, of_depot]: [B; 2]) {
+async fn letters_of(pair: &Pair, [of_shop, of_depot]: [Broker; 2]) {
     let (shop, depot) = (&pair.shop, &pair.depot);
     for service in [shop, depot] {
         execute(&service.db, "INSERT INTO closed VALUES (1)").await;

@@ -2,13 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, relay::Relay};
-use outbox_core::broker::{
-    ConsumerSpec, DeadLetter, DeadLetterBroker, DeadReason, DeliveryHandle, History,
-    SubscribingBroker, Subscription,
+use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, admin::DeadLetterId, relay::Relay};
+use outbox_core::{
+    broker::{
+        ConsumerSpec, DeadLetter, DeadReason, DeliveryHandle, History, SubscribingBroker,
+        Subscription,
+    },
+    store::QueueStore,
 };
-use outbox_seaorm::{DatabaseBroker, DatabaseDelivery};
-use outbox_tests::{TestDatabase, on_every_database};
+use outbox_tests::{Operate, TestDatabase, on_every_database};
 use serde::{Deserialize, Serialize};
 
 use super::support::{MINUTE, store};
@@ -22,7 +24,7 @@ struct StepTaken {
 /// Runs `before` for the first of two messages of a key, and terminates its delivery. Returns the next deliveries.
 async fn next_after_termination(
     db: &TestDatabase,
-    before: impl AsyncFnOnce(&DatabaseBroker, DeadLetter, &DatabaseDelivery),
+    before: impl AsyncFnOnce(&Bus, DeadLetter, &dyn DeliveryHandle),
 ) -> Vec<u64> {
     let bus = Bus::new("shop", store(db).await);
     let broker = bus.broker();
@@ -45,10 +47,10 @@ async fn next_after_termination(
     while bus.admin().backlog().await.unwrap().pending > 0 {
         relay.dispatch_batch().await.unwrap();
     }
-    let mut subscription = broker.subscribe(&spec).await.unwrap();
+    let mut subscription = bus.store().subscribe(&broker, &spec).await.unwrap();
     let first = subscription.pull_within(2, MINUTE).await.unwrap().remove(0);
     let letter = DeadLetter {
-        consumer: spec.name,
+        consumer: spec.name.clone(),
         origin: first.origin.clone(),
         message: first.message,
         reason: DeadReason::Rejected,
@@ -60,37 +62,47 @@ async fn next_after_termination(
         first_failed_at: None,
         dead_at: SystemTime::now(),
     };
-    before(&broker, letter, &first.handle).await;
+    before(&bus, letter, first.handle.as_ref()).await;
     first.handle.terminate("rejected").await.unwrap();
-    let next = subscription.pull_within(2, MINUTE).await.unwrap();
+    let mut next = subscription.pull_waiting(2).await.unwrap();
+    if next.is_empty() {
+        next = bus
+            .store()
+            .subscribe_replays(&spec)
+            .pull_within(2, MINUTE)
+            .await
+            .unwrap();
+        next[0].handle.ack().await.unwrap();
+        next.extend(subscription.pull_within(2, MINUTE).await.unwrap());
+    }
     next.iter().map(|next| next.origin.sequence).collect()
 }
 
 on_every_database! {
     async fn an_early_replay_keeps_the_order_of_its_key(db: TestDatabase) {
-        let next = next_after_termination(&db, async |broker, letter, _| {
-            let number = broker.dead_letter(&letter).await.unwrap();
-            assert!(broker.replay(number).await.unwrap());
+        let next = next_after_termination(&db, async |bus, letter, _| {
+            let number = bus.store().dead_letter(&bus.broker(), &letter, None, None).await.unwrap();
+            assert!(bus.admin().replay(DeadLetterId::Consumer(number)).await.unwrap());
         });
-        assert_eq!(next.await, [1]);
+        assert_eq!(next.await, [1, 2]);
     }
 
     /// Two processes had the message, because one was frozen beyond the ack wait.
     async fn a_late_termination_does_not_delete_a_replayed_message(db: TestDatabase) {
-        let next = next_after_termination(&db, async |broker, letter, delivery| {
-            let number = broker.dead_letter(&letter).await.unwrap();
+        let next = next_after_termination(&db, async |bus, letter, delivery| {
+            let number = bus.store().dead_letter(&bus.broker(), &letter, None, None).await.unwrap();
             delivery.terminate("rejected").await.unwrap();
-            assert!(broker.replay(number).await.unwrap());
+            assert!(bus.admin().replay(DeadLetterId::Consumer(number)).await.unwrap());
         });
-        assert_eq!(next.await, [1]);
+        assert_eq!(next.await, [1, 2]);
     }
 
     /// The original has died before, and an operator has released its key. The copy has another id in the broker.
     async fn a_copy_of_a_dead_message_does_not_return(db: TestDatabase) {
-        let next = next_after_termination(&db, async |broker, mut letter, _| {
+        let next = next_after_termination(&db, async |bus, mut letter, _| {
             letter.origin.sequence = 100;
             letter.message.id = Default::default();
-            broker.dead_letter(&letter).await.unwrap();
+            bus.store().dead_letter(&bus.broker(), &letter, None, None).await.unwrap();
         });
         assert_eq!(next.await, [2]);
     }

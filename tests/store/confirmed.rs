@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::SeaOrm;
-use outbox_core::store::{ConfirmedStore, LeaseStore, OutboxRow, Settled};
+use outbox_core::store::{OutboxRow, RelayStore, Settled};
 use outbox_tests::{Database, TestDatabase, on_every_database};
 
 use super::support::*;

@@ -1,7 +1,7 @@
 //! Recurring statements do not read rows that they do not need.
 
 use outbox::SeaOrm;
-use outbox_core::store::{AdminStore, RelayStore, Store};
+use outbox_core::store::{RelayStore, Store};
 use outbox_tests::Database;
 
 use super::support::*;
@@ -73,7 +73,10 @@ async fn counting_dead_events_does_not_read_those_of_other_services() {
                 event_type, event_version, subject, headers, payload, occurred_at, service) \
                 SELECT 'default', 'dead', 0, now(), 0, now(), now(), gen_random_uuid(), 'a', 1, 'a', '{}', '', now(), 'depot'";
     assert_cheap(fill, async |store| {
-        let backlog = store.for_service("shop").backlog(TARGET).await;
+        let backlog = outbox::Bus::new("shop", store.clone())
+            .store()
+            .backlog(TARGET)
+            .await;
         assert_eq!(backlog.expect("backlog").held, []);
     })
     .await;
@@ -93,7 +96,7 @@ async fn the_throughput_reads_the_rows_of_a_past_minute_once() {
     };
     let total = async || {
         let minutes = store.handled_by_minute().await.expect("count");
-        minutes.iter().map(|minute| minute.count).sum::<u64>()
+        minutes.iter().map(|(_, _, count)| count).sum::<u64>()
     };
     run(&db.connection, &fill("30 minutes")).await;
     run(&only, "BEGIN").await;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use outbox_core::store::HeldChange;
-use outbox_core::store::{AdminStore, HeldFilter, HeldFrom, HeldReason, HeldRow, RelayStore};
-use outbox_tests::{Database, TestDatabase, on_every_database};
+use outbox::admin::DeadLetterId;
+use outbox_core::store::{HeldFilter, HeldFrom, HeldReason, HeldRow, RelayStore};
+use outbox_tests::{Database, Operate, TestDatabase, on_every_database};
 use uuid::Uuid;
 
 use super::support::*;
@@ -219,6 +219,8 @@ on_every_database! {
 
     async fn only_dead_rows_are_replayed_and_discarded(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
+        let bus = outbox::Bus::new("shop", store);
+        let (store, admin) = (bus.store().clone(), bus.admin());
         let rows = publish(&store, &[record(None), record(None)]).await;
         let lease = lease(&store).await;
         let mut dead = to_held(&rows[0], HeldReason::Dead);
@@ -226,21 +228,21 @@ on_every_database! {
         dead.attempts = 10;
         store.hold(&lease, &[dead, to_held(&rows[1], HeldReason::Blocked)], true).await.expect("hold");
         let all = held(&store, all_held()).await;
-        assert!(!store.change_held(all[1].id, &HeldChange::Replay).await.expect("replay"));
-        assert!(!store.change_held(all[1].id, &HeldChange::Delete(HeldReason::Dead)).await.expect("discard"));
+        assert!(!admin.replay(DeadLetterId::Outbox(all[1].id)).await.expect("replay"));
+        assert!(!admin.discard(DeadLetterId::Outbox(all[1].id)).await.expect("discard"));
         clock.advance(MINUTE);
-        assert!(store.change_held(all[0].id, &HeldChange::Replay).await.expect("replay"));
+        assert!(admin.replay(DeadLetterId::Outbox(all[0].id)).await.expect("replay"));
         let row = store.held_row(all[0].id).await.expect("read").expect("still there");
         assert_eq!((row.reason, row.attempts, row.due_in), (HeldReason::Retrying, 0, Duration::ZERO));
-        assert!(!store.change_held(all[0].id, &HeldChange::Replay).await.expect("not dead any more"));
-        assert!(!store.change_held(all[0].id, &HeldChange::Delete(HeldReason::Dead)).await.expect("not dead any more"));
+        assert!(!admin.replay(DeadLetterId::Outbox(all[0].id)).await.expect("not dead any more"));
+        assert!(!admin.discard(DeadLetterId::Outbox(all[0].id)).await.expect("not dead any more"));
         let heads = store.held_due(TARGET, &[], 10).await.expect("what is due");
         store.requeue(&lease, &heads).await.expect("bring back");
         let back = read(&store, everything()).await;
         assert_eq!((back.len(), back[0].id, back[0].attempts), (1, rows[0].id, 0));
         store.hold(&lease, &[to_held(&back[0], HeldReason::Dead)], false).await.expect("hold");
         let id = held(&store, all_held()).await.iter().find(|row| row.reason == HeldReason::Dead).expect("dead").id;
-        assert!(store.change_held(id, &HeldChange::Delete(HeldReason::Dead)).await.expect("discard"));
-        assert!(!store.change_held(id, &HeldChange::Delete(HeldReason::Dead)).await.expect("gone"));
+        assert!(admin.discard(DeadLetterId::Outbox(id)).await.expect("discard"));
+        assert!(!admin.discard(DeadLetterId::Outbox(id)).await.expect("gone"));
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{
-    AdminStore, AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, InboxStore,
-    InboxWriter, MessageKey, Pool, Pruned, Recorded, Store,
+    AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, InboxWriter, MessageKey, Pool,
+    Pruned, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -64,8 +64,8 @@ on_every_database! {
         for later in [0, 15] {
             clock.advance(later * MINUTE);
             let mut handled = store.handled_by_minute().await.expect("count");
-            handled.sort_by_key(|minute| (minute.consumer.clone(), minute.minutes_ago));
-            minutes.push(handled.into_iter().map(|minute| (minute.consumer, minute.minutes_ago, minute.count)).collect::<Vec<_>>());
+            handled.sort();
+            minutes.push(handled);
         }
         let a = |ago, count| ("a".to_owned(), ago, count);
         let b = |ago| ("b".to_owned(), ago, 5);

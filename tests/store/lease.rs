@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{HeldReason, Lease, LeaseStore, RelayStore};
+use outbox_core::store::{HeldReason, Lease, RelayStore};
 use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
-use outbox_core::store::{AdminStore, HeldReason, Pool, RelayStore, Store};
+use outbox_core::store::{HeldReason, Pool, RelayStore, RuntimeStore, Store};
 use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, Statement, TransactionTrait};
 use uuid::Uuid;
@@ -337,9 +337,10 @@ on_databases! {
             builder.build().expect("a store")
         };
         let warnings = async |store: SeaOrm| {
-            let mut warnings = store.server().await.expect("the server").warnings;
+            let admin = outbox::Bus::new("shop", store).admin();
+            let mut warnings = admin.servers().await.expect("the servers")[0].warnings.clone();
             warnings.retain(|hazard| hazard.contains("clock"));
-            warnings.extend(store.check_permissions().await.expect("the permissions"));
+            warnings.extend(admin.check_permissions().await.expect("the permissions"));
             warnings
         };
         migrated(build(&db.connection)).await;

@@ -4,17 +4,11 @@
 
 use std::time::Duration;
 
-use outbox::SeaOrm;
+use outbox::{Bus, SeaOrm};
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{
-        BrokerError, ConsumerSpec, DeadLetterBroker, DeliveryHandle, SubscribingBroker,
-        Subscription,
-    },
-    store::{
-        AdminStore, AuditStore, HeldFrom, Lease, LeaseStore, ReadQuery, RelayStore, Store,
-        TombstoneStore,
-    },
+    broker::{BrokerError, ConsumerSpec, DeliveryHandle, SubscribingBroker, Subscription},
+    store::{HeldFrom, Lease, QueueStore, ReadQuery, RelayStore, RuntimeStore, Store},
 };
 use outbox_tests::{Database, MySql, MySqlConfig, Postgres, PostgresConfig, TestDatabase, test_on};
 use sea_orm::{DatabaseConnection, DatabaseTransaction, IsolationLevel, TransactionTrait};
@@ -37,7 +31,7 @@ async fn fill(db: &TestDatabase, rows: u32) {
     let message = "subject, headers, payload, stored_at";
     let stored = format!("'shop.a', '', '', {past}");
     let with_key = format!("'shop.a', CONCAT('ce-partitionkey: ', n), '', {past}");
-    let copy = "origin_stream, origin_seq, replays";
+    let copy = "origin_stream, origin_seq";
     let event = "message_id, event_type, event_version, subject, headers, payload, occurred_at";
     let occurred = format!("{id}, 'a', 1, 'shop.a', '', '', {past}");
     let held = |reason: &str, service: &str| {
@@ -58,18 +52,15 @@ async fn fill(db: &TestDatabase, rows: u32) {
         format!("INSERT INTO outbox_stream_message (seq, {message}) SELECT n, {stored} {all}"),
         format!(
             "INSERT INTO outbox_queue_message (queue, seq, {message}, {copy}) \
-             SELECT name, last_seq + n, {with_key}, 'database', n, 0 FROM numbers, outbox_queue WHERE n <= 2 * {rows}"
+             SELECT name, last_seq + n, {with_key}, 'database', n FROM numbers, outbox_queue WHERE n <= 2 * {rows}"
         ),
         format!(
             "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at, chain) \
              SELECT name, last_seq + n, 'active', 1, {past}, n FROM numbers, outbox_queue WHERE n <= {rows}"
         ),
         format!(
-            "INSERT INTO outbox_dead_letter (service, consumer, {message}, {copy}, reason, error, attempts, deliveries, dead_at) \
-             SELECT 'shop', 'shop.c', {stored}, 'database', n, 0, 'rejected', '', 1, 1, {now} {all}"
-        ),
-        format!(
-            "INSERT INTO outbox_tombstone SELECT 'shop.c', {id}, 'database', n, {now}, {past} {all}"
+            "INSERT INTO outbox_dead_letter (service, consumer, {message}, {copy}, replays, fingerprint, state, reason, error, attempts, deliveries, dead_at) \
+             SELECT 'shop', 'shop.c', {stored}, 'database', n, 0, {id}, 'dead', 'rejected', '', 1, 1, {now} {all}"
         ),
         format!(
             "INSERT INTO outbox_inbox (message_id, fingerprint, consumer, processed_at) SELECT {id}, {id}, 'shop.c', {past} {all}"
@@ -94,7 +85,7 @@ async fn update_statistics(db: &TestDatabase) {
         Database::Postgres => "VACUUM ANALYZE",
         _ => {
             "ANALYZE TABLE outbox_event, outbox_held, outbox_stream_message, outbox_queue_message, outbox_queue_claim, \
-             outbox_dead_letter, outbox_tombstone, outbox_inbox, outbox_audit_log"
+             outbox_dead_letter, outbox_inbox, outbox_audit_log"
         }
     };
     run(&db.connection, analyze).await;
@@ -159,11 +150,11 @@ async fn open_snapshot(db: &TestDatabase) -> DatabaseTransaction {
 /// Takes one message through a heartbeat, a redelivery and its acknowledgement.
 async fn deliver_twice(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), BrokerError> {
     // A new subscription fetches nothing ahead, so each call runs the same statements.
-    let mut subscription = store.broker().subscribe(spec).await?;
+    let mut subscription = store.subscribe(&store.broker(), spec).await?;
     let first = subscription.pull(1).await?.remove(0);
     first.handle.in_progress().await?;
     first.handle.nak(Duration::ZERO).await?;
-    let mut subscription = store.broker().subscribe(spec).await?;
+    let mut subscription = store.subscribe(&store.broker(), spec).await?;
     let second = subscription.pull(1).await?.remove(0);
     assert_eq!(second.deliveries, 2);
     second.handle.ack().await
@@ -174,7 +165,8 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
     let only = db.connect(1).await;
     let store = SeaOrm::builder(only.clone()).share_connections();
     let store = migrated(store.build().expect("a store")).await;
-    let store = store.for_service("shop");
+    let bus = Bus::new("shop", store);
+    let (store, admin) = (bus.store().clone(), bus.admin());
     let broker = store.broker();
     // Earlier rounds leave deleted claims and timers. If these became due, the pages would depend on the machine's speed.
     let (ack_wait, delay) = (60 * MINUTE, 48 * 60 * MINUTE);
@@ -187,7 +179,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
         ..spec.clone()
     };
     // An open subscription would repair the queue while it is half filled.
-    drop(broker.subscribe(&spec).await.expect("subscribe"));
+    drop(store.subscribe(&broker, &spec).await.expect("subscribe"));
     fill(db, rows).await;
     let last = number(&only, "SELECT MAX(seq) FROM outbox_event").await;
     for table in [
@@ -197,7 +189,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
     ] {
         run(&db.connection, &format!("DELETE FROM {table}")).await;
     }
-    let subscription = broker.subscribe(&spec).await.expect("subscribe");
+    let subscription = store.subscribe(&broker, &spec).await.expect("subscribe");
     let lease = Lease {
         first_seq: last + 1,
         length: 60 * MINUTE,
@@ -207,7 +199,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
         low_watermark: last,
         ..everything()
     };
-    let (consumers, keys) = (["c".to_owned()], HeldFrom::Key(String::new()));
+    let keys = HeldFrom::Key(String::new());
 
     // PostgreSQL can change to a generic plan after five runs.
     let warm_up = if db.kind == Database::Postgres { 6 } else { 0 };
@@ -253,14 +245,19 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
         "pending": subscription.pending(),
         "deliver": deliver_twice(&store, &spec),
         "deliver in order": deliver_twice(&store, &ordered),
-        "oldest message": broker.oldest_unsettled(&spec),
-        "dead letters": broker.dead_letter_count(),
+        "oldest message": store.oldest_unsettled(&broker, &spec),
+        "dead letters": store.dead_letter_count(),
         "prune the stream": store.prune_messages(),
         "prune the inbox": store.prune_some(7 * 24 * 60 * MINUTE, 1000),
-        "throughput": store.handled_by_minute(),
-        "pauses": store.in_effect(),
-        "prune the audit log": store.prune_audit_log(60 * MINUTE, 1000),
-        "tombstones": store.consumers_with_tombstones(&consumers, MINUTE),
+        "throughput": admin.activity(),
+        "pauses": store.pauses(),
+        "prune the audit log": store.prune_history(),
+        "replays": async {
+            let mut replays = store.subscribe_replays(&spec);
+            let pulled = replays.pull_within(1, Duration::from_millis(5)).await;
+            replays.close().await;
+            pulled
+        },
     }
     pages
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{AttemptStore, LeaseStore, Pool, RelayStore, Store};
+use outbox_core::store::{InboxStore, Pool, RelayStore, Store};
 use outbox_tests::{
     Database, Direction, Proxy, SqliteFile, TestDatabase, on_databases, on_every_database,
 };

@@ -9,7 +9,7 @@ use outbox_core::{
         ConsumerSpec, DeliveryHandle, History, Publisher, PublishingBroker, StartAt,
         SubscribingBroker, Subscription, WireMessage,
     },
-    store::Store,
+    store::{QueueStore, RuntimeStore, Store},
 };
 use outbox_tests::{
     Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, on_every_database,
@@ -53,10 +53,10 @@ on_every_database! {
     /// Consumers are added while messages are stored. Each gets all of them, once.
     async fn a_consumer_that_is_added_meanwhile_misses_nothing(db: TestDatabase) {
         const MESSAGES: i64 = 300;
-        let broker = store(&db).await.broker();
+        let store = store(&db).await;
         let publishing = {
             // As two relays do at a takeover.
-            let brokers = [broker.clone(), SeaOrm::new(db.connection.clone()).broker()];
+            let brokers = [store.broker(), SeaOrm::new(db.connection.clone()).broker()];
             tokio::spawn(async move {
                 for _ in 0..MESSAGES / 4 {
                     let stored = brokers.iter().map(async |broker| {
@@ -71,7 +71,7 @@ on_every_database! {
         };
         let mut consumers = Vec::new();
         while !publishing.is_finished() && consumers.len() < 8 {
-            let mut subscription = broker.subscribe(&spec(format!("c{}", consumers.len()))).await.expect("subscribe");
+            let mut subscription = store.subscribe(&store.broker(), &spec(format!("c{}", consumers.len()))).await.expect("subscribe");
             consumers.push(tokio::spawn(async move {
                 let mut sequences = Vec::new();
                 while sequences.len() < MESSAGES as usize {
@@ -93,7 +93,7 @@ on_every_database! {
 
     async fn old_messages_are_deleted_while_nothing_is_published(db: TestDatabase) {
         let store = store(&db).await;
-        store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
+        store.subscribe(&store.broker(), &spec("c".to_owned())).await.expect("subscribe");
         let publisher = store.broker().publisher().await.expect("a publisher");
         join_all((0..3).map(|_| publisher.publish(message()))).await;
         for (seq, hours) in [(1, 25), (2, 2)] {
@@ -116,7 +116,7 @@ on_every_database! {
         let store = store(&db).await;
         let publisher = store.broker().publisher().await.expect("a publisher");
         join_all((0..MESSAGES).map(|_| publisher.publish(message()))).await;
-        let mut subscription = store.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
+        let mut subscription = store.subscribe(&store.broker(), &spec("c".to_owned())).await.expect("subscribe");
         assert_eq!(subscription.pending().await.expect("count").pending, MESSAGES as u64);
         make_older(&db, "seq > 0", 25).await;
         let mut sequences = Vec::new();
@@ -137,7 +137,8 @@ on_every_database! {
 
     /// Another process has settled a message in the moment in which this one claimed it.
     async fn a_claim_whose_message_is_gone_is_deleted(db: TestDatabase) {
-        let mut subscription = store(&db).await.broker().subscribe(&spec("c".to_owned())).await.expect("subscribe");
+        let store = store(&db).await;
+        let mut subscription = store.subscribe(&store.broker(), &spec("c".to_owned())).await.expect("subscribe");
         let claim = "INSERT INTO outbox_queue_claim (queue, seq, state, deliveries, due_at) SELECT name, low_seq, 'active', 1, low_due_at FROM outbox_queue";
         db.connection.execute_unprepared(claim).await.expect(claim);
         assert_eq!(subscription.pull_waiting(5).await.expect("no messages").len(), 0);
@@ -147,11 +148,11 @@ on_every_database! {
     /// A process fetches ahead, and then its handler takes long. Others get what it does not need.
     async fn what_a_busy_process_has_fetched_ahead_goes_to_others(db: TestDatabase) {
         const MESSAGES: usize = 200;
-        let broker = store(&db).await.broker();
+        let store = store(&db).await;
         let spec = ConsumerSpec { ack_wait: Duration::from_secs(120), ..spec("c".to_owned()) };
-        let mut busy = broker.subscribe(&spec).await.expect("subscribe");
-        let mut idle = broker.subscribe(&spec).await.expect("subscribe");
-        let publisher = broker.publisher().await.expect("a publisher");
+        let mut busy = store.subscribe(&store.broker(), &spec).await.expect("subscribe");
+        let mut idle = store.subscribe(&store.broker(), &spec).await.expect("subscribe");
+        let publisher = store.broker().publisher().await.expect("a publisher");
         let published = join_all((0..MESSAGES).map(|_| publisher.publish(message()))).await;
         assert!(published.iter().all(Result::is_ok));
         let mut handled = 0;
@@ -172,12 +173,12 @@ on_every_database! {
 
     /// During a deploy, processes of the former version open the consumer again with fewer subjects.
     async fn an_old_process_takes_no_subject_from_a_new_one(db: TestDatabase) {
-        let broker = store(&db).await.broker();
+        let store = store(&db).await;
         for subjects in [["shop.a", "shop.new"], ["shop.a", "shop.old"]] {
             let subjects = subjects.map(str::to_owned).to_vec();
-            broker.subscribe(&ConsumerSpec { subjects, ..spec("c".to_owned()) }).await.expect("subscribe");
+            store.subscribe(&store.broker(), &ConsumerSpec { subjects, ..spec("c".to_owned()) }).await.expect("subscribe");
         }
-        let publisher = broker.publisher().await.expect("a publisher");
+        let publisher = store.broker().publisher().await.expect("a publisher");
         for subject in ["shop.new", "shop.old", "shop.other"] {
             let message = WireMessage { subject: subject.to_owned(), ..WireMessage::default() };
             publisher.publish(message).await.expect("stored");
@@ -188,9 +189,9 @@ on_every_database! {
 
     /// A message was delivered again, and both deliveries are settled with others.
     async fn a_message_that_is_settled_twice_takes_no_other_along(db: TestDatabase) {
-        let broker = store(&db).await.broker();
-        let mut subscription = broker.subscribe(&spec("c".to_owned())).await.expect("subscribe");
-        let publisher = broker.publisher().await.expect("a publisher");
+        let store = store(&db).await;
+        let mut subscription = store.subscribe(&store.broker(), &spec("c".to_owned())).await.expect("subscribe");
+        let publisher = store.broker().publisher().await.expect("a publisher");
         join_all((0..4).map(|_| publisher.publish(message()))).await;
         let mut delivered = Vec::new();
         while delivered.len() < 4 {
@@ -212,10 +213,10 @@ async fn processes_tell_each_other_of_messages() {
     let db = Database::Postgres.fresh().await;
     let (here, there) = (
         store(&db).await.broker(),
-        SeaOrm::new(db.connection.clone()).broker(),
+        SeaOrm::new(db.connection.clone()),
     );
     let mut subscription = there
-        .subscribe(&spec("c".to_owned()))
+        .subscribe(&there.broker(), &spec("c".to_owned()))
         .await
         .expect("subscribe");
     let publisher = here.publisher().await.expect("a publisher");

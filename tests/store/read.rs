@@ -4,7 +4,7 @@ use std::{collections::HashSet, time::Duration};
 
 use outbox::SeaOrm;
 use outbox_core::store::{
-    AdminStore, Backlog, HeldReason, Pool, RelayStore, SeqRuns, Store, WatermarkProbe,
+    Backlog, HeldReason, Pool, RelayStore, RuntimeStore, SeqRuns, Store, WatermarkProbe,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};

@@ -8,9 +8,9 @@ use outbox::{
     store::{Clock, ManualClock},
 };
 use outbox_core::store::{
-    AdminStore, AttemptStart, AttemptStore, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow,
-    HoldMove, InboxStore, InboxWriter, Lease, LeaseStore, MessageKey, OutboxRecord, OutboxRow,
-    Pool, Pruned, ReadQuery, Recorded, RelayStore, SeqRuns, Settled, Store,
+    AttemptStart, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, InboxStore,
+    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, Pool, Pruned, ReadQuery, Recorded,
+    RelayStore, SeqRuns, Settled, Store,
 };
 use outbox_tests::TestDatabase;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};

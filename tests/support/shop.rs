@@ -166,8 +166,8 @@ pub(crate) struct Shop {
 }
 
 /// Runs until `stop` is cancelled.
-pub(crate) async fn run_until<B: Broker>(
-    runtime: Runtime<B>,
+pub(crate) async fn run_until(
+    runtime: Runtime,
     stop: CancellationToken,
 ) -> Result<ShutdownReport, RuntimeError> {
     runtime.start().await?.until(stop.cancelled()).await
@@ -181,7 +181,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(crate) fn start<B: Broker>(runtime: Runtime<B>) -> Self {
+    pub(crate) fn start(runtime: Runtime) -> Self {
         let (health, stop) = (runtime.health(), CancellationToken::new());
         Self {
             health,

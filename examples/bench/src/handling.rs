@@ -9,9 +9,12 @@ use std::{
 };
 
 use outbox::{
-    Broker, Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers, relay::Relay,
+    Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers, relay::Relay,
 };
-use outbox_core::broker::{ConsumerSpec, History, StartAt, SubscribingBroker};
+use outbox_core::{
+    broker::{ConsumerSpec, History, StartAt},
+    store::QueueStore,
+};
 use outbox_tests::Database;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
 
@@ -125,9 +128,9 @@ pub(crate) async fn in_jetstream(
 }
 
 /// Runs the consumer until it has handled `messages`, and returns how many that were per second.
-pub(crate) async fn handle<B: Broker>(
+pub(crate) async fn handle(
     world: &World,
-    runtime: Runtime<B>,
+    runtime: Runtime,
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
@@ -140,8 +143,8 @@ pub(crate) async fn handle<B: Broker>(
 }
 
 /// The same for at most `longest`, without a look into the inbox. Also returns the number of handled messages.
-pub(crate) async fn run<B: Broker>(
-    runtime: Runtime<B>,
+pub(crate) async fn run(
+    runtime: Runtime,
     consumer: Consumer,
     messages: usize,
     longest: Duration,
@@ -190,7 +193,11 @@ pub(crate) async fn fill_queue(world: &World, consumer: &Consumer, messages: usi
         history: History::Unknown,
         keys: Default::default(),
     };
-    world.bus.broker().subscribe(&spec).await?;
+    world
+        .bus
+        .store()
+        .subscribe(&world.bus.broker(), &spec)
+        .await?;
     let (queue, content) = (
         format!("shop.{}", spec.name),
         "message_id, subject, headers, payload, stored_at",

@@ -2,33 +2,15 @@
 //!
 //! Database, broker and outbox share one machine. So each figure is compared with others of the same round.
 
-mod backfill;
 mod baseline;
 mod by_hand;
-mod consume;
 mod counter;
-mod crowded_queue;
-mod dashboard;
-mod drain;
 mod event;
-mod full_server;
-mod growth;
 mod handling;
-mod idle;
-mod latency;
-mod libraries;
-mod limits;
-mod ordered;
 mod page;
 mod plot;
-mod publish;
-#[cfg(feature = "rabbitmq")]
-mod rabbitmq;
-mod replication;
 mod report;
-mod statements;
-mod stop;
-mod traces;
+mod scenarios;
 mod usage;
 mod world;
 
@@ -37,7 +19,14 @@ use std::{error::Error, os::unix::process::CommandExt, path::PathBuf, process::C
 use lexopt::{Arg, ValueExt};
 use outbox_tests::{DATA_DIR, Database};
 
-use crate::{report::Report, world::World};
+use self::{
+    report::Report,
+    scenarios::{
+        backfill, consume, crowded_queue, dashboard, drain, full_server, growth, idle, latency,
+        libraries, ordered, publish, rabbitmq, replication, statements, stop, traces,
+    },
+    world::World,
+};
 
 /// The result of any step.
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;

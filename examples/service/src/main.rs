@@ -16,7 +16,7 @@ use std::{env, io, process::ExitCode, time::Duration};
 use anyhow::{Context, anyhow};
 use clap::{Parser, Subcommand};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use outbox::{Broker, Bus, JetStream, Runtime, StreamSpec, cli::Commands, handlers};
+use outbox::{Bus, JetStream, Runtime, StreamSpec, cli::Commands, handlers};
 use sea_orm::Database;
 use sea_orm_migration::MigratorTrait;
 use tokio::{net::TcpListener, time::timeout};
@@ -97,7 +97,7 @@ async fn main() -> anyhow::Result<ExitCode> {
 }
 
 /// Adds the handlers to a runtime. The tests run the same ones.
-fn with_consumers<B: Broker>(runtime: Runtime<B>) -> Runtime<B> {
+fn with_consumers(runtime: Runtime) -> Runtime {
     runtime.consumer(handlers![shipping::ship])
 }
 

@@ -68,7 +68,7 @@ impl Service {
     }
 
     /// A runtime with the relay. Add the service's consumers to it.
-    pub fn runtime(&self) -> Runtime<JetStream> {
+    pub fn runtime(&self) -> Runtime {
         self.bus.runtime().broker(self.nats.clone())
     }
 

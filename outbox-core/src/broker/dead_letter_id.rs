@@ -4,9 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::dead_letters::FIRST_OF_ORDERED;
-
-/// The id of a dead letter. As text it is `outbox:17`, `consumer:42` or `ordered:3`.
+/// The id of a dead letter. As text it is `outbox:17` or `consumer:42`.
 ///
 /// ```
 /// use outbox_core::broker::DeadLetterId;
@@ -14,12 +12,9 @@ use super::dead_letters::FIRST_OF_ORDERED;
 /// let id: DeadLetterId = "consumer:42".parse().unwrap();
 /// assert_eq!(id, DeadLetterId::Consumer(42));
 /// assert_eq!(id.to_string(), "consumer:42");
-/// let id: DeadLetterId = "ordered:3".parse().unwrap();
-/// assert_eq!(id.to_string(), "ordered:3");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-#[non_exhaustive]
 pub enum DeadLetterId {
     /// An event that could not be published, or another held event: its id in the held table.
     Outbox(i64),
@@ -31,9 +26,6 @@ impl fmt::Display for DeadLetterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Outbox(id) => write!(f, "outbox:{id}"),
-            Self::Consumer(number @ FIRST_OF_ORDERED..) => {
-                write!(f, "ordered:{}", number - FIRST_OF_ORDERED)
-            }
             Self::Consumer(number) => write!(f, "consumer:{number}"),
         }
     }
@@ -51,12 +43,6 @@ impl FromStr for DeadLetterId {
         let parsed = match text.split_once(':') {
             Some(("outbox", id)) => id.parse().ok().map(Self::Outbox),
             Some(("consumer", number)) => number.parse().ok().map(Self::Consumer),
-            Some(("ordered", number)) => {
-                let number: Option<u64> = number.parse().ok();
-                number
-                    .and_then(|number| number.checked_add(FIRST_OF_ORDERED))
-                    .map(Self::Consumer)
-            }
             _ => None,
         };
         parsed.ok_or_else(|| InvalidDeadLetterId(text.chars().take(60).collect()))

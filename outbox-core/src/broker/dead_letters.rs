@@ -1,147 +1,16 @@
-//! Dead letters: a broker keeps the messages that cannot be handled, and replays them.
+//! Dead letters: the messages that a consumer could not handle.
 
-use std::{fmt, future::Future, time::SystemTime};
+use std::{fmt, time::SystemTime};
 
-use super::{
-    error::BrokerError,
-    finding::MessageQuery,
-    subscribing::{ConsumerSpec, SubscribingBroker},
-};
 use crate::message::wire_message::{StreamPosition, WireMessage};
 
-/// Dead letters from this number on are in the store's database, and the others in the broker. Such a dead letter is of an
-/// ordered consumer, and later messages of its key can wait for it.
-pub const FIRST_OF_ORDERED: u64 = 1 << 62;
-
-const LATEST: u64 = 10_000;
-
-/// A broker that keeps dead letters: messages that a consumer could not handle.
-pub trait DeadLetterBroker: SubscribingBroker {
-    /// Stores a dead letter, waits until that is confirmed, and returns its number. Storing the same letter again
-    /// changes nothing and returns the same number.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`]: nothing is known to be stored; the original must not be settled.
-    fn dead_letter(
-        &self,
-        letter: &DeadLetter,
-    ) -> impl Future<Output = Result<u64, BrokerError>> + Send;
-
-    /// Dead letters above `after`, oldest first, at most `limit`; of one consumer if given. Fewer if
-    /// they are large: go on after the last until none comes.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn dead_letters(
-        &self,
-        consumer: Option<&str>,
-        after: u64,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<(u64, DeadLetter)>, BrokerError>> + Send;
-
-    /// One dead letter by its number.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn dead_letter_by_number(
-        &self,
-        number: u64,
-    ) -> impl Future<Output = Result<Option<DeadLetter>, BrokerError>> + Send;
-
-    /// Dead letters of messages with this id or key, and perhaps others. The default returns those of the latest 10,000.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn dead_letters_with(
-        &self,
-        wanted: &MessageQuery,
-    ) -> impl Future<Output = Result<Vec<(u64, DeadLetter)>, BrokerError>> + Send {
-        let _ = wanted;
-        async {
-            let latest = self.latest_dead_letters(1).await?;
-            let last = latest.first().map_or(0, |(number, _)| *number);
-            let mut after = last.saturating_sub(LATEST);
-            let mut all = Vec::new();
-            loop {
-                let page = self.dead_letters(None, after, 1000).await?;
-                let Some((last, _)) = page.last() else {
-                    return Ok(all);
-                };
-                after = *last;
-                all.extend(page);
-            }
-        }
-    }
-
-    /// How many dead letters there are. A broker that has to read them can stop at
-    /// [`Backlog::COUNT_LIMIT`](crate::store::Backlog::COUNT_LIMIT).
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn dead_letter_count(&self) -> impl Future<Output = Result<u64, BrokerError>> + Send;
-
-    /// Some of the latest dead letters, at most `limit`.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn latest_dead_letters(
-        &self,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<(u64, DeadLetter)>, BrokerError>> + Send;
-
-    /// Whether later messages of its key wait for this dead letter. The default is `false`.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn blocks_its_key(
-        &self,
-        number: u64,
-    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
-        let _ = number;
-        async { Ok(false) }
-    }
-
-    /// Lets later messages of its key pass this dead letter, which stays. Returns `false`, the default, if none wait for it.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn release_key(&self, number: u64) -> impl Future<Output = Result<bool, BrokerError>> + Send {
-        let _ = number;
-        async { Ok(false) }
-    }
-
-    /// Sends a dead letter back to the consumer that failed, and to no other, then removes it.
-    /// Repeating it is harmless. `false` if there is no such letter (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`]; the letter is still there.
-    fn replay(&self, number: u64) -> impl Future<Output = Result<bool, BrokerError>> + Send;
-
-    /// Removes a dead letter. `false` if there is no such letter (any more).
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn discard(&self, number: u64) -> impl Future<Output = Result<bool, BrokerError>> + Send;
-
-    /// Opens the consumer's private stream of replayed dead letters.
-    ///
-    /// # Errors
-    ///
-    /// As [`subscribe`](SubscribingBroker::subscribe).
-    fn subscribe_replays(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send;
+/// The dead letter that a delivery replays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replayed {
+    /// The dead letter's number.
+    pub number: u64,
+    /// How often it has been replayed, including this time.
+    pub count: u32,
 }
 
 /// A message that a consumer gave up, with all that is needed to understand and replay it.
@@ -196,10 +65,14 @@ pub enum DeadReason {
     Unavailable,
     /// An operator has ended its retries.
     Operator,
+
+    /// A deploy has removed its handler. Such a dead letter never blocks its key.
+    HandlerRemoved,
 }
 
 impl DeadReason {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
+        Self::HandlerRemoved,
         Self::Undecodable,
         Self::UnknownType,
         Self::NewerVersion,
@@ -225,6 +98,7 @@ impl DeadReason {
             Self::TransactionEnded => "transaction-ended",
             Self::ReusedId => "reused-id",
             Self::Unavailable => "unavailable",
+            Self::HandlerRemoved => "handler-removed",
             Self::Operator => "operator",
         }
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-const QUEUES_IN: &str = "queues_in";
+const DATABASE: &str = "the database";
 
 /// The owner of consumers and dead letters: one service in one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +32,10 @@ pub struct BrokerInfo {
     /// Further settings that tools need to find a service's consumers and dead letters. Their names depend on the broker.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+
+    /// Whether all its messages go through the queues in the database, as those of RabbitMQ and Kafka do. The runtime sets this.
+    #[serde(default)]
+    pub is_source: bool,
 }
 
 impl BrokerInfo {
@@ -41,22 +45,21 @@ impl BrokerInfo {
             kind: kind.into(),
             addresses: Vec::new(),
             namespace: None,
+            is_source: false,
             settings: BTreeMap::new(),
         }
     }
 
-    /// Records that the queues and dead letters of this broker's consumers are in the broker `kind`.
+    /// The broker in the database.
     #[must_use]
-    pub fn with_queues_in(mut self, kind: &str) -> Self {
-        self.settings.insert(QUEUES_IN.to_owned(), kind.to_owned());
-        self
+    pub fn database() -> Self {
+        Self::new(DATABASE)
     }
 
-    /// The kind of the broker that has the queues and dead letters, if that is another one. RabbitMQ and Kafka have them in the
-    /// database.
+    /// Whether this is the broker in the database.
     #[must_use]
-    pub fn queues_in(&self) -> Option<&str> {
-        self.settings.get(QUEUES_IN).map(String::as_str)
+    pub fn is_database(&self) -> bool {
+        self.kind == DATABASE
     }
 
     /// Whether both have the same kind and namespace, and a common address or no addresses.

@@ -1,23 +1,28 @@
 #![doc = include_str!("../../docs/broker.md")]
 
+mod choice;
 mod dead_letter_id;
 mod dead_letters;
 mod error;
-mod finding;
 mod identity;
+mod inspect;
 mod progress;
 mod publishing;
 mod reconnecting;
 mod source;
 mod subscribing;
 
+#[doc(no_inline)]
+pub use async_trait::async_trait;
+
 pub use self::{
+    choice::{Broker, IntoBroker},
     dead_letter_id::{DeadLetterId, InvalidDeadLetterId},
-    dead_letters::{DeadLetter, DeadLetterBroker, DeadReason, FIRST_OF_ORDERED},
+    dead_letters::{DeadLetter, DeadReason, Replayed},
     error::{BrokerError, BrokerErrorKind},
-    finding::{FoundMessage, MessageQuery, ServerInfo},
     identity::{BrokerInfo, Owner},
-    progress::{BlockedMessage, ConsumerProgress, StreamWindow},
+    inspect::{FoundMessage, Inspect, MessageQuery, ServerInfo},
+    progress::{ConsumerProgress, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},
     source::{Source, SourceBacklog, SourceBroker, SourceSpec},
@@ -26,14 +31,4 @@ pub use self::{
         SubscribingBroker, Subscription,
     },
 };
-pub use crate::{
-    message::wire_message::{StreamPosition, WireMessage},
-    store::into_broker::IntoBroker,
-};
-
-/// A broker that stores messages in streams, delivers them to named consumers, and keeps dead letters.
-///
-/// Implemented for each type that has the three traits.
-pub trait Broker: PublishingBroker + DeadLetterBroker {}
-
-impl<B: PublishingBroker + DeadLetterBroker> Broker for B {}
+pub use crate::message::wire_message::{StreamPosition, WireMessage};

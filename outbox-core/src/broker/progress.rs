@@ -1,10 +1,10 @@
 //! The progress of a consumer, as the broker knows it.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{message::wire_message::WireMessage, serde_time};
+use crate::serde_time;
 
 /// How far a consumer is, in all of its processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -56,20 +56,4 @@ pub struct StreamWindow {
     pub pending: u64,
     /// Messages that are delivered and not acknowledged.
     pub ack_pending: u64,
-}
-
-/// A message of an ordered consumer that waits for an earlier message of its key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct BlockedMessage {
-    /// Its consumer.
-    pub consumer: String,
-    /// The message, without its payload.
-    pub message: WireMessage,
-    /// When the stream stored it.
-    pub stored_at: SystemTime,
-    /// The first message of its key, without its payload.
-    pub first: WireMessage,
-    /// The number of that message's dead letter, if it is dead.
-    pub dead_letter: Option<u64>,
 }

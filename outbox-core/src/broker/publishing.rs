@@ -1,24 +1,24 @@
 //! Publishing: a broker stores messages and confirms them.
 
-use std::{fmt, future::Future, sync::Arc};
+use std::{fmt, sync::Arc};
 
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::{error::BrokerError, identity::BrokerInfo};
 use crate::message::wire_message::WireMessage;
 
-/// A broker that a relay can publish to. Cheap to clone.
-pub trait PublishingBroker: Clone + Send + Sync + 'static {
-    /// A connection that publishes.
-    type Publisher: Publisher;
-
+/// A broker that a relay can publish to.
+#[async_trait]
+pub trait PublishingBroker: Send + Sync + 'static {
     /// A publisher with a separate connection. Dropping it closes that connection, so that
     /// nothing that it still had queued is sent later.
     ///
     /// # Errors
     ///
     /// [`BrokerError`] if the configuration is wrong; an unavailable broker is no error.
-    fn publisher(&self) -> impl Future<Output = Result<Self::Publisher, BrokerError>> + Send;
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError>;
 
     /// Identifies the broker, so that services with different brokers for one outbox are refused. Does not ask the server.
     /// The default has only the name of the type.
@@ -28,13 +28,14 @@ pub trait PublishingBroker: Clone + Send + Sync + 'static {
 }
 
 /// The publishing side of a broker.
-pub trait Publisher: Send + Sync + 'static {
+#[async_trait]
+pub trait Publisher: fmt::Debug + Send + Sync + 'static {
     /// Publishes one message; resolves when the broker has confirmed or refused it, or after a
     /// time-out. The message is handed over at the first poll.
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static;
+    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>>;
 
     /// The number of the present connection; `None` while there is none. Each connection has another number.
     fn connection(&self) -> Option<u64>;
@@ -45,20 +46,17 @@ pub trait Publisher: Send + Sync + 'static {
     /// # Errors
     ///
     /// [`BrokerError`]: it is not known now.
-    fn has_lost(
-        &self,
-        message: &Confirmed,
-    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
+    async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
         let _ = message;
-        async { Ok(false) }
+        Ok(false)
     }
 
     /// The stream that would store a message with this subject. `None` if there is none, or if it is unknown now.
     ///
     /// While [`has_lost`](Self::has_lost) fails for one stream, the relay uses this to continue with other streams.
-    fn stream_of(&self, subject: &str) -> impl Future<Output = Option<String>> + Send {
+    async fn stream_of(&self, subject: &str) -> Option<String> {
         let _ = subject;
-        async { None }
+        None
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{sleep, timeout},
@@ -109,10 +110,10 @@ impl Publisher for ReconnectingPublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
+    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
         let (requests, mut state) = (self.requests.clone(), self.state.clone());
         let (limit, confirmed) = (self.timeout, Arc::clone(&self.confirmed));
-        async move {
+        Box::pin(async move {
             let number = state.borrow().clone()?;
             let (reply, answer) = oneshot::channel();
             let _ = requests.send(PublishRequest { message, reply });
@@ -136,7 +137,7 @@ impl Publisher for ReconnectingPublisher {
                 sequence: confirmed.fetch_add(1, Ordering::Relaxed) + 1,
                 duplicate: false,
             })
-        }
+        })
     }
 
     fn connection(&self) -> Option<u64> {

@@ -1,7 +1,8 @@
 //! A broker whose messages are moved into the queues in the database.
 
-use std::{future::Future, time::Duration};
+use std::time::Duration;
 
+use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{error::BrokerError, publishing::PublishingBroker, subscribing::StartAt};
@@ -12,10 +13,8 @@ use crate::message::wire_message::WireMessage;
 ///
 /// The store limits each call to 10 s. It repeats a failed call, and health shows the error. The kind
 /// [`Unavailable`](super::BrokerErrorKind::Unavailable) lets a runtime start. Each other kind refuses the start.
+#[async_trait]
 pub trait SourceBroker: PublishingBroker {
-    /// The messages of one consumer.
-    type Source: Source;
-
     /// Refuses a consumer whose promises the broker cannot keep. Each runtime calls it at its start, with the subjects of the
     /// handlers in its build. The other methods can also get the subjects of other builds. The default refuses nothing.
     ///
@@ -34,13 +33,9 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// [`Configuration`](super::BrokerErrorKind::Configuration) if the broker has recorded another installation. Each database would
     /// get only a part of the messages. The text says how to change the owner.
-    fn claim(
-        &self,
-        spec: &SourceSpec,
-        installation: Uuid,
-    ) -> impl Future<Output = Result<(), BrokerError>> + Send {
+    async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
         let _ = (spec, installation);
-        async { Ok(()) }
+        Ok(())
     }
 
     /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.
@@ -50,7 +45,7 @@ pub trait SourceBroker: PublishingBroker {
     /// # Errors
     ///
     /// The broker is unavailable, or a permission is missing.
-    fn declare(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError>;
 
     /// Starts to read a [declared](Self::declare) consumer.
     ///
@@ -60,20 +55,14 @@ pub trait SourceBroker: PublishingBroker {
     /// # Errors
     ///
     /// The broker is unavailable, or a permission is missing.
-    fn open(
-        &self,
-        spec: &SourceSpec,
-    ) -> impl Future<Output = Result<Self::Source, BrokerError>> + Send;
+    async fn open(&self, spec: &SourceSpec) -> Result<Box<dyn Source>, BrokerError>;
 
     /// Counts the messages that wait for the consumer. A consumer that is not declared has none. Each runtime calls it every few seconds.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or a permission is missing.
-    fn backlog(
-        &self,
-        spec: &SourceSpec,
-    ) -> impl Future<Output = Result<SourceBacklog, BrokerError>> + Send;
+    async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError>;
 
     /// Stops keeping the messages of `spec.subjects`, because their handlers were removed. The default suits brokers that keep all
     /// messages for all consumers.
@@ -81,9 +70,9 @@ pub trait SourceBroker: PublishingBroker {
     /// # Errors
     ///
     /// The broker is unavailable, or a permission is missing.
-    fn unbind(&self, spec: &SourceSpec) -> impl Future<Output = Result<(), BrokerError>> + Send {
+    async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let _ = spec;
-        async { Ok(()) }
+        Ok(())
     }
 
     /// Deletes the consumer with this [name](SourceSpec::name), and its waiting messages. A missing consumer is no error.
@@ -91,10 +80,11 @@ pub trait SourceBroker: PublishingBroker {
     /// # Errors
     ///
     /// The broker is unavailable, or refuses the change.
-    fn remove(&self, name: &str) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn remove(&self, name: &str) -> Result<(), BrokerError>;
 }
 
 /// Reads the messages of one consumer. After an error, the store closes the source and opens another one.
+#[async_trait]
 pub trait Source: Send + 'static {
     /// Waits for a message, and returns it with those that have arrived after it: at most `max`, in the broker's order.
     ///
@@ -109,10 +99,7 @@ pub trait Source: Send + 'static {
     /// # Errors
     ///
     /// The connection has ended, or the consumer was deleted.
-    fn receive(
-        &mut self,
-        max: usize,
-    ) -> impl Future<Output = Result<Vec<WireMessage>, BrokerError>> + Send;
+    async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError>;
 
     /// Acknowledges all messages that [`receive`](Self::receive) has returned. The store calls it after its commit, and every few
     /// seconds without new messages.
@@ -120,10 +107,10 @@ pub trait Source: Send + 'static {
     /// # Errors
     ///
     /// The connection has ended. The messages come again, and the inbox drops the copies.
-    fn ack(&mut self) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn ack(&mut self) -> Result<(), BrokerError>;
 
     /// Returns the unacknowledged messages to the broker. The store waits for half a second, and then drops the future.
-    fn close(self) -> impl Future<Output = ()> + Send;
+    async fn close(self: Box<Self>);
 }
 
 /// A consumer of a [`SourceBroker`].

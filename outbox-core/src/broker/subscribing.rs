@@ -1,17 +1,18 @@
 //! Subscribing: a broker delivers messages, and redelivers them until they are settled.
 
 use std::{
-    future::Future,
+    fmt,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::{
-    error::{BrokerError, BrokerErrorKind},
-    finding::{FoundMessage, MessageQuery, ServerInfo},
-    identity::Owner,
-    progress::{BlockedMessage, ConsumerProgress},
+    DeadLetter, PublishingBroker, dead_letters::Replayed, error::BrokerError, identity::Owner,
+    inspect::Inspect,
 };
 use crate::{
     message::{
@@ -21,234 +22,88 @@ use crate::{
     policy::DeadKeyPolicy,
 };
 
-/// A broker that delivers messages to named consumers. Cheap to clone.
-pub trait SubscribingBroker: Clone + Send + Sync + 'static {
-    /// The messages of one consumer.
-    type Subscription: Subscription;
-
+/// A broker that delivers messages to named consumers, and counts their deliveries.
+///
+/// Only `outbox-nats` implements this trait, and any release can change it. Other adapters implement [`SourceBroker`](super::SourceBroker).
+#[async_trait]
+pub trait SubscribingBroker: PublishingBroker + Inspect {
     /// Returns a broker whose consumers and dead letters are those of `owner`. Does not ask the server.
     ///
     /// Two services can have consumers of the same name, and each gets every message. The result refuses consumers and dead
     /// letters that belong to the same service in another [installation](Owner::installation).
     #[must_use]
-    fn owned_by(&self, owner: &Owner) -> Self;
-
-    /// Records the [owner](Self::owned_by)'s installation in its service's consumers and dead letters. Returns the names of
-    /// those that had another one, or none. The default suits brokers that record no installation.
-    ///
-    /// # Errors
-    ///
-    /// A process of another installation reads one of the consumers, or the broker is unavailable.
-    fn take_over(&self) -> impl Future<Output = Result<Vec<String>, BrokerError>> + Send {
-        async { Ok(Vec::new()) }
-    }
+    fn owned_by(&self, owner: &Owner) -> Arc<dyn SubscribingBroker>;
 
     /// Opens the consumer that `spec` describes, creating or verifying its durable.
     ///
     /// # Errors
     ///
-    /// [`BrokerErrorKind::Configuration`] names what is wrong: no stream carries a subject, a
-    /// setting differs, a permission is missing. [`Unavailable`](BrokerErrorKind::Unavailable) may pass.
-    /// After [`PositionLost`](BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
+    /// [`BrokerErrorKind::Configuration`](super::BrokerErrorKind::Configuration) names what is wrong: no stream carries a subject, a
+    /// setting differs, a permission is missing. [`Unavailable`](super::BrokerErrorKind::Unavailable) may pass.
+    /// After [`PositionLost`](super::BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
     /// [history](ConsumerSpec::history).
-    fn subscribe(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send;
+    async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError>;
 
     /// Opens a consumer that belongs to one [`Instance`], and gets the messages that are stored from the instance's start on.
     ///
-    /// Other consumers and instances get these messages, too. [`consumers`](Self::consumers) does not list the consumer, and
+    /// Other consumers and instances get these messages, too. [`consumers`](Inspect::consumers) does not list the consumer, and
     /// the broker forgets it when its process has ended. Opening it again continues at its position.
     ///
     /// # Errors
     ///
-    /// As [`subscribe`](Self::subscribe). The default is a configuration error.
-    fn subscribe_instance(
+    /// As [`subscribe`](Self::subscribe).
+    async fn subscribe_instance(
         &self,
         spec: &ConsumerSpec,
         instance: &Instance,
-    ) -> impl Future<Output = Result<Self::Subscription, BrokerError>> + Send {
-        let _ = instance;
-        let message = format!(
-            "consumer `{}` runs on every instance, and its broker does not support that",
-            spec.name
-        );
-        async { Err(BrokerError::new(BrokerErrorKind::Configuration, message)) }
-    }
+    ) -> Result<Box<dyn Subscription>, BrokerError>;
 
     /// Stops the delivery of a removed handler's messages. `spec.subjects` are all subjects that any build of the consumer
     /// still needs, and `subject` is that of a delivered message.
     ///
-    /// If the message is of a needed subject, or if the broker may not be changed, returns `false`, which is the default.
+    /// If the message is of a needed subject, or if the broker may not be changed, returns `false`.
     /// Otherwise removes all subjects from the consumer that are not needed, and returns `true`. The caller then
-    /// acknowledges the message without handling it, if the broker [can backfill](Self::can_backfill).
+    /// makes the message a dead letter.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or refuses the change.
-    fn unsubscribe(
-        &self,
-        spec: &ConsumerSpec,
-        subject: &str,
-    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
-        let _ = (spec, subject);
-        async { Ok(false) }
-    }
-
-    /// Whether an added handler gets the older messages of its subject. The default is `true`.
-    ///
-    /// Otherwise the waiting messages of a removed handler become dead letters, because a rollback could not bring them back.
-    fn can_backfill(&self) -> bool {
-        true
-    }
-
-    /// Deletes a consumer with its position and its waiting replays. Its dead letters stay. `false` if it does not exist.
-    ///
-    /// # Errors
-    ///
-    /// The consumer belongs to another installation, or the broker is unavailable or refuses the change.
-    fn remove_consumer(&self, name: &str)
-    -> impl Future<Output = Result<bool, BrokerError>> + Send;
-
-    /// Whether this broker can deliver the messages of each ordering key [one after the other](ConsumerSpec::order): the next
-    /// one when the one before is settled, in the order of the stream. The default is `false`.
-    fn keeps_order(&self) -> bool {
-        false
-    }
+    async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError>;
 
     /// The longest time after which a stream of this consumer can still redeliver a message. Inbox rows must be kept
-    /// longer. `None`, the default, if there is no limit.
+    /// longer. `None` if there is no limit.
     ///
     /// # Errors
     ///
     /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn redelivery_horizon(
+    async fn redelivery_horizon(
         &self,
         spec: &ConsumerSpec,
-    ) -> impl Future<Output = Result<Option<Duration>, BrokerError>> + Send {
-        let _ = spec;
-        async { Ok(None) }
-    }
+    ) -> Result<Option<Duration>, BrokerError>;
 
-    /// The age of the oldest message that this consumer has not settled, delivered or not, replays included. `None` if
+    /// The age of the oldest message that this consumer has not settled, delivered or not. `None` if
     /// there is none, or if the broker may not be asked. Younger inbox rows are not pruned, since the broker may
     /// deliver their messages again.
     ///
     /// # Errors
     ///
     /// [`BrokerError`]: it is not known now, for example before the consumer has subscribed.
-    fn oldest_unsettled(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> impl Future<Output = Result<Option<Duration>, BrokerError>> + Send;
+    async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError>;
 
-    /// Lists the [owner](Self::owned_by)'s consumers, whichever processes run them. The default is an empty list.
+    /// Publishes the copy of a dead letter to the broker's DLQ, or replaces its older copy. Repeating the call changes nothing.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn consumers(&self) -> impl Future<Output = Result<Vec<ConsumerProgress>, BrokerError>> + Send {
-        async { Ok(Vec::new()) }
-    }
+    /// The broker is unavailable, or refuses the copy.
+    async fn copy_dead_letter(&self, letter: &DeadLetter) -> Result<(), BrokerError>;
 
-    /// Whether a consumer of any service reads `subject`. The default is `true`, for a broker that cannot tell.
+    /// Deletes the copy of a dead letter from the DLQ. A missing copy is no error.
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or does not permit listing consumers.
-    fn has_consumer(
-        &self,
-        subject: &str,
-    ) -> impl Future<Output = Result<bool, BrokerError>> + Send {
-        let _ = subject;
-        async { Ok(true) }
-    }
-
-    /// The progress of one consumer that handles these subjects. `None` if the broker does not have it. A runtime calls this
-    /// for its own consumers, so it should need only their permissions. Replayed dead letters need not count.
-    ///
-    /// # Errors
-    ///
-    /// The broker is unavailable, or no stream carries the subjects.
-    fn progress(
-        &self,
-        consumer: &str,
-        subjects: &[String],
-    ) -> impl Future<Output = Result<Option<ConsumerProgress>, BrokerError>> + Send {
-        let _ = subjects;
-        async move {
-            Ok(self
-                .consumers()
-                .await?
-                .into_iter()
-                .find(|it| it.name == consumer))
-        }
-    }
-
-    /// Lists messages that wait for an earlier message of their key: those of one consumer, or of all. The default is an
-    /// empty list.
-    ///
-    /// # Errors
-    ///
-    /// The broker is unavailable.
-    fn blocked(
-        &self,
-        consumer: Option<&str>,
-        limit: u32,
-    ) -> impl Future<Output = Result<Vec<BlockedMessage>, BrokerError>> + Send {
-        let _ = (consumer, limit);
-        async { Ok(Vec::new()) }
-    }
-
-    /// Ends the delay of a [`nak`](DeliveryHandle::nak), in any process. `receipt` is [that](DeliveryHandle::receipt) of the
-    /// delivery. Returns `false`, the default, if the broker cannot do this.
-    ///
-    /// # Errors
-    ///
-    /// The broker is unavailable, or the permission to acknowledge the consumer's messages is missing.
-    fn redeliver(&self, receipt: &str) -> impl Future<Output = Result<bool, BrokerError>> + Send {
-        let _ = receipt;
-        async { Ok(false) }
-    }
-
-    /// Looks for messages among those that the broker stores. Of a large stream, only a part is searched: for an id the messages
-    /// that were stored after the id was created, and for a key the latest ones. The default finds nothing.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn find(
-        &self,
-        wanted: &MessageQuery,
-    ) -> impl Future<Output = Result<Vec<FoundMessage>, BrokerError>> + Send {
-        let _ = wanted;
-        async { Ok(Vec::new()) }
-    }
-
-    /// Describes the server: its version, and dangerous settings. The default is empty.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn server(&self) -> impl Future<Output = Result<ServerInfo, BrokerError>> + Send {
-        async { Ok(ServerInfo::default()) }
-    }
-
-    /// Checks whether the broker's user can publish to the subjects in `publishes`, and read those in `reads`, each with the name of
-    /// its consumer. Each missing permission is a sentence. Nothing is stored or delivered. The default is an empty list.
-    ///
-    /// # Errors
-    ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn check_permissions(
-        &self,
-        publishes: &[String],
-        reads: &[(String, String)],
-    ) -> impl Future<Output = Result<Vec<String>, BrokerError>> + Send {
-        let _ = (publishes, reads);
-        async { Ok(Vec::new()) }
-    }
+    /// The broker is unavailable, or refuses the request.
+    async fn delete_copy(&self, consumer: &str, origin: &StreamPosition)
+    -> Result<(), BrokerError>;
 }
 
 /// The settings of a consumer in the broker.
@@ -264,11 +119,10 @@ pub struct ConsumerSpec {
     /// Which messages a new durable starts with.
     pub start: StartAt,
     /// If this is set, the broker delivers the next message of an ordering key only when the one before is settled. The policy
-    /// says whether later messages of the key wait for a terminated one. Only a broker that
-    /// [keeps the order of keys](SubscribingBroker::keeps_order) gets such a consumer.
+    /// says whether later messages of the key wait for a terminated one. The consumer's queue in the database does this.
     pub order: Option<DeadKeyPolicy>,
     /// The consumer's history in the inbox: [`Unknown`](History::Unknown) until the broker has returned
-    /// [`BrokerErrorKind::PositionLost`].
+    /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
     pub history: History,
     /// The ordering keys of messages that are not CloudEvents. The store applies them when it moves messages into a queue.
     pub keys: KeyFunctions,
@@ -316,10 +170,8 @@ pub enum StartAt {
 }
 
 /// The delivering side of a broker for one consumer.
-pub trait Subscription: Send + 'static {
-    /// The handle of a delivered message.
-    type Handle: DeliveryHandle;
-
+#[async_trait]
+pub trait Subscription: fmt::Debug + Send + 'static {
     /// Waits for messages: at least one, at most `demand`, counting those asked for earlier and not
     /// yet returned. It recovers from outages, and logs them.
     ///
@@ -331,10 +183,7 @@ pub trait Subscription: Send + 'static {
     ///
     /// [`BrokerError`] if something is wrong that waiting does not correct, for example a
     /// deleted durable; the caller opens the subscription again.
-    fn pull(
-        &mut self,
-        demand: usize,
-    ) -> impl Future<Output = Result<Vec<Delivered<Self::Handle>>, BrokerError>> + Send;
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError>;
 
     /// As [`pull`](Self::pull), but once `within` has passed, it returns what has arrived, which may be nothing. No
     /// request is left open at the broker then. With a `within` of zero no new messages are requested.
@@ -348,15 +197,13 @@ pub trait Subscription: Send + 'static {
     /// # Errors
     ///
     /// As [`pull`](Self::pull).
-    fn pull_within(
+    async fn pull_within(
         &mut self,
         demand: usize,
         within: Duration,
-    ) -> impl Future<Output = Result<Vec<Delivered<Self::Handle>>, BrokerError>> + Send {
-        async move {
-            let pulled = tokio::time::timeout(within, self.pull(demand)).await;
-            pulled.unwrap_or_else(|_| Ok(Vec::new()))
-        }
+    ) -> Result<Vec<Delivered>, BrokerError> {
+        let pulled = tokio::time::timeout(within, self.pull(demand)).await;
+        pulled.unwrap_or_else(|_| Ok(Vec::new()))
     }
 
     /// Returns up to `demand` messages that wait for the consumer now, which may be none. Does not wait for more, and leaves no
@@ -369,11 +216,8 @@ pub trait Subscription: Send + 'static {
     /// # Errors
     ///
     /// As [`pull`](Self::pull).
-    fn pull_waiting(
-        &mut self,
-        demand: usize,
-    ) -> impl Future<Output = Result<Vec<Delivered<Self::Handle>>, BrokerError>> + Send {
-        self.pull_within(demand, Duration::from_millis(1))
+    async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+        self.pull_within(demand, Duration::from_millis(1)).await
     }
 
     /// Returns up to `max` messages that the consumer had passed before their subject was added to it, in the order of the
@@ -387,18 +231,18 @@ pub trait Subscription: Send + 'static {
     /// # Errors
     ///
     /// The broker is unavailable, or the permission to read the stream is missing.
-    fn backfill(
+    async fn backfill(
         &mut self,
         max: usize,
         in_order: bool,
-    ) -> impl Future<Output = Result<Vec<(WireMessage, StreamPosition)>, BrokerError>> + Send {
+    ) -> Result<Vec<(WireMessage, StreamPosition)>, BrokerError> {
         let _ = (max, in_order);
-        async { Ok(Vec::new()) }
+        Ok(Vec::new())
     }
 
     /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A later
     /// [`pull`](Self::pull) asks again.
-    fn close(&mut self) -> impl Future<Output = Vec<Delivered<Self::Handle>>> + Send;
+    async fn close(&mut self) -> Vec<Delivered>;
 
     /// How many messages wait for this consumer, and how many are delivered and unsettled. The future
     /// does not borrow the subscription, so that pulling goes on meanwhile.
@@ -406,9 +250,7 @@ pub trait Subscription: Send + 'static {
     /// # Errors
     ///
     /// [`BrokerError`] if the broker is unavailable, or refuses the request.
-    fn pending(
-        &self,
-    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static;
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>>;
 
     /// Why some messages do not arrive although [`pull`](Self::pull) returns no error, for example because one of several streams
     /// is missing. Health reports the text. The default is `None`.
@@ -417,18 +259,15 @@ pub trait Subscription: Send + 'static {
     }
 
     /// Returns one subscription per stream that this one reads. An ordered consumer merges their messages by time. Call it before
-    /// the first [`pull`](Self::pull). The default suits a single stream.
+    /// the first [`pull`](Self::pull). Only the subscription of a direct broker has streams.
     ///
     /// If a further stream can have messages for the consumer, [`pending`](Self::pending) and the next pull of each result have to fail.
     ///
     /// # Errors
     ///
     /// One of the streams cannot be read. The consumer waits, because that stream can have the earliest message.
-    fn into_streams(self) -> Result<Vec<Self>, BrokerError>
-    where
-        Self: Sized,
-    {
-        Ok(vec![self])
+    fn take_streams(&mut self) -> Result<Vec<Box<dyn Subscription>>, BrokerError> {
+        Ok(Vec::new())
     }
 }
 
@@ -451,35 +290,23 @@ pub struct ConsumerBacklog {
 /// A delivered message.
 #[derive(Debug)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
-pub struct Delivered<H> {
+pub struct Delivered {
     /// The message.
     pub message: WireMessage,
     /// Where it is stored.
     pub origin: StreamPosition,
     /// How often it has been delivered, this time included.
     pub deliveries: u64,
-    /// Set if this is a replayed dead letter: how often it has been replayed, this time included.
-    pub replay: Option<u32>,
+    /// Set if this is a replayed dead letter.
+    pub replay: Option<Replayed>,
     /// Settles it.
-    pub handle: H,
-}
-
-impl<H> Delivered<H> {
-    /// Replaces the handle, for a broker that wraps another one.
-    pub fn map_handle<I>(self, wrap: impl FnOnce(H) -> I) -> Delivered<I> {
-        Delivered {
-            message: self.message,
-            origin: self.origin,
-            deliveries: self.deliveries,
-            replay: self.replay,
-            handle: wrap(self.handle),
-        }
-    }
+    pub handle: Box<dyn DeliveryHandle>,
 }
 
 /// Settles one delivery. Each method resolves when the broker has confirmed.
-pub trait DeliveryHandle: Send + Sync + 'static {
-    /// Identifies this delivery for [`SubscribingBroker::redeliver`]. The default is `None`.
+#[async_trait]
+pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
+    /// Identifies this delivery for [`Inspect::redeliver`]. The default is `None`.
     fn receipt(&self) -> Option<String> {
         None
     }
@@ -489,26 +316,26 @@ pub trait DeliveryHandle: Send + Sync + 'static {
     /// # Errors
     ///
     /// Not confirmed: it may be delivered again.
-    fn ack(&self) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn ack(&self) -> Result<(), BrokerError>;
 
     /// The message is to be delivered again after `delay`.
     ///
     /// # Errors
     ///
     /// Not confirmed: it is delivered again after the ack wait.
-    fn nak(&self, delay: Duration) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn nak(&self, delay: Duration) -> Result<(), BrokerError>;
 
     /// The message is still being worked on: the ack wait starts anew.
     ///
     /// # Errors
     ///
     /// Not sent.
-    fn in_progress(&self) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn in_progress(&self) -> Result<(), BrokerError>;
 
     /// The message is never to be delivered again to this consumer.
     ///
     /// # Errors
     ///
     /// Not confirmed: it may be delivered again.
-    fn terminate(&self, reason: &str) -> impl Future<Output = Result<(), BrokerError>> + Send;
+    async fn terminate(&self, reason: &str) -> Result<(), BrokerError>;
 }

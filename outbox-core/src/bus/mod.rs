@@ -1,6 +1,7 @@
 //! Publishing: an event becomes a row in the caller's own transaction.
 
 mod builder;
+mod hooks;
 mod options;
 mod prepare;
 mod provenance;
@@ -32,33 +33,11 @@ use crate::{
     wake::signal::{Outlet, Signals},
 };
 pub use builder::BusBuilder;
+pub use hooks::TestHooks;
 pub use options::PublishOptions;
 pub use publishing::Publishing;
 
-/// Publishes events through the outbox, and starts relay and consumers.
-///
-/// Cheap to clone. All clones share the store and notify the same relay.
-///
-/// ```no_run
-/// # use outbox_core::{Bus, IntegrationEvent, Store, error::BoxError};
-/// # use serde::{Deserialize, Serialize};
-/// # #[derive(Serialize, Deserialize, IntegrationEvent)]
-/// # #[event(subject = "shop.orders.placed")]
-/// # struct OrderPlaced { order_id: u64 }
-/// # async fn example<S: Store>(bus: Bus<S>, order_id: u64) -> Result<(), BoxError> {
-/// bus.transaction(async |tx| -> Result<(), BoxError> {
-///     // With SeaORM: order.insert(tx).await?;
-///     bus.publish(tx, &OrderPlaced { order_id }).await?; // one INSERT in the same transaction
-///     Ok(())
-/// })
-/// .await?;
-/// # Ok(()) }
-/// ```
-///
-/// # What is guaranteed
-///
-/// An event of a transaction or savepoint that rolled back is never published. An event of a committed transaction is
-/// published at least once. The consumers' inbox drops duplicates.
+/// The bus for any store. `outbox::Bus` has the documentation of its methods.
 pub struct Bus<S: Store> {
     inner: Arc<Inner<S>>,
     own: Outlet,
@@ -75,6 +54,7 @@ struct Inner<S> {
     prepare: Arc<Prepare>,
     signals: Signals,
     id: BusId,
+    hooks: TestHooks,
     budget: OnceLock<ConnectionBudget>,
 }
 
@@ -82,7 +62,7 @@ struct Inner<S> {
 pub(crate) type BusId = Uuid;
 
 impl<S: Store> Bus<S> {
-    /// Returns a bus that writes to the outbox of another target, and has no routes. Each target has its own relay.
+    /// Returns a bus that writes to the outbox of another target, and has no routes.
     #[must_use]
     pub fn with_target(&self, name: impl Into<Arc<str>>) -> Self {
         Self {
@@ -92,7 +72,7 @@ impl<S: Store> Bus<S> {
         }
     }
 
-    /// The target whose outbox this bus writes to, unless a [route](BusBuilder::route) names others.
+    /// The target whose outbox this bus writes to, unless a route names others.
     #[must_use]
     pub fn target(&self) -> &str {
         &self.own.target
@@ -112,11 +92,20 @@ impl<S: Store> Bus<S> {
         self.inner.version.as_deref()
     }
 
-    pub(crate) fn environment(&self) -> Option<&str> {
+    /// The CloudEvents `source` of published events.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        self.prepare().source()
+    }
+
+    /// The name of the environment.
+    #[must_use]
+    pub fn environment(&self) -> Option<&str> {
         self.inner.environment.as_deref()
     }
 
-    pub(crate) fn check_service(&self) -> Result<(), StoreError> {
+    /// Refuses a service or a forwarded header whose name is not allowed.
+    pub fn check_service(&self) -> Result<(), StoreError> {
         match &self.inner.name_error {
             Some(why) => Err(StoreError::new(
                 StoreErrorKind::Configuration,
@@ -127,7 +116,7 @@ impl<S: Store> Bus<S> {
         }
     }
 
-    /// The store. It sees only what belongs to this service.
+    /// The store.
     #[must_use]
     pub fn store(&self) -> &S {
         &self.inner.store
@@ -144,6 +133,10 @@ impl<S: Store> Bus<S> {
     /// All outboxes that this bus writes to.
     fn outlets(&self) -> impl Iterator<Item = &Outlet> {
         std::iter::once(&self.own).chain(self.routes.outlets())
+    }
+
+    pub(crate) fn hooks(&self) -> &TestHooks {
+        &self.inner.hooks
     }
 
     pub(crate) fn id(&self) -> BusId {
@@ -173,47 +166,13 @@ impl<S: Store> Bus<S> {
         &self.own.signal
     }
 
-    /// Creates or updates the tables of the outbox and the inbox. Does nothing if they are up to date.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`]: the database cannot be reached, or refuses a statement.
-    pub async fn migrate(&self) -> Result<(), StoreError> {
-        self.check_service()?;
-        self.store().migrate().await
-    }
-
     /// Checks that the tables exist in the version that this build needs, and that the database's settings are suitable.
-    /// A runtime does this when it starts.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] with what to run or to change.
     pub async fn check_schema(&self) -> Result<(), StoreError> {
         self.check_service()?;
         self.store().check_schema().await
     }
 
-    /// Publishes `event` in the transaction `tx`, with one INSERT. The relay sends the event after `tx` has committed.
-    ///
-    /// Returns the message's id.
-    ///
-    /// In a handler, and in the functions that it calls, this works like [`Context::publish`](crate::Context::publish).
-    ///
-    /// # Errors
-    ///
-    /// [`PublishError`] if the event is not valid, or if the INSERT failed. In both cases nothing was written. After a
-    /// failed INSERT on PostgreSQL, the transaction can only be rolled back. If [routes](BusBuilder::route) name several
-    /// targets, roll back after each error of the database.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the event is either written to `tx` or not, and `tx` stays usable. There are two exceptions,
-    /// in which you drop the transaction as well:
-    ///
-    /// - The event goes to several targets. It may have been written for some of them.
-    /// - On MySQL, if the INSERT was cancelled while it was being prepared, the next statement or the commit can wait for its
-    ///   time-out.
+    /// Publishes `event` in the transaction `tx`, with one INSERT.
     pub fn publish<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -223,13 +182,6 @@ impl<S: Store> Bus<S> {
     }
 
     /// Publishes `event` with options: an id, headers, a delay, a name, a correlation id.
-    ///
-    /// If you publish an id twice, two rows are written. The consumers' inbox drops the second message.
-    ///
-    /// # Errors
-    ///
-    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back after
-    /// an error of the database, and drop the transaction if you drop the future.
     pub fn publish_with<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -242,11 +194,7 @@ impl<S: Store> Bus<S> {
         self.write(tx, record)
     }
 
-    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the messages.
-    ///
-    /// # Errors
-    ///
-    /// As [`publish`](Self::publish). If one event is not valid, none is written.
+    /// Publishes several events of one type with one INSERT per target, in the given order.
     pub fn publish_all<'a, 'e, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -266,21 +214,7 @@ impl<S: Store> Bus<S> {
         })
     }
 
-    /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
-    ///
-    /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx` rolls
-    /// back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is due. An
-    /// event with several targets is cancelled for all of them, or for none.
-    ///
-    /// This waits for other transactions that cancel or replace the same event.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if a statement failed. Roll `tx` back then.
-    ///
-    /// # Cancel safety
-    ///
-    /// This takes several statements. If you drop the future, drop the transaction as well.
+    /// Cancels a delayed event of this service in the transaction `tx`, by its name or by its id.
     pub fn cancel<'a>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -372,26 +306,13 @@ impl<S: Store> Bus<S> {
         Ok(())
     }
 
-    /// Begins a transaction for your own statements and for [`publish`](Self::publish).
-    ///
-    /// Its `commit()` returns an error if the database has already ended the transaction, for example after an error
-    /// that the program ignored. After the commit it notifies the relay, so that events are published at once.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the database cannot begin a transaction.
+    /// Begins a transaction for your own statements and for `publish`.
     pub async fn begin(&self) -> Result<S::Transaction, StoreError> {
         let written = Written::since_now(self.outlets().map(|outlet| &outlet.signal));
         Ok(UnitOfWork::begin(self.store(), written).await?.into())
     }
 
-    /// Runs `work` in a transaction. Commits if `work` returns `Ok`, rolls back if it returns an error or panics.
-    ///
-    /// `work` is not retried: a deadlock is returned as an error.
-    ///
-    /// # Errors
-    ///
-    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`. `E` can be SeaORM's `DbErr`.
+    /// Runs `work` in a transaction.
     pub async fn transaction<T, E, F>(&self, work: F) -> Result<T, E>
     where
         F: AsyncFnOnce(&S::Transaction) -> Result<T, E>,
@@ -415,9 +336,6 @@ impl<S: Store> Bus<S> {
     }
 
     /// Notifies the relays that events were committed.
-    ///
-    /// Transactions of [`begin`](Self::begin) do this automatically. Call it after the commit of any other transaction,
-    /// so that the relay does not wait for its next poll.
     pub fn notify_relay(&self) {
         let others = self.outlets().filter(|outlet| outlet.signal.committed());
         if others.count() > 0 {
@@ -442,5 +360,11 @@ impl<S: Store> fmt::Debug for Bus<S> {
             .field("service", &self.service())
             .field("target", &self.own.target)
             .finish_non_exhaustive()
+    }
+}
+
+impl<S: Store> AsRef<Self> for Bus<S> {
+    fn as_ref(&self) -> &Self {
+        self
     }
 }

@@ -1,7 +1,7 @@
 //! The rules for a publisher.
 
 use super::Setup;
-use crate::broker::{FailureKind, Publisher, PublishingBroker};
+use crate::broker::{FailureKind, PublishingBroker};
 
 /// A confirmation names where the message is. A repeated message is recognised, or stored again.
 pub async fn a_confirmation_names_the_place<B: PublishingBroker>(setup: Setup<B>) {

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{MOMENT, Setup, headers, unique};
 use crate::{
-    broker::{Publisher, Source, SourceBroker, SourceSpec, StartAt, WireMessage},
+    broker::{Source, SourceBroker, SourceSpec, StartAt, WireMessage},
     message::wire_message::ORDERING_KEY,
 };
 
@@ -29,7 +29,7 @@ impl<B: SourceBroker> Setup<B> {
         spec
     }
 
-    async fn open(&self, spec: &SourceSpec) -> B::Source {
+    async fn open(&self, spec: &SourceSpec) -> Box<dyn Source> {
         self.broker.open(spec).await.expect("a source")
     }
 
@@ -56,7 +56,7 @@ impl<B: SourceBroker> Setup<B> {
     }
 }
 
-async fn receive(source: &mut impl Source, max: usize) -> Vec<WireMessage> {
+async fn receive(source: &mut Box<dyn Source>, max: usize) -> Vec<WireMessage> {
     let received = timeout(TAKEOVER, source.receive(max)).await;
     let messages = received.expect("a message in time").expect("a message");
     assert!(messages.len() <= max, "{} of {max}", messages.len());
@@ -69,7 +69,7 @@ fn number(message: &WireMessage) -> usize {
 }
 
 /// The next messages have these numbers.
-async fn expect(source: &mut impl Source, numbers: Range<usize>) {
+async fn expect(source: &mut Box<dyn Source>, numbers: Range<usize>) {
     let mut seen = Vec::new();
     while seen.len() < numbers.len() {
         let max = (numbers.len() - seen.len()).min(7);

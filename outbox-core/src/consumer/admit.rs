@@ -13,23 +13,23 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    broker::{DeadLetterBroker, DeadReason, DeliveryHandle},
+    broker::DeadReason,
     error::DecodeError,
     handler::Message,
     message::{envelope::Envelope, foreign, wire},
     middleware::InboxMode,
     policy::Backoff,
-    store::{AttemptLog, AttemptStart, InboxStore, OperatorRequest},
+    store::{AttemptLog, AttemptStart, OperatorRequest, RuntimeStore},
 };
 
 /// The delay while another handler keeps a message from running.
 pub(super) const BLOCKED: Backoff =
     Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
 
-pub(super) fn decode<'a, H>(
+pub(super) fn decode<'a>(
     settings: &Settings,
-    flight: &'a InFlight<H>,
-) -> Result<Attempt<'a, H>, DecodeError> {
+    flight: &'a InFlight,
+) -> Result<Attempt<'a>, DecodeError> {
     let delivered = &flight.delivered;
     let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
     if envelope.event_type.is_empty()
@@ -80,12 +80,12 @@ fn apply_functions(
 }
 
 /// Adds a message to the group that it can run with, or to a new one.
-pub(super) fn join_group<'a, H>(
+pub(super) fn join_group<'a>(
     settings: &Settings,
-    groups: &mut Vec<Vec<Attempt<'a, H>>>,
-    attempt: Attempt<'a, H>,
+    groups: &mut Vec<Vec<Attempt<'a>>>,
+    attempt: Attempt<'a>,
 ) {
-    let handler = |it: &Attempt<'_, H>| {
+    let handler = |it: &Attempt<'_>| {
         settings
             .handler(&it.message.envelope)
             .filter(|_| it.is_first())
@@ -93,7 +93,7 @@ pub(super) fn join_group<'a, H>(
     let own = handler(&attempt)
         .filter(|handler| handler.takes_groups)
         .map(|handler| handler.route);
-    let fits = |other: &Attempt<'_, H>| handler(other).map(|handler| handler.route) == own;
+    let fits = |other: &Attempt<'_>| handler(other).map(|handler| handler.route) == own;
     match groups
         .iter_mut()
         .find(|group| own.is_some() && group.first().is_some_and(fits))
@@ -103,14 +103,11 @@ pub(super) fn join_group<'a, H>(
     }
 }
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+impl<S: RuntimeStore> Shared<S> {
     /// Reads the history of a message, and returns its handler. Settles a message that must not run.
     ///
     /// A message that can join a group is always admitted.
-    pub(super) async fn admit<H: DeliveryHandle>(
-        &self,
-        attempt: &mut Attempt<'_, H>,
-    ) -> Option<&HandlerSettings> {
+    pub(super) async fn admit(&self, attempt: &mut Attempt<'_>) -> Option<&HandlerSettings> {
         if self.settings.every_instance {
             attempt.message.attempt = attempt.flight.deliveries();
             let handler = self.settings.handler(&attempt.message.envelope);
@@ -166,7 +163,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// A first delivery needs no statement. `None` if the runtime stops.
-    async fn read_log<H>(&self, attempt: &Attempt<'_, H>) -> Option<AttemptLog> {
+    async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
         let (consumer, id) = (&self.settings.name, attempt.log_id());
         if attempt.message.deliveries > 1 {
             let read = || self.store.attempt_log(consumer, id);
@@ -182,11 +179,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     /// Records the starts that have to be recorded. Settles and removes the messages that cannot start.
     ///
     /// After a redelivery, a start without an end shows a crash. Without a transaction, the start keeps copies out.
-    pub(super) async fn start<H: DeliveryHandle>(
-        &self,
-        attempts: &mut Vec<Attempt<'_, H>>,
-        handler: &HandlerSettings,
-    ) {
+    pub(super) async fn start(&self, attempts: &mut Vec<Attempt<'_>>, handler: &HandlerSettings) {
         let exclusive_for = match handler.mode {
             _ if self.settings.every_instance => return,
             InboxMode::Deferred if self.settings.with_inbox => self.settings.ack_wait,
@@ -205,11 +198,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         attempts.retain(|_| started.next() == Some(true));
     }
 
-    async fn start_one<H: DeliveryHandle>(
-        &self,
-        attempt: &Attempt<'_, H>,
-        exclusive_for: Duration,
-    ) -> bool {
+    async fn start_one(&self, attempt: &Attempt<'_>, exclusive_for: Duration) -> bool {
         let (consumer, id, flight) = (&self.settings.name, attempt.log_id(), attempt.flight);
         let mut open = flight.start.lock().await;
         // The messages of a split batch keep their starts.

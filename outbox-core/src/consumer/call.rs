@@ -14,24 +14,23 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    broker::{DeadLetterBroker, DeliveryHandle},
     error::BoxError,
     middleware::{
         Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, DeliveryService, InboxMode,
         NotReady, Phase, Progress,
     },
-    store::InboxStore,
+    store::RuntimeStore,
     telemetry,
 };
 
 /// The shortest and the longest time between two looks at a timer.
 const TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+impl<S: RuntimeStore> Shared<S> {
     /// Waits for the layers and for a connection, and calls the stack. Removes the messages that could not start.
-    pub(super) async fn call<H: DeliveryHandle>(
+    pub(super) async fn call(
         &self,
-        attempts: &mut Vec<Attempt<'_, H>>,
+        attempts: &mut Vec<Attempt<'_>>,
         handler: &HandlerSettings,
         progress: &Arc<Progress>,
     ) -> Result<DeliveryOutcome, Failure> {

@@ -7,16 +7,16 @@ use crate::broker::{BrokerError, Delivered, Subscription};
 
 /// Requests only the messages that fit into the current group. Further messages would wait here while another process
 /// is idle.
-pub(super) struct Collector<H> {
+pub(super) struct Collector {
     grouping: Grouping,
-    collected: Vec<Delivered<H>>,
+    collected: Vec<Delivered>,
     /// When the current group is complete. `None` while the first message is awaited.
     deadline: Option<Instant>,
     /// The last group was full, so more messages probably wait.
     was_full: bool,
 }
 
-impl<H> Collector<H> {
+impl Collector {
     pub(super) const fn new(grouping: Grouping) -> Self {
         Self {
             grouping,
@@ -29,9 +29,9 @@ impl<H> Collector<H> {
     /// Waits for at least one group, and at most `groups`. Cancel safe.
     pub(super) async fn next(
         &mut self,
-        subscription: &mut impl Subscription<Handle = H>,
+        subscription: &mut dyn Subscription,
         groups: usize,
-    ) -> Result<Vec<Vec<Delivered<H>>>, BrokerError> {
+    ) -> Result<Vec<Vec<Delivered>>, BrokerError> {
         let Grouping { size, linger } = self.grouping;
         if size == 1 {
             let messages = subscription.pull(groups).await?;
@@ -64,7 +64,7 @@ impl<H> Collector<H> {
     }
 
     /// The messages of an incomplete group.
-    pub(super) fn into_rest(self) -> Vec<Delivered<H>> {
+    pub(super) fn into_rest(self) -> Vec<Delivered> {
         self.collected
     }
 }

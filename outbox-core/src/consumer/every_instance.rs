@@ -11,15 +11,11 @@ use super::{
     in_flight::{Attempt, InFlight},
     shared::Shared,
 };
-use crate::{broker::DeadLetterBroker, policy::Backoff, store::InboxStore, telemetry};
+use crate::{policy::Backoff, store::RuntimeStore, telemetry};
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+impl<S: RuntimeStore> Shared<S> {
     /// Returns the delay before the next attempt, or `None` if the message is to be skipped.
-    pub(super) fn local_retry<H>(
-        &self,
-        attempt: &Attempt<'_, H>,
-        failure: &Failure,
-    ) -> Option<Duration> {
+    pub(super) fn local_retry(&self, attempt: &Attempt<'_>, failure: &Failure) -> Option<Duration> {
         let options = self.settings.limits(&attempt.message.envelope).options;
         let attempts = attempt.flight.deliveries();
         match failure.class {
@@ -33,7 +29,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Gives a message up in this process. The caller acknowledges it.
-    pub(super) fn report_skipped<H>(&self, flight: &InFlight<H>, error: &str) {
+    pub(super) fn report_skipped(&self, flight: &InFlight, error: &str) {
         let (consumer, origin) = (&self.settings.name, &flight.delivered.origin);
         self.status.losses().skipped(error);
         tracing::error!(

@@ -21,30 +21,30 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    broker::{DeadLetterBroker, DeadReason, Delivered, DeliveryHandle},
+    broker::{DeadReason, Delivered},
     handler::Message,
     middleware::{
         DeliveryOutcome, MessageOutcome, Panicked, Progress, ROLLBACK_WAIT, TransactionEnded,
     },
-    store::{AttemptLog, InboxStore},
+    store::{AttemptLog, RuntimeStore},
 };
 
 /// How long a delivery waits for its rollback during an outage or a stop. Another process may be able to continue.
 const SHORT_ROLLBACK_WAIT: Duration = Duration::from_millis(100);
 
 /// Messages that run together.
-type Group<'a, H> = Vec<Attempt<'a, H>>;
+type Group<'a> = Vec<Attempt<'a>>;
 
 /// Groups that have to run.
-struct Work<'a, H> {
-    groups: Vec<Group<'a, H>>,
+struct Work<'a> {
+    groups: Vec<Group<'a>>,
     fetch_permit: Option<FetchPermit>,
 }
 
 /// Handles and settles the messages of one fetch.
-pub(super) async fn execute<S: InboxStore, B: DeadLetterBroker, H: DeliveryHandle>(
-    shared: Arc<Shared<S, B>>,
-    deliveries: Vec<Delivered<H>>,
+pub(super) async fn execute<S: RuntimeStore>(
+    shared: Arc<Shared<S>>,
+    deliveries: Vec<Delivered>,
     permits: Arc<Permits>,
     fetch_permit: FetchPermit,
 ) {
@@ -62,13 +62,8 @@ pub(super) async fn execute<S: InboxStore, B: DeadLetterBroker, H: DeliveryHandl
     }
 }
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
-    async fn run_all<H: DeliveryHandle>(
-        &self,
-        flights: &[InFlight<H>],
-        permits: &Permits,
-        fetch_permit: FetchPermit,
-    ) {
+impl<S: RuntimeStore> Shared<S> {
+    async fn run_all(&self, flights: &[InFlight], permits: &Permits, fetch_permit: FetchPermit) {
         let mut groups = Vec::new();
         for flight in flights {
             match decode(&self.settings, flight) {
@@ -105,12 +100,12 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Runs one group. Returns the messages that are not settled.
-    async fn run<'a, H: DeliveryHandle>(
+    async fn run<'a>(
         &self,
-        mut group: Group<'a, H>,
+        mut group: Group<'a>,
         permits: &Permits,
         fetch_permit: Option<FetchPermit>,
-    ) -> Option<Work<'a, H>> {
+    ) -> Option<Work<'a>> {
         if group.len() > 1 && self.is_sharing_suspended() {
             let groups = separate(group);
             return Some(Work {
@@ -187,11 +182,11 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         })
     }
 
-    async fn after_success<'a, H: DeliveryHandle>(
+    async fn after_success<'a>(
         &self,
-        group: Group<'a, H>,
+        group: Group<'a>,
         outcome: &DeliveryOutcome,
-    ) -> Vec<Group<'a, H>> {
+    ) -> Vec<Group<'a>> {
         let mut outcomes = outcome.messages().iter();
         let (mut done, mut skipped) = (Vec::new(), Vec::new());
         for attempt in group {
@@ -212,13 +207,13 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// `failed` is the message whose call failed, if that is known. `cost` is how long the group had its run permit.
-    async fn after_failure<'a, H: DeliveryHandle>(
+    async fn after_failure<'a>(
         &self,
-        group: Group<'a, H>,
+        group: Group<'a>,
         failure: &Failure,
         failed: Option<Message>,
         cost: Duration,
-    ) -> Vec<Group<'a, H>> {
+    ) -> Vec<Group<'a>> {
         let Some(first) = group.first() else {
             return Vec::new();
         };
@@ -248,12 +243,12 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Dead-letters the messages whose handler has ended its transaction. A retry could repeat an effect.
-    async fn after_ended<'a, H: DeliveryHandle>(
+    async fn after_ended<'a>(
         &self,
-        group: Group<'a, H>,
+        group: Group<'a>,
         ended: &[Message],
         cause: Option<Failure>,
-    ) -> Vec<Group<'a, H>> {
+    ) -> Vec<Group<'a>> {
         let class = FailureClass::Fatal(DeadReason::TransactionEnded);
         let failure = Failure {
             class,
@@ -269,12 +264,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         separate(others)
     }
 
-    async fn fail_all<H: DeliveryHandle>(
-        &self,
-        group: &[Attempt<'_, H>],
-        failure: &Failure,
-        cost: Duration,
-    ) {
+    async fn fail_all(&self, group: &[Attempt<'_>], failure: &Failure, cost: Duration) {
         join_all(
             group
                 .iter()
@@ -284,12 +274,12 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 }
 
-fn separate<H>(group: Group<'_, H>) -> Vec<Group<'_, H>> {
+fn separate(group: Group<'_>) -> Vec<Group<'_>> {
     group.into_iter().map(|attempt| vec![attempt]).collect()
 }
 
 /// Splits a group around the message that `failed`, or in halves.
-fn bisect<'a, H>(mut group: Group<'a, H>, failed: Option<&Message>) -> Vec<Group<'a, H>> {
+fn bisect<'a>(mut group: Group<'a>, failed: Option<&Message>) -> Vec<Group<'a>> {
     let at = failed.and_then(|failed| group.iter().position(|attempt| attempt.message.is(failed)));
     let after = group.split_off(at.map_or(group.len() / 2, |at| at + 1));
     let alone = group.split_off(at.unwrap_or(group.len()));

@@ -17,13 +17,10 @@ use super::{
     status::{ConsumerState, SharedConsumerStatus},
 };
 use crate::{
-    broker::{
-        BrokerError, BrokerErrorKind, DeadLetterBroker, Delivered, DeliveryHandle, History,
-        Instance, Subscription,
-    },
+    broker::{BrokerError, BrokerErrorKind, Delivered, History, Instance, Subscription},
     periods::Periods,
     policy::Backoff,
-    store::InboxStore,
+    store::{InboxStore, RuntimeStore},
     telemetry::{self, OutageLog},
 };
 
@@ -40,15 +37,15 @@ pub(super) enum Kind {
     Replays,
 }
 
-pub(super) struct Fetcher<S: InboxStore, B: DeadLetterBroker> {
-    pub(super) shared: Arc<Shared<S, B>>,
+pub(super) struct Fetcher<S: RuntimeStore> {
+    pub(super) shared: Arc<Shared<S>>,
     pub(super) kind: Kind,
     pub(super) tasks: TaskTracker,
 }
 
-impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
+impl<S: RuntimeStore> Fetcher<S> {
     /// `is_late` is set after the runtime's start.
-    pub(super) async fn open(&self, is_late: bool) -> Result<B::Subscription, BrokerError> {
+    pub(super) async fn open(&self, is_late: bool) -> Result<Box<dyn Subscription>, BrokerError> {
         let shared = &self.shared;
         let mut spec = shared.settings.spec();
         let opened = match self.kind {
@@ -58,22 +55,25 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
                     started: shared.started,
                     is_late,
                 };
-                return Box::pin(shared.broker.subscribe_instance(&spec, &instance)).await;
+                return shared
+                    .store
+                    .subscribe_instance(&shared.broker, &spec, &instance)
+                    .await;
             }
-            Kind::Messages => shared.broker.subscribe(&spec).await,
-            Kind::Replays => shared.broker.subscribe_replays(&spec).await,
+            Kind::Messages => shared.store.subscribe(&shared.broker, &spec).await,
+            Kind::Replays => Ok(shared.store.subscribe_replays(&spec)),
         };
         match opened {
             Err(error) if error.kind() == BrokerErrorKind::PositionLost => {
                 spec.history = history(&shared.store, &spec.name).await?;
-                shared.broker.subscribe(&spec).await
+                shared.store.subscribe(&shared.broker, &spec).await
             }
             opened => opened,
         }
     }
 
     /// Fetches until the runtime stops. Opens the subscription again whenever it fails.
-    pub(super) async fn run(self, mut subscription: Option<B::Subscription>) {
+    pub(super) async fn run(self, mut subscription: Option<Box<dyn Subscription>>) {
         let stop = &self.shared.stop;
         let mut outage = OutageLog::new("the consumer's subscription");
         let permits = Permits::new(match self.kind {
@@ -93,7 +93,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
             let error = match opened {
                 Ok(mut opened) => {
                     self.tell(ConsumerState::Running);
-                    match self.fetch(&mut opened, &permits, &mut outage).await {
+                    match self.fetch(opened.as_mut(), &permits, &mut outage).await {
                         Ok(Ended::Stopped) => break,
                         Ok(Ended::Paused) => {
                             subscription = Some(opened);
@@ -130,7 +130,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Fetcher<S, B> {
     /// not started are redelivered.
     async fn fetch(
         &self,
-        subscription: &mut B::Subscription,
+        subscription: &mut dyn Subscription,
         permits: &Arc<Permits>,
         outage: &mut OutageLog,
     ) -> Result<Ended, BrokerError> {
@@ -263,7 +263,7 @@ impl BacklogReport {
 
     fn ask(
         &mut self,
-        subscription: &impl Subscription,
+        subscription: &dyn Subscription,
         consumer: &Arc<str>,
         status: &SharedConsumerStatus,
     ) {
@@ -311,7 +311,7 @@ async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, Br
 }
 
 /// Returns messages that have not started.
-async fn nak_all<H: DeliveryHandle>(rest: Vec<Delivered<H>>) {
+async fn nak_all(rest: Vec<Delivered>) {
     let returned = join_all(
         rest.iter()
             .map(|delivered| delivered.handle.nak(Duration::ZERO)),

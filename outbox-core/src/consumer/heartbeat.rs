@@ -9,7 +9,7 @@ use super::{
     in_flight::{InFlight, OpenStart},
     shared::Shared,
 };
-use crate::{broker::DeliveryHandle, store::InboxStore, telemetry::Chain};
+use crate::{store::RuntimeStore, telemetry::Chain};
 
 /// How much longer than its time-out an attempt can need.
 pub(super) const GRACE: Duration = Duration::from_secs(30);
@@ -18,9 +18,9 @@ pub(super) const GRACE: Duration = Duration::from_secs(30);
 ///
 /// This runs in the handler's task. So a handler that blocks its thread stops the heartbeats, and its message goes to
 /// another process.
-pub(super) async fn heartbeats<S: InboxStore, B, H: DeliveryHandle>(
-    shared: &Shared<S, B>,
-    flights: &[InFlight<H>],
+pub(super) async fn heartbeats<S: RuntimeStore>(
+    shared: &Shared<S>,
+    flights: &[InFlight],
 ) -> Infallible {
     let (consumer, period) = (&shared.settings.name, shared.settings.ack_wait / 3);
     let overdue = Instant::now() + shared.settings.longest_timeout() + GRACE;

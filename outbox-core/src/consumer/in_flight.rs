@@ -13,16 +13,16 @@ use crate::{
 };
 
 /// A heartbeat holds the lock of a field while it is sent. Otherwise it could arrive after a nak, and change its delay.
-pub(super) struct InFlight<H> {
-    pub(super) delivered: Delivered<H>,
+pub(super) struct InFlight {
+    pub(super) delivered: Delivered,
     /// Whether the broker has got its answer.
     pub(super) settled: Mutex<bool>,
     /// The start that is open in the attempt log.
     pub(super) start: Mutex<Option<OpenStart>>,
 }
 
-impl<H> InFlight<H> {
-    pub(super) fn new(mut delivered: Delivered<H>) -> Self {
+impl InFlight {
+    pub(super) fn new(mut delivered: Delivered) -> Self {
         foreign::normalize(&mut delivered.message, &delivered.origin);
         Self {
             delivered,
@@ -38,14 +38,14 @@ impl<H> InFlight<H> {
 }
 
 /// A message in flight whose headers were decoded.
-pub(super) struct Attempt<'a, H> {
-    pub(super) flight: &'a InFlight<H>,
+pub(super) struct Attempt<'a> {
+    pub(super) flight: &'a InFlight,
     pub(super) message: Message,
     /// Empty at a first delivery.
     pub(super) log: AttemptLog,
 }
 
-impl<H> Attempt<'_, H> {
+impl Attempt<'_> {
     /// The message's id in the attempt log.
     pub(super) const fn log_id(&self) -> Uuid {
         self.message.key.id_in_source()

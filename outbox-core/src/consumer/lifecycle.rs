@@ -20,11 +20,10 @@ use super::{
     status::SharedConsumerStatus,
 };
 use crate::{
-    broker::{BrokerError, BrokerErrorKind, DeadLetterBroker},
+    broker::{Broker, BrokerError, BrokerErrorKind},
     bus::Bus,
     pauses::Pauses,
-    store::Component,
-    store::InboxStore,
+    store::{Component, RuntimeStore},
     telemetry::Chain,
 };
 
@@ -45,10 +44,10 @@ impl Group {
     /// Opens all subscriptions and starts pulling.
     ///
     /// A configuration that is wrong is an error; the consumer waits for an unavailable broker.
-    pub(crate) async fn start<S: InboxStore, B: DeadLetterBroker>(
+    pub(crate) async fn start<S: RuntimeStore>(
         bus: &Bus<S>,
         process: Uuid,
-        broker: &B,
+        broker: &Broker,
         consumers: Vec<(Built, SharedConsumerStatus)>,
         database: &DatabaseWatch,
         pauses: &Pauses,
@@ -70,14 +69,6 @@ impl Group {
         let isolation = IsolationLock::new(timeouts.max().unwrap_or_default() + GRACE);
         let mut fetchers = Vec::new();
         for (built, status) in consumers {
-            if built.settings.order.is_some() && !broker.keeps_order() {
-                let message = format!(
-                    "consumer `{}` is ordered, and neither the store nor the broker can keep the order of keys: remove \
-                     `.ordered()`",
-                    built.settings.name
-                );
-                return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
-            }
             let shared = Arc::new(Shared {
                 store: store.clone(),
                 broker: broker.clone(),

@@ -20,7 +20,6 @@ mod heartbeat;
 mod in_flight;
 mod isolation;
 mod lifecycle;
-mod loops;
 mod losses;
 mod permits;
 mod retries;

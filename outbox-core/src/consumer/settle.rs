@@ -14,10 +14,10 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    broker::{BrokerError, DeadLetter, DeadLetterBroker, DeadLetterId, DeadReason, DeliveryHandle},
+    broker::{BrokerError, DeadLetter, DeadLetterId, DeadReason},
     middleware::{MessageOutcome, TransactionEnded},
     policy::Backoff,
-    store::{AttemptEnd, AttemptLog, Charge, InboxStore, MessageKey, Recorded, RetryNote},
+    store::{AttemptEnd, AttemptLog, Charge, MessageKey, Recorded, RetryNote, RuntimeStore},
     telemetry::{self, Chain, one_line, short},
 };
 
@@ -25,20 +25,20 @@ use crate::{
 const DEAD_LETTER_RETRY: Backoff =
     Backoff::exponential(Duration::from_secs(1), Duration::from_secs(60));
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
-    pub(super) async fn ack<H: DeliveryHandle>(&self, flight: &InFlight<H>) {
+impl<S: RuntimeStore> Shared<S> {
+    pub(super) async fn ack(&self, flight: &InFlight) {
         self.answer(flight, flight.delivered.handle.ack()).await;
     }
 
-    pub(super) async fn nak<H: DeliveryHandle>(&self, flight: &InFlight<H>, delay: Duration) {
-        self.answer(flight, Box::pin(flight.delivered.handle.nak(delay)))
+    pub(super) async fn nak(&self, flight: &InFlight, delay: Duration) {
+        self.answer(flight, flight.delivered.handle.nak(delay))
             .await;
     }
 
     /// Ends the heartbeats and sends `answer`. Returns whether the broker has confirmed it.
-    async fn answer<H>(
+    async fn answer(
         &self,
-        flight: &InFlight<H>,
+        flight: &InFlight,
         answer: impl Future<Output = Result<(), BrokerError>>,
     ) -> bool {
         *flight.settled.lock().await = true;
@@ -52,7 +52,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         confirmed.is_ok()
     }
 
-    pub(super) fn report_success<H>(&self, attempt: &Attempt<'_, H>, outcome: MessageOutcome) {
+    pub(super) fn report_success(&self, attempt: &Attempt<'_>, outcome: MessageOutcome) {
         let (consumer, envelope) = (&self.settings.name, &attempt.message.envelope);
         let handler = self.settings.handler(envelope);
         let event_type = handler.map_or("", |handler| handler.route.label());
@@ -63,7 +63,6 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             return;
         }
         self.retries().succeeded(attempt.log_id());
-        self.status.loops().handled(envelope);
         telemetry::handled(consumer, event_type, "ok", 1);
         if let Ok(age) = envelope.occurred_at.elapsed() {
             telemetry::critical_time(consumer, age);
@@ -74,7 +73,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     /// Removes a handled message from the attempt log.
     ///
     /// This follows the commit. Inside a transaction that the database has ended, the DELETE would commit alone.
-    pub(super) async fn clear_start<H>(&self, flight: &InFlight<H>) {
+    pub(super) async fn clear_start(&self, flight: &InFlight) {
         let start = flight.start.lock().await.take();
         if let Some(open) = start {
             Box::pin(self.clear_log(open.id, Some(open.start.start))).await;
@@ -91,9 +90,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     /// Records a failure, and redelivers or dead-letters the message. `cost` is how long the attempt took.
     ///
     /// Boxed, so that the future of a successful delivery stays small.
-    pub(super) fn fail<'a, H: DeliveryHandle>(
+    pub(super) fn fail<'a>(
         &'a self,
-        attempt: &'a Attempt<'_, H>,
+        attempt: &'a Attempt<'_>,
         failure: &'a Failure,
         cost: Duration,
     ) -> BoxFuture<'a, ()> {
@@ -134,7 +133,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Redelivers or skips a message of a consumer that runs on every instance.
-    async fn fail_locally<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>, failure: &Failure) {
+    async fn fail_locally(&self, attempt: &Attempt<'_>, failure: &Failure) {
         let flight = attempt.flight;
         let Some(delay) = self.local_retry(attempt, failure) else {
             self.report_failure(attempt, failure, "no further attempt");
@@ -150,7 +149,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     /// Redelivers a message after `delay`, and records that for operators.
     ///
     /// The record comes first. Otherwise it could overwrite that of the next attempt.
-    pub(super) async fn retry<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>, delay: Duration) {
+    pub(super) async fn retry(&self, attempt: &Attempt<'_>, delay: Duration) {
         let (consumer, envelope) = (&self.settings.name, &attempt.message.envelope);
         let note = RetryNote {
             message_id: envelope.id,
@@ -167,7 +166,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Records the end of an attempt, and returns the new log. `None` if the runtime stops meanwhile.
-    async fn finish<H>(&self, attempt: &Attempt<'_, H>, failure: &Failure) -> Option<AttemptLog> {
+    async fn finish(&self, attempt: &Attempt<'_>, failure: &Failure) -> Option<AttemptLog> {
         let start = attempt
             .flight
             .start
@@ -192,9 +191,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Tracks a retry. Returns its delay, which is longer while many messages wait for a retry.
-    fn schedule_retry<H>(
+    fn schedule_retry(
         &self,
-        attempt: &Attempt<'_, H>,
+        attempt: &Attempt<'_>,
         class: FailureClass,
         log: &AttemptLog,
         cost: Duration,
@@ -223,7 +222,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         )
     }
 
-    fn report_failure<H>(&self, attempt: &Attempt<'_, H>, failure: &Failure, next: &str) {
+    fn report_failure(&self, attempt: &Attempt<'_>, failure: &Failure, next: &str) {
         use FailureClass as F;
         let (result, what) = match failure.class {
             F::Cancelled | F::Outage | F::Interrupted => {
@@ -256,9 +255,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
     }
 
     /// Makes a message a dead letter, unless another process has handled it. An undecodable message has no `key`.
-    pub(super) fn dead_letter<'a, H: DeliveryHandle>(
+    pub(super) fn dead_letter<'a>(
         &'a self,
-        flight: &'a InFlight<H>,
+        flight: &'a InFlight,
         key: Option<MessageKey>,
         mut reason: DeadReason,
         mut error: String,
@@ -270,30 +269,21 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 return self.ack(flight).await;
             }
             let (consumer, delivered) = (&self.settings.name, &flight.delivered);
-            let mut origin = delivered.origin.clone();
             if let Some(key) = key.filter(|_| self.settings.with_inbox) {
-                let check = || async {
-                    let known = self.store.look_up(consumer, &[key]).await?;
-                    // After a handler has ended its transaction, a successful copy can have repeated an effect.
-                    if known == [Recorded::Duplicate] && reason != DeadReason::TransactionEnded {
-                        return Ok(None);
-                    }
-                    self.store
-                        .add_tombstone(consumer, key, &delivered.origin)
-                        .await
-                        .map(|first| Some((first, known)))
-                };
-                match self.until_database_works(check).await {
-                    Some(Some((first, known))) => {
-                        origin = first;
-                        if known == [Recorded::Unfinished] && reason != DeadReason::TransactionEnded
-                        {
-                            reason = DeadReason::TransactionEnded;
-                            error = format!("{TransactionEnded}. Then: {error}");
-                        }
-                    }
-                    Some(None) => return self.ack(flight).await,
+                let keys = [key];
+                let known = self
+                    .until_database_works(|| self.store.look_up(consumer, &keys))
+                    .await;
+                match known.as_deref() {
                     None => return self.nak(flight, Duration::ZERO).await,
+                    // After a handler has ended its transaction, a successful copy can have repeated an effect.
+                    _ if reason == DeadReason::TransactionEnded => {}
+                    Some([Recorded::Duplicate]) => return self.ack(flight).await,
+                    Some([Recorded::Unfinished]) => {
+                        reason = DeadReason::TransactionEnded;
+                        error = format!("{TransactionEnded}. Then: {error}");
+                    }
+                    Some(_) => {}
                 }
             }
             let mut message = delivered.message.clone();
@@ -301,14 +291,14 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
             message.id = key.map(|key| key.id()).or(message.id);
             let letter = DeadLetter {
                 consumer: consumer.to_string(),
-                origin,
+                origin: delivered.origin.clone(),
                 message,
                 reason,
                 first_error: log.first_error.filter(|first| *first != error),
                 error,
                 attempts: log.attempts,
                 deliveries: delivered.deliveries,
-                replays: delivered.replay.unwrap_or(0),
+                replays: delivered.replay.map_or(0, |replay| replay.count),
                 first_failed_at: log.first_failed_at,
                 dead_at: SystemTime::now(),
             };
@@ -318,9 +308,9 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
 
     /// Stores the dead letter, terminates the original, and clears the attempt log. In this order, a crash repeats a
     /// step and loses nothing.
-    async fn store_dead_letter<H: DeliveryHandle>(
+    async fn store_dead_letter(
         &self,
-        flight: &InFlight<H>,
+        flight: &InFlight,
         key: Option<MessageKey>,
         letter: &DeadLetter,
     ) {
@@ -333,7 +323,12 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         let id = key.map_or(Uuid::from_u128(origin.sequence.into()), |key| {
             key.id_in_source()
         });
-        let number = match self.broker.dead_letter(letter).await {
+        let replayed = flight.delivered.replay.map(|replay| replay.number);
+        let number = match self
+            .store
+            .dead_letter(&self.broker, letter, key, replayed)
+            .await
+        {
             Ok(number) => DeadLetterId::Consumer(number),
             Err(refused) => {
                 let error = Chain(&refused).to_string();

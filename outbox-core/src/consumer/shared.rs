@@ -12,6 +12,7 @@ use super::{
     isolation::IsolationLock, retries::Retries, settings::Settings, status::SharedConsumerStatus,
 };
 use crate::{
+    broker::Broker,
     error::StoreError,
     handler::StateMap,
     middleware::DeliveryService,
@@ -23,9 +24,9 @@ use crate::{
 /// How long messages run alone after a shared transaction was slow or met a deadlock.
 const SUSPENSION: Duration = Duration::from_secs(10);
 
-pub(super) struct Shared<S, B> {
+pub(super) struct Shared<S> {
     pub(super) store: S,
-    pub(super) broker: B,
+    pub(super) broker: Broker,
     pub(super) service_name: Arc<str>,
     /// The id of the runtime in the table of processes.
     pub(super) process: Uuid,
@@ -51,7 +52,7 @@ pub(super) struct Shared<S, B> {
     pub(super) status: SharedConsumerStatus,
 }
 
-impl<S: Store, B> Shared<S, B> {
+impl<S: Store> Shared<S> {
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.status.retries()
     }

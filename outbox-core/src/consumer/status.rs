@@ -6,7 +6,6 @@ use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::{
-    loops::Loops,
     losses::Losses,
     retries::{Retries, Totals},
     running::RunningCalls,
@@ -36,7 +35,7 @@ pub struct ConsumerStatus {
     pub broker_error: Option<String>,
     /// Why one of its streams cannot be read. `None` if there is no problem.
     pub stream_error: Option<String>,
-    /// Describes messages that fail again and again, or an event that causes itself again. `None` if this process has seen none.
+    /// Describes messages that fail again and again. `None` if this process has seen none.
     pub failures: Option<Problem>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,
@@ -65,7 +64,6 @@ pub enum ConsumerState {
 pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
-    loops: Arc<Mutex<Loops>>,
     losses: Arc<Mutex<Losses>>,
     running: Arc<RunningCalls>,
 }
@@ -74,7 +72,6 @@ impl SharedConsumerStatus {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             retries: Arc::default(),
-            loops: Arc::default(),
             losses: Arc::default(),
             running: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
@@ -103,7 +100,7 @@ impl SharedConsumerStatus {
             false => self.retries().problem(&status.name),
         };
         ConsumerStatus {
-            failures: failures.or_else(|| self.loops().problem(&status.name)),
+            failures,
             running: self.running.long(&status.name),
             ..status
         }
@@ -123,10 +120,6 @@ impl SharedConsumerStatus {
 
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.retries.lock()
-    }
-
-    pub(super) fn loops(&self) -> MutexGuard<'_, Loops> {
-        self.loops.lock()
     }
 
     pub(super) fn losses(&self) -> MutexGuard<'_, Losses> {

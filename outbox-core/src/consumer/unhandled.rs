@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
-    broker::{BrokerErrorKind, DeadLetterBroker, DeadReason, DeliveryHandle},
+    broker::{BrokerErrorKind, DeadReason},
     message::envelope::Envelope,
     policy::Backoff,
-    store::{InboxStore, Process},
+    store::{Process, RuntimeStore},
     telemetry::{Chain, one_line},
 };
 
@@ -17,12 +17,11 @@ const REDELIVERY: Backoff =
 /// A newer build keeps its subjects for so long after its last heartbeat, because it may only be restarting.
 const NEWER_BUILD: Duration = Duration::from_mins(10);
 
-impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
+impl<S: RuntimeStore> Shared<S> {
     /// Settles a message that has no handler here.
     ///
-    /// Each message reads the processes and unsubscribes again. So a build that adds the handler again is either seen
-    /// here, or finds the subject missing, and gets the message by a backfill.
-    pub(super) async fn settle_unhandled<H: DeliveryHandle>(&self, attempt: &Attempt<'_, H>) {
+    /// If the handler was removed, the message becomes a dead letter. So a rollback at the same moment cannot lose it.
+    pub(super) async fn settle_unhandled(&self, attempt: &Attempt<'_>) {
         let (name, flight) = (&*self.settings.name, attempt.flight);
         let Envelope {
             event_type,
@@ -46,7 +45,7 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
         }
-        // An operator has asked for a replayed message, so it is not dropped.
+        // An operator has asked for a replayed message, so it waits for a deploy.
         if !attempt.message.replayed {
             let mut spec = self.settings.spec();
             let mut is_newer = false;
@@ -60,22 +59,16 @@ impl<S: InboxStore, B: DeadLetterBroker> Shared<S, B> {
                 }
                 is_newer |= process.id == self.process;
             }
-            match self.broker.unsubscribe(&spec, subject).await {
-                Ok(true) if !self.broker.can_backfill() => {
-                    let failure = Failure {
-                        class: FailureClass::Fatal(DeadReason::UnknownType),
-                        text: format!(
-                            "consumer `{name}` has no handler for the subject `{}`, and its broker cannot deliver the message \
-                             again; discard the message, or add a handler and replay it",
-                            one_line(subject, 200)
-                        ),
-                    };
-                    return self.fail(attempt, &failure, Duration::ZERO).await;
-                }
+            match self.store.unsubscribe(&self.broker, &spec, subject).await {
                 Ok(true) => {
-                    self.retries().remove(attempt.log_id());
-                    tracing::debug!(consumer = name, message_id = %attempt.message.envelope.id, "the message's handler was removed");
-                    return self.ack(flight).await;
+                    let error = format!(
+                        "consumer `{name}` no longer has a handler for the subject `{}`; discard the message, or add a handler and replay it",
+                        one_line(subject, 200)
+                    );
+                    let (key, log) = (Some(attempt.message.key), attempt.log.clone());
+                    return self
+                        .dead_letter(flight, key, DeadReason::HandlerRemoved, error, log)
+                        .await;
                 }
                 Ok(false) => {}
                 Err(error) if error.kind() == BrokerErrorKind::Unavailable => {

@@ -6,7 +6,7 @@ use super::Context;
 use crate::{
     bus::MAX_KEY,
     error::StoreError,
-    store::{OpenTx, VersionStore},
+    store::{InboxStore, OpenTx},
 };
 
 /// The error of [`Context::is_next`] and [`Context::is_newer`].
@@ -55,9 +55,9 @@ impl Context {
     /// - `false`: this version or a later one has been applied. Ignore the event.
     ///
     /// ```
-    /// # use outbox_core::{BoxError, Context, OpenTx, store::VersionStore};
+    /// # use outbox_core::{BoxError, Context, OpenTx, store::InboxStore};
     /// # struct PriceChanged { product_id: u64, version: u64 }
-    /// # async fn change_price<S: VersionStore>(event: PriceChanged, tx: &impl OpenTx<S>, cx: Context) -> Result<(), BoxError> {
+    /// # async fn change_price<S: InboxStore>(event: PriceChanged, tx: &impl OpenTx<S>, cx: Context) -> Result<(), BoxError> {
     /// if cx.is_next(tx, event.product_id, event.version).await? {
     ///     // UPDATE products SET price = ..
     /// }
@@ -71,7 +71,7 @@ impl Context {
     /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message waits without using an attempt,
     /// for up to the handler's `max_wait`. A consumer that cannot get version 1, because it started later, must
     /// first apply an event with the whole state of the entity: see [`is_newer`](Self::is_newer).
-    pub fn is_next<'a, S: VersionStore>(
+    pub fn is_next<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         entity: impl Display,
@@ -88,7 +88,7 @@ impl Context {
     /// # Errors
     ///
     /// [`VersionError`] if the name of the entity is empty or too long, or if the database returns an error.
-    pub fn is_newer<'a, S: VersionStore>(
+    pub fn is_newer<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         entity: impl Display,
@@ -97,7 +97,7 @@ impl Context {
         self.apply(tx, entity_name(&entity), version, true)
     }
 
-    fn apply<'a, S: VersionStore>(
+    fn apply<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         entity: Result<String, VersionError>,

@@ -156,7 +156,8 @@ impl TraceContext {
     }
 
     /// The second field of `traceparent`, if it has 32 hexadecimal digits. See <https://www.w3.org/TR/trace-context/#trace-id>.
-    pub(crate) fn trace_id(&self) -> Option<&str> {
+    #[must_use]
+    pub fn trace_id(&self) -> Option<&str> {
         let id = self.traceparent.as_deref()?.split('-').nth(1)?;
         (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }

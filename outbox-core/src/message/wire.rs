@@ -423,6 +423,17 @@ pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
         .map_err(|_| DecodeError::headers(format!("the message's `{name}` is not UTF-8")))
 }
 
+/// The media type of a payload, if a header names it.
+#[must_use]
+pub fn content_type(headers: &Headers) -> Option<String> {
+    let find = |wanted: &str| {
+        let mut headers = headers.iter();
+        headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+    };
+    let (_, value) = find(DATA_CONTENT_TYPE).or_else(|| find(CONTENT_TYPE))?;
+    Some(media_type::format(value))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -13,12 +13,11 @@ use super::{
     status::RelayState,
 };
 use crate::{
-    broker::{BrokerError, BrokerErrorKind, Publisher, PublishingBroker},
+    broker::{BrokerError, BrokerErrorKind, Publisher},
     error::StoreError,
     pauses::Pauses,
     policy::Backoff,
-    store::Component,
-    store::{Lease, RelayStore},
+    store::{Component, Lease, RelayStore},
     telemetry::{self, OutageLog},
 };
 
@@ -85,7 +84,7 @@ pub enum DispatchError {
     },
 }
 
-impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
+impl<S: RelayStore> Relay<S> {
     /// Relays until `stop` is cancelled, then waits for what is in flight, settles it, and releases the lease, so that the
     /// next relay starts at once. Returns whether the lease was released.
     pub(crate) async fn run_until(&self, stop: CancellationToken) -> bool {
@@ -150,10 +149,7 @@ enum Next {
 }
 
 /// Returns whether the lease was released.
-pub(super) async fn run<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-    stop: &CancellationToken,
-) -> bool {
+pub(super) async fn run<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToken) -> bool {
     let target = relay.bus.target().to_owned();
     let mut outage = OutageLog::new("taking the relay's lease");
     let mut released = true;
@@ -232,13 +228,10 @@ async fn overdue(stop: &CancellationToken) {
 }
 
 /// Leaves the lease to others for as long as one lasts, or until the broker can be reached again.
-async fn yield_to_others<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-    stop: &CancellationToken,
-) {
+async fn yield_to_others<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToken) {
     let reachable = async {
         match relay.broker.publisher().await {
-            Ok(publisher) => until_connected(&publisher).await,
+            Ok(publisher) => until_connected(publisher.as_ref()).await,
             Err(_) => std::future::pending().await,
         }
     };
@@ -249,15 +242,13 @@ async fn yield_to_others<S: RelayStore, B: PublishingBroker>(
     }
 }
 
-async fn until_connected(publisher: &impl Publisher) {
+async fn until_connected(publisher: &dyn Publisher) {
     while publisher.connection().is_none() {
         sleep(Duration::from_millis(20)).await;
     }
 }
 
-async fn acquire<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-) -> Result<Option<(Lease, Instant)>, StoreError> {
+async fn acquire<S: RelayStore>(relay: &Relay<S>) -> Result<Option<(Lease, Instant)>, StoreError> {
     // The lease is measured from before the statement was sent, so that it never seems longer here
     // than it is there.
     let acquired = Instant::now();
@@ -277,10 +268,7 @@ async fn acquire<S: RelayStore, B: PublishingBroker>(
 }
 
 /// Waits for the database, and says so if that takes long: a server that is frozen reports no error.
-async fn watched<S: RelayStore, B: PublishingBroker, T>(
-    relay: &Relay<S, B>,
-    work: impl Future<Output = T>,
-) -> T {
+async fn watched<S: RelayStore, T>(relay: &Relay<S>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     tokio::select! {
         biased;
@@ -295,9 +283,7 @@ async fn watched<S: RelayStore, B: PublishingBroker, T>(
 }
 
 /// Opens a publisher within half a lease.
-async fn open<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-) -> Result<B::Publisher, BrokerError> {
+async fn open<S: RelayStore>(relay: &Relay<S>) -> Result<Arc<dyn Publisher>, BrokerError> {
     let late = || {
         BrokerError::new(
             BrokerErrorKind::Unavailable,
@@ -310,18 +296,14 @@ async fn open<S: RelayStore, B: PublishingBroker>(
 }
 
 /// Works while the lease lasts.
-async fn lead<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-    lease: Lease,
-    stop: &CancellationToken,
-) -> Next {
+async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &CancellationToken) -> Next {
     let store = relay.bus.store();
     let opened = tokio::select! {
         opened = open(relay) => opened,
         () = stop.cancelled() => return Next::Stop(release(store, &lease).await),
     };
     let publisher = match opened {
-        Ok(publisher) => Arc::new(publisher),
+        Ok(publisher) => publisher,
         Err(error) => {
             tracing::error!(target_name = %lease.target, error = %telemetry::Chain(&error), "the relay cannot open a publisher");
             let text = format!(
@@ -412,11 +394,7 @@ async fn lead<S: RelayStore, B: PublishingBroker>(
 }
 
 /// Says that this relay is not the leader any more, before another one can be.
-fn step_down<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-    lease: &Lease,
-    problem: Option<&str>,
-) {
+fn step_down<S: RelayStore>(relay: &Relay<S>, lease: &Lease, problem: Option<&str>) {
     relay.status.update(|status| {
         status.state = RelayState::Standby;
         status.broker_connected = false;
@@ -438,10 +416,7 @@ async fn renew<S: RelayStore>(store: &S, lease: &Lease) -> Option<Instant> {
     }
 }
 
-fn parts<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
-    publisher: Arc<B::Publisher>,
-) -> Parts<S, B::Publisher> {
+fn parts<S: RelayStore>(relay: &Relay<S>, publisher: Arc<dyn Publisher>) -> Parts<S> {
     Parts {
         store: relay.bus.store().clone(),
         publisher,
@@ -467,8 +442,8 @@ async fn release<S: RelayStore>(store: &S, lease: &Lease) -> bool {
     }
 }
 
-pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
-    relay: &Relay<S, B>,
+pub(super) async fn dispatch_batch<S: RelayStore>(
+    relay: &Relay<S>,
 ) -> Result<Dispatched, DispatchError> {
     let target = relay.bus.target().to_owned();
     let store_error = |source| DispatchError::Store {
@@ -482,7 +457,7 @@ pub(super) async fn dispatch_batch<S: RelayStore, B: PublishingBroker>(
         return Err(DispatchError::NotLeader { target });
     };
     let publisher = match open(relay).await {
-        Ok(publisher) => Arc::new(publisher),
+        Ok(publisher) => publisher,
         Err(source) => {
             release(relay.bus.store(), &lease).await;
             return Err(DispatchError::Broker { target, source });

@@ -22,8 +22,8 @@ const VALID_FOR: Duration = Duration::from_millis(100);
 /// Subjects whose stream is remembered, at most.
 const MAX_SUBJECTS: usize = 10_000;
 
-pub(super) struct LossCheck<P> {
-    publisher: Arc<P>,
+pub(super) struct LossCheck {
+    publisher: Arc<dyn Publisher>,
     timeout: Duration,
     state: Mutex<State>,
     /// Cancelled when a stream has lost a message.
@@ -91,8 +91,8 @@ impl State {
     }
 }
 
-impl<P: Publisher> LossCheck<P> {
-    pub(super) fn new(publisher: Arc<P>, timeout: Duration) -> Self {
+impl LossCheck {
+    pub(super) fn new(publisher: Arc<dyn Publisher>, timeout: Duration) -> Self {
         Self {
             publisher,
             timeout,

@@ -55,20 +55,20 @@ use crate::{broker::PublishingBroker, bus::Bus, store::RelayStore};
 ///
 /// An event can be published twice: if the process crashes before it deletes the row, if a confirmation is lost, or if
 /// another relay takes over. Both messages have the same id.
-pub struct Relay<S: RelayStore, B: PublishingBroker> {
+pub struct Relay<S: RelayStore> {
     bus: Bus<S>,
-    broker: B,
+    broker: Box<dyn PublishingBroker>,
     options: RelayOptions,
     status: SharedStatus,
 }
 
-impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
+impl<S: RelayStore> Relay<S> {
     /// Creates a relay for the outbox of `bus`.
     #[must_use]
-    pub fn new(bus: Bus<S>, broker: B) -> Self {
+    pub fn new(bus: impl AsRef<Bus<S>>, broker: impl PublishingBroker) -> Self {
         Self {
-            bus,
-            broker,
+            bus: bus.as_ref().clone(),
+            broker: Box::new(broker),
             options: RelayOptions::default(),
             status: SharedStatus::default(),
         }
@@ -86,7 +86,7 @@ impl<S: RelayStore, B: PublishingBroker> Relay<S, B> {
     }
 }
 
-impl<S: RelayStore, B: PublishingBroker> fmt::Debug for Relay<S, B> {
+impl<S: RelayStore> fmt::Debug for Relay<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Relay")
             .field("bus", &self.bus)

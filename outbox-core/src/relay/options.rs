@@ -58,12 +58,16 @@ impl RelayOptions {
     }
 
     /// The maximum number of rows that are read with one statement. Default 1000.
+    #[cfg(any(test, feature = "failpoints"))]
+    #[doc(hidden)]
     pub fn read_batch_size(mut self, rows: u32) -> Self {
         self.batch = rows.clamp(1, 10_000);
         self
     }
 
     /// The maximum number of rows in memory. Default 4000, at least twice [`read_batch_size`](Self::read_batch_size).
+    #[cfg(any(test, feature = "failpoints"))]
+    #[doc(hidden)]
     pub const fn max_buffered_rows(mut self, rows: usize) -> Self {
         self.buffered = rows;
         self
@@ -94,6 +98,8 @@ impl RelayOptions {
     }
 
     /// How often a standby relay checks whether it can take over. Default 1.5 s.
+    #[cfg(any(test, feature = "failpoints"))]
+    #[doc(hidden)]
     pub fn standby_poll(mut self, interval: Duration) -> Self {
         self.standby_poll = interval.max(Duration::from_millis(10));
         self

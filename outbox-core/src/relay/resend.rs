@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::loss_check::LossCheck;
 use crate::{
-    broker::{Confirmed, Publisher},
+    broker::Confirmed,
     error::StoreError,
     store::{Lease, RelayStore},
 };
@@ -20,9 +20,9 @@ const ROWS: u32 = 1000;
 /// Puts what the broker has lost back into the outbox. Returns the time of the last renewal of the lease.
 ///
 /// Afterwards `check` watches each stream, so it notices the loss of a stream that does not answer now.
-pub(super) async fn return_lost<S: RelayStore, P: Publisher>(
+pub(super) async fn return_lost<S: RelayStore>(
     store: &S,
-    check: &LossCheck<P>,
+    check: &LossCheck,
     lease: &Lease,
 ) -> Result<Instant, StoreError> {
     let streams = store.kept_streams(&lease.target).await?;
@@ -55,9 +55,9 @@ pub(super) async fn return_lost<S: RelayStore, P: Publisher>(
 /// does not answer.
 ///
 /// A stream loses its latest messages, so the search goes by halves.
-async fn first_lost<S: RelayStore, P: Publisher>(
+async fn first_lost<S: RelayStore>(
     store: &S,
-    check: &LossCheck<P>,
+    check: &LossCheck,
     lease: &Lease,
     stream: &str,
 ) -> Result<Option<u64>, StoreError> {

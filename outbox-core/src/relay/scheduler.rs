@@ -117,8 +117,8 @@ pub(super) struct Scheduler {
     /// Keys whose next held rows may come back.
     free_keys: Vec<Arc<str>>,
     pub(super) tally: Tally,
-    /// The confirmed rows per subject filter, until the relay's status takes them.
-    pub(super) published: HashMap<String, u64>,
+    /// The subjects of the rows that were confirmed since the last report.
+    pub(super) subjects: HashSet<String>,
 }
 
 impl Scheduler {
@@ -145,7 +145,7 @@ impl Scheduler {
             may_return: false,
             free_keys: Vec::new(),
             tally: Tally::default(),
-            published: HashMap::new(),
+            subjects: HashSet::new(),
         }
     }
 
@@ -306,9 +306,8 @@ impl Scheduler {
         let Some(row) = self.remove(seq) else { return };
         self.tally.published += 1;
         let filter = row.data.subject_filter();
-        match self.published.get_mut(filter) {
-            Some(count) => *count += 1,
-            None => drop(self.published.insert(filter.to_owned(), 1)),
+        if !self.subjects.contains(filter) {
+            self.subjects.insert(filter.to_owned());
         }
         self.lost_connections.remove(&seq);
         self.confirmed.push(Settled {

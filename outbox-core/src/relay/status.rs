@@ -1,15 +1,10 @@
 //! The status of a relay.
 
-use std::{
-    sync::Arc,
-    time::{Instant, SystemTime},
-};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 
-use crate::store::SubjectTraffic;
-
-/// The traffic of so many subjects is counted. Each heartbeat carries the counts.
+/// So many subjects are listed. Each heartbeat carries the list.
 const SUBJECTS: usize = 100;
 
 /// The status of a relay in this process.
@@ -26,8 +21,8 @@ pub struct RelayStatus {
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
     pub last_published: Option<Instant>,
-    /// The events that the broker has confirmed, for the first 100 subjects. A subject with fields counts as one, with `*`.
-    pub published: Vec<SubjectTraffic>,
+    /// The first 100 subjects of which the broker has confirmed an event. A subject with fields counts as one, with `*`.
+    pub subjects: BTreeSet<String>,
     /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
     /// the reason. Several subjects that differ in their fields are one entry, with `*`.
     pub unavailable: Vec<(String, String)>,
@@ -40,17 +35,9 @@ pub struct RelayStatus {
 }
 
 impl RelayStatus {
-    pub(super) fn count_published(&mut self, subject: String, count: u64, now: SystemTime) {
-        if let Some(known) = self.published.iter_mut().find(|it| it.subject == subject) {
-            known.count += count;
-            known.last = now;
-        } else if self.published.len() < SUBJECTS {
-            self.published.push(SubjectTraffic {
-                subject,
-                count,
-                first: now,
-                last: now,
-            });
+    pub(super) fn add_subject(&mut self, subject: String) {
+        if self.subjects.len() < SUBJECTS {
+            self.subjects.insert(subject);
         }
     }
 }
@@ -79,7 +66,7 @@ impl Default for SharedStatus {
             broker_error: None,
             last_read: None,
             last_published: None,
-            published: Vec::new(),
+            subjects: BTreeSet::new(),
             unavailable: Vec::new(),
             paused_by: None,
             problem: None,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::Health;
 use crate::{
+    Health,
     bus::Bus,
     error::{BoxError, StoreError},
-    store::{AdminStore, Backlog},
+    store::{Backlog, RuntimeStore},
     telemetry,
 };
 
@@ -18,14 +18,14 @@ const OTHERS: u32 = 6;
 /// It then runs less often, and takes a twentieth of the time.
 const TIME_SHARE: u32 = 20;
 
-pub(super) struct BacklogWatch<S: AdminStore> {
+pub(super) struct BacklogWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) health: Health,
     pub(super) period: Duration,
     pub(super) turn: u32,
 }
 
-impl<S: AdminStore> BacklogWatch<S> {
+impl<S: RuntimeStore> BacklogWatch<S> {
     /// Measures the bus's outbox, and at each sixth tick those of the store's other targets, which may have no relay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
         let turn = self.turn;

@@ -4,20 +4,20 @@ use std::{collections::HashSet, mem::take};
 
 use super::{Runtime, RuntimeError};
 use crate::{
-    broker::Broker,
+    broker::PublishingBroker,
     consumer::{Built, ConsumerError, SharedConsumerStatus},
     policy::DeadKeyPolicy,
     schedule::Scheduler,
-    store::{AdminStore, InboxStore, ProcessDescription, RelayStore, TargetDescription, this_host},
+    store::{ProcessDescription, RuntimeStore, TargetDescription, this_host},
 };
 
-pub(super) struct Checked<S: AdminStore> {
+pub(super) struct Checked<S: RuntimeStore> {
     pub(super) consumers: Vec<(Built, SharedConsumerStatus)>,
     pub(super) scheduler: Scheduler<S>,
     pub(super) description: ProcessDescription,
 }
 
-impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
+impl<S: RuntimeStore> Runtime<S> {
     /// Takes the consumers and the schedules, and builds them.
     pub(super) fn check(&mut self) -> Result<Checked<S>, RuntimeError> {
         self.bus.check_service()?;

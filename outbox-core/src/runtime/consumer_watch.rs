@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
-use super::Health;
 use crate::{
+    Health,
     broker::{Broker, BrokerError, ConsumerProgress},
     error::StoreError,
-    expiry,
+    health::expiry,
     periods::Periods,
     problem::Problem,
-    store::{ConsumerDescription, Expiry, ExpiryStore, Process},
+    store::{ConsumerDescription, Expiry, Process, RuntimeStore},
     telemetry::Chain,
 };
 
@@ -21,8 +21,8 @@ const EVERY_WHILE_PAUSED: Duration = Duration::from_secs(4);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the broker only while there is a reason, so that an idle service causes no load.
-pub(super) struct ConsumerWatch<B> {
-    broker: B,
+pub(super) struct ConsumerWatch {
+    broker: Broker,
     own: Vec<ConsumerDescription>,
     /// Whether the broker can delete messages that are not handled.
     can_expire: bool,
@@ -33,9 +33,9 @@ pub(super) struct ConsumerWatch<B> {
     pub(super) problems: Vec<Problem>,
 }
 
-impl<B: Broker> ConsumerWatch<B> {
-    pub(super) fn new(broker: B, own: Vec<ConsumerDescription>) -> Self {
-        let can_expire = !broker.describe().addresses.is_empty();
+impl ConsumerWatch {
+    pub(super) fn new(broker: Broker, own: Vec<ConsumerDescription>) -> Self {
+        let can_expire = matches!(broker, Broker::Direct(_));
         Self {
             broker,
             can_expire,
@@ -66,7 +66,7 @@ impl<B: Broker> ConsumerWatch<B> {
     }
 
     /// Updates the problems, if an observation is due.
-    pub(super) async fn observe(&mut self, store: &impl ExpiryStore, health: &Health) {
+    pub(super) async fn observe(&mut self, store: &impl RuntimeStore, health: &Health) {
         let own = health.report().consumers;
         let paused = own.iter().filter(|it| it.paused_by.is_some());
         let paused: Vec<_> = paused.map(|it| it.name.as_str()).collect();
@@ -86,7 +86,7 @@ impl<B: Broker> ConsumerWatch<B> {
             return;
         }
         self.observed_at = Some(Instant::now());
-        let progress = timeout(BROKER_TIMEOUT, self.progress()).await;
+        let progress = timeout(BROKER_TIMEOUT, self.progress(store)).await;
         let Some(progress) = progress.ok().and_then(Result::ok) else {
             self.problems = self
                 .inactive
@@ -123,20 +123,24 @@ impl<B: Broker> ConsumerWatch<B> {
     }
 
     /// Lists all consumers only if some have no process, because that needs another permission.
-    async fn progress(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
-        if !self.inactive.is_empty() {
-            return self.broker.consumers().await;
-        }
+    async fn progress(
+        &self,
+        store: &impl RuntimeStore,
+    ) -> Result<Vec<ConsumerProgress>, BrokerError> {
+        let direct = store.direct_broker(&self.broker).await?;
+        let Some(broker) = direct.filter(|_| self.inactive.is_empty()) else {
+            return store.consumers(&self.broker).await;
+        };
         let own = self
             .own
             .iter()
-            .map(|it| self.broker.progress(&it.name, &it.subjects));
+            .map(|it| broker.progress(&it.name, &it.subjects));
         Ok(try_join_all(own).await?.into_iter().flatten().collect())
     }
 
     async fn count_losses(
         &mut self,
-        store: &impl ExpiryStore,
+        store: &impl RuntimeStore,
         progress: &[ConsumerProgress],
         at_risk: &[&str],
     ) -> Result<(), StoreError> {

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    broker::{Broker, BrokerError, BrokerErrorKind},
+    broker::{Broker, BrokerError, BrokerErrorKind, PublishingBroker, SourceSpec},
     error::StoreError,
     periods::Periods,
-    store::{Process, ProcessDescription, ProcessStore},
+    store::{ConsumerDescription, Process, ProcessDescription, RuntimeStore},
 };
 
 /// A runtime with a younger heartbeat can be the reader, even if it has just stopped.
@@ -26,13 +26,13 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// Call it before the runtime registers, or two runtimes of the copy would take each other for the reader.
 pub(super) async fn find_foreign_reader(
-    store: &impl ProcessStore,
+    store: &impl RuntimeStore,
     service: &str,
     description: &ProcessDescription,
-    broker: &impl Broker,
+    broker: &Broker,
 ) -> Result<Option<BrokerError>, StoreError> {
-    // A broker without addresses is in the database, and is copied with it.
-    if broker.describe().addresses.is_empty() || description.consumers.is_empty() {
+    // The broker in the database is copied with it.
+    if broker.describe().is_database() || description.consumers.is_empty() {
         return Ok(None);
     }
     let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
@@ -50,11 +50,14 @@ pub(super) async fn find_foreign_reader(
         let all = join_all(
             unexplained
                 .iter()
-                .map(|it| broker.progress(&it.name, &it.subjects)),
+                .map(|it| is_read(store, broker, service, it)),
         );
-        let progress = timeout(BROKER_TIMEOUT, all).await.unwrap_or_default();
-        let mut progress = progress.into_iter().filter_map(|it| it.ok().flatten());
-        let Some(read) = progress.find(|it| it.read == Some(true)) else {
+        let answers = timeout(BROKER_TIMEOUT, all).await.unwrap_or_default();
+        let Some((read, _)) = unexplained
+            .iter()
+            .zip(answers)
+            .find(|(_, answer)| matches!(answer, Ok(true)))
+        else {
             if misses_left == 0 || unexplained.is_empty() {
                 return Ok(None);
             }
@@ -77,4 +80,28 @@ pub(super) async fn find_foreign_reader(
         }
         sleep(POLL).await;
     }
+}
+
+async fn is_read(
+    store: &impl RuntimeStore,
+    broker: &Broker,
+    service: &str,
+    consumer: &ConsumerDescription,
+) -> Result<bool, BrokerError> {
+    let ConsumerDescription { name, subjects, .. } = consumer;
+    if let Broker::Source(source) = broker {
+        let spec = SourceSpec {
+            name: format!("{service}.{name}"),
+            subjects: subjects.clone(),
+            ..SourceSpec::default()
+        };
+        return Ok(source.backlog(&spec).await?.readers > Some(0));
+    }
+    let Some(direct) = store.direct_broker(broker).await? else {
+        return Ok(false);
+    };
+    Ok(direct
+        .progress(name, subjects)
+        .await?
+        .is_some_and(|it| it.read == Some(true)))
 }

@@ -1,7 +1,7 @@
 //! The messages that a runtime handles, for its contract.
 
 use super::Runtime;
-use crate::store::Store;
+use crate::store::RuntimeStore;
 
 /// The messages that one handler takes.
 #[doc(hidden)]
@@ -16,7 +16,7 @@ pub struct HandledMessages<'a> {
     pub versions: Vec<(u16, &'static str)>,
 }
 
-impl<S: Store, B> Runtime<S, B> {
+impl<S: RuntimeStore> Runtime<S> {
     /// The name of the service, and the messages of each handler.
     #[doc(hidden)]
     #[must_use]

@@ -6,18 +6,19 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::{
-    Health, RuntimeError,
+    RuntimeError,
     conflict::{self, BrokerConflict},
     consumer_watch::ConsumerWatch,
     copy::find_foreign_reader,
 };
 use crate::{
+    Health,
     broker::Broker,
     bus::Bus,
     error::StoreError,
     periods::Periods,
     problem::Problem,
-    store::{AdminStore, Process, ProcessDescription, ProcessStatus},
+    store::{Process, ProcessDescription, ProcessStatus, RuntimeStore},
     telemetry::Chain,
 };
 
@@ -30,13 +31,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entry of this runtime.
 #[derive(Clone)]
-pub(super) struct Registration<S: AdminStore> {
+pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
 }
 
-impl<S: AdminStore> Registration<S> {
+impl<S: RuntimeStore> Registration<S> {
     pub(super) fn new(bus: &Bus<S>, description: ProcessDescription) -> Self {
         Self {
             id: Uuid::now_v7(),
@@ -49,7 +50,7 @@ impl<S: AdminStore> Registration<S> {
     /// Returns the reason if the runtime must not start.
     pub(super) async fn register(
         &self,
-        broker: &impl Broker,
+        broker: &Broker,
     ) -> Result<Option<RuntimeError>, StoreError> {
         let (store, service) = (self.bus.store(), self.bus.service());
         if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
@@ -70,7 +71,7 @@ impl<S: AdminStore> Registration<S> {
     }
 
     /// Sends heartbeats, and reports the problems that the other entries and the broker show.
-    pub(super) async fn maintain(self, broker: impl Broker, health: Health) {
+    pub(super) async fn maintain(self, broker: Broker, health: Health) {
         let mut watch = ConsumerWatch::new(broker, self.description.consumers.clone());
         let mut conflict = None;
         let (mut sent, mut sent_at) = (ProcessStatus::default(), Instant::now());

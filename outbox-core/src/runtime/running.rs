@@ -7,14 +7,10 @@ use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    Health, Runtime, RuntimeError,
+    Runtime, RuntimeError,
     stop::{ShutdownReport, Signals},
 };
-use crate::{
-    broker::Broker,
-    store::{AdminStore, InboxStore, RelayStore, Store},
-    telemetry::Chain,
-};
+use crate::{Health, store::RuntimeStore, telemetry::Chain};
 
 /// How long a start waits for a database and a broker. They are waited for in the background afterwards.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,37 +31,15 @@ pub struct Running {
     task: AbortOnDropHandle<Result<ShutdownReport, RuntimeError>>,
 }
 
-impl<S: Store, B> Runtime<S, B> {
+impl<S: RuntimeStore> Runtime<S> {
     /// Starts relay and consumers.
-    ///
-    /// Returns when everything is checked and runs. If the database or the broker does not answer, `start` returns
-    /// after five seconds, and the runtime keeps trying in the background. So the service can already answer health
-    /// checks. [`health`](Running::health) says what is missing.
-    ///
-    /// outbox logs through [`tracing`](https://docs.rs/tracing). Install a subscriber to see the log.
-    ///
-    /// # Errors
-    ///
-    /// [`RuntimeError`] if a table, a stream or a permission is missing, or if a consumer or a setting is not valid. Its
-    /// [sources](std::error::Error::source) say what to do.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, nothing runs.
-    pub fn start(self) -> BoxFuture<'static, Result<Running, RuntimeError>>
-    where
-        S: RelayStore + InboxStore + AdminStore,
-        B: Broker,
-    {
-        // Not an `async fn`, so that a missing broker gives one compile error, not three.
+    pub fn start(self) -> BoxFuture<'static, Result<Running, RuntimeError>> {
         Running::start(self).boxed()
     }
 }
 
 impl Running {
-    pub(super) async fn start<S: RelayStore + InboxStore + AdminStore, B: Broker>(
-        runtime: Runtime<S, B>,
-    ) -> Result<Self, RuntimeError> {
+    pub(super) async fn start<S: RuntimeStore>(runtime: Runtime<S>) -> Result<Self, RuntimeError> {
         let (health, signals) = (runtime.health(), Signals::default());
         let (started, has_started) = oneshot::channel();
         let running = {

@@ -9,20 +9,19 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Runtime, RuntimeError,
     check::Checked,
-    operators::Requests,
+    maintenance::Maintenance,
     periodic::Periodic,
     registration::Registration,
     stop::{ShutdownReport, Signals, Started},
-    upkeep::Upkeep,
 };
 use crate::{
-    admin::Admin,
     broker::{Broker, ConsumerSpec},
     consumer::{Built, DatabaseWatch, Group, SharedConsumerStatus},
     error::StoreErrorKind,
+    pauses::Pauses,
     policy::Backoff,
     relay::Relay,
-    store::{AdminStore, InboxStore, RelayStore},
+    store::RuntimeStore,
     telemetry::OutageLog,
 };
 
@@ -32,7 +31,7 @@ const START_RETRY: Backoff =
 /// How long a refused start waits for the relay to release its lease.
 const REFUSED_STOP: Duration = Duration::from_secs(5);
 
-impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
+impl<S: RuntimeStore> Runtime<S> {
     /// Runs until it is told to stop. Tells `started` when everything is checked and runs.
     pub(super) async fn run(
         self,
@@ -64,24 +63,23 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         let store = self.bus.store();
         self.health.set_target(self.bus.target());
         let registration = Registration::new(&self.bus, description);
-        let requests = Requests::default();
-        let pauses = requests.pauses.clone();
+        let pauses = Pauses::default();
         let database = self.health.database();
-        let broker = store.ordered(self.broker.clone());
-        if !wait_for_database(store, &broker, &requests, &registration, database, shutdown).await? {
+        let broker = self.broker;
+        if !wait_for_database(store, &broker, &pauses, &registration, database, shutdown).await? {
             return Ok(None);
         }
         let stop_token = CancellationToken::new();
         let relay_stop = stop_token.clone().drop_guard();
         let mut background = JoinSet::new();
         let mut relays = JoinSet::new();
+        let run_relay = |relay: Relay<S>| {
+            let (pauses, stop) = (pauses.clone(), stop_token.clone());
+            async move { relay.run_unless_paused(&pauses, &stop).await }
+        };
         if let Some(options) = &self.relay {
             for other in self.targets {
-                relays.spawn((other.relay)(
-                    options.clone(),
-                    pauses.clone(),
-                    stop_token.clone(),
-                ));
+                relays.spawn(run_relay(other.relay.with_options(options.clone())));
             }
         }
         let with_inbox = specs(&consumers, |it| it.settings.with_inbox);
@@ -122,21 +120,20 @@ impl<S: RelayStore + InboxStore + AdminStore, B: Broker> Runtime<S, B> {
         background.spawn(scheduler.run(move |problems| health.schedule_problems(problems)));
         // After the consumers have subscribed, so that they get the events that wait in the outbox.
         if let Some(options) = self.relay {
-            let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);
+            let relay = Relay::new(self.bus.clone(), broker.clone()).with_options(options);
             self.health.set_relay(relay.shared_status().clone());
-            let stop = stop_token.clone();
-            relays.spawn(async move { relay.run_unless_paused(&pauses, &stop).await });
+            relays.spawn(run_relay(relay));
         }
-        let upkeep = Upkeep {
+        let maintenance = Maintenance {
             bus: self.bus.clone(),
             broker,
             health: self.health.clone(),
-            requests: requests.clone(),
+            pauses,
             with_inbox,
             retention: self.inbox_retention,
         };
-        upkeep.start(Periodic(&mut background), durable);
-        background.spawn(requests.run_replays(Admin::new(&self.bus, self.broker.clone())));
+        maintenance.start(Periodic(&mut background), durable);
+
         Ok(Some(Started {
             group,
             background,
@@ -158,10 +155,10 @@ fn specs(
 }
 
 /// Checks the tables and registers the runtime. Waits for an unavailable database. `false` if the runtime is to stop meanwhile.
-async fn wait_for_database<S: AdminStore>(
+async fn wait_for_database<S: RuntimeStore>(
     store: &S,
-    broker: &impl Broker,
-    requests: &Requests,
+    broker: &Broker,
+    pauses: &Pauses,
     registration: &Registration<S>,
     database: &DatabaseWatch,
     shutdown: &CancellationToken,
@@ -173,7 +170,7 @@ async fn wait_for_database<S: AdminStore>(
         let checking = async {
             store.check_schema().await?;
             // Before anything starts that may be paused.
-            requests.read(store).await?;
+            pauses.replace(store.pauses().await?);
             registration.register(broker).await
         };
         let checked = tokio::select! {

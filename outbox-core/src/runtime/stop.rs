@@ -8,8 +8,8 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Health, RuntimeError, registration::Registration};
-use crate::{consumer::Group, store::AdminStore};
+use super::{RuntimeError, registration::Registration};
+use crate::{Health, consumer::Group, store::RuntimeStore};
 
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) struct Signals {
 }
 
 /// The parts of a started runtime. Dropping them ends their tasks.
-pub(super) struct Started<S: AdminStore> {
+pub(super) struct Started<S: RuntimeStore> {
     /// `None` if the runtime was told to stop while the consumers subscribed.
     pub(super) group: Option<Group>,
     pub(super) background: JoinSet<()>,
@@ -45,7 +45,7 @@ pub(super) struct Started<S: AdminStore> {
     pub(super) stop_timeout: Duration,
 }
 
-impl<S: AdminStore> Started<S> {
+impl<S: RuntimeStore> Started<S> {
     pub(super) async fn run_until_stopped(
         mut self,
         signals: &Signals,

@@ -16,7 +16,7 @@ use crate::{
     bus::Bus,
     error::StoreError,
     problem::Problem,
-    store::{AdminStore, Process, StoredSchedule},
+    store::{Process, RuntimeStore, StoredSchedule},
     telemetry::{Chain, OutageLog, one_line},
 };
 
@@ -44,12 +44,12 @@ impl From<StoreError> for Failure {
     }
 }
 
-pub(crate) struct Scheduler<S: AdminStore> {
+pub(crate) struct Scheduler<S: RuntimeStore> {
     bus: Bus<S>,
     schedules: Vec<Recurring>,
 }
 
-impl<S: AdminStore> Scheduler<S> {
+impl<S: RuntimeStore> Scheduler<S> {
     pub(crate) fn new(
         bus: &Bus<S>,
         schedules: Vec<Result<Recurring, ScheduleError>>,
@@ -83,7 +83,7 @@ impl<S: AdminStore> Scheduler<S> {
         let mut outage = OutageLog::new("setting the timers of schedules");
         loop {
             // Before the reads, so that no move of a test's clock is missed.
-            let moved = self.bus.store().clock_moved(CHECK_EVERY);
+            let moved = self.bus.hooks().clock_moved();
             let began = SystemTime::now();
             let pause = match self.reconcile().await {
                 Ok(pause) => {
@@ -107,7 +107,7 @@ impl<S: AdminStore> Scheduler<S> {
                     RETRY
                 }
             };
-            let _ = timeout(pause, moved).await;
+            let _ = timeout(pause.min(CHECK_EVERY), moved).await;
         }
     }
 

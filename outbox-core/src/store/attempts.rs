@@ -1,14 +1,8 @@
 //! The attempt log: the failed and unfinished attempts at a message.
 
-use std::{
-    future::Future,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use uuid::Uuid;
-
-use super::Store;
-use crate::error::StoreError;
 
 /// The earlier attempts at a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -110,83 +104,4 @@ pub enum Charge {
     Attempt,
     /// As `Attempt`, and sets `transaction_ended`.
     TransactionEnded,
-}
-
-/// Records attempts, so that a message that crashes its process, or fails again and again, is noticed.
-///
-/// `id` is [`MessageKey::id_in_source`](super::MessageKey::id_in_source). Methods without a transaction run on
-/// connections outside the handlers' pool, so that hung handlers cannot starve them.
-pub trait AttemptStore: Store {
-    /// Reads the earlier attempts. All counts are zero if there are none.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn attempt_log(
-        &self,
-        consumer: &str,
-        id: Uuid,
-    ) -> impl Future<Output = Result<AttemptLog, StoreError>> + Send;
-
-    /// Records a start before the handler runs: adds one to `open_starts`, and to `isolated_starts` if it is isolated.
-    /// Returns `false` and records nothing while another start is exclusive.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`]. Repeating the call is harmless.
-    fn start_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        start: &AttemptStart,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
-
-    /// Makes a recorded start exclusive for `exclusive_for` from now.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn renew_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        start: &AttemptStart,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// Records how a start ended. Returns what is then known of the attempts.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`]. Repeating the call is harmless.
-    fn finish_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        end: &AttemptEnd,
-    ) -> impl Future<Output = Result<AttemptLog, StoreError>> + Send;
-
-    /// Records when a message is retried. Changes nothing if the log does not have the message.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn note_retry(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        note: &RetryNote,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// Forgets the attempts: a success, a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
-    /// another start than `own` is exclusive.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn clear(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        own: Option<Uuid>,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
 }

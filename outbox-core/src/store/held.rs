@@ -6,7 +6,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use bytes::Bytes;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -25,10 +24,13 @@ pub enum HeldReason {
     Scheduled,
     /// The event is a dead letter until somebody replays or discards it.
     Dead,
+
+    /// An operator has discarded or cancelled the event. It can be restored for some days.
+    Discarded,
 }
 
 impl HeldReason {
-    /// All reasons.
+    /// The reasons of events that still wait.
     pub const ALL: [Self; 4] = [Self::Retrying, Self::Blocked, Self::Scheduled, Self::Dead];
 
     /// The name in the table and in metrics.
@@ -39,6 +41,7 @@ impl HeldReason {
             Self::Blocked => "blocked",
             Self::Scheduled => "scheduled",
             Self::Dead => "dead",
+            Self::Discarded => "discarded",
         }
     }
 }
@@ -55,6 +58,7 @@ impl FromStr for HeldReason {
     fn from_str(name: &str) -> Result<Self, Self::Err> {
         Self::ALL
             .into_iter()
+            .chain([Self::Discarded])
             .find(|reason| reason.as_str() == name)
             .ok_or_else(|| UnknownHeldReason(name.chars().take(40).collect()))
     }
@@ -143,27 +147,6 @@ pub enum HeldFrom {
     Number(i64),
     /// Rows with a key, from this key on.
     Key(String),
-}
-
-/// An operator's change of a held row. Each applies only to a row with the right reason.
-#[derive(Clone, PartialEq, Eq)]
-#[allow(missing_debug_implementations, reason = "an edit has a payload")]
-pub enum HeldChange {
-    /// Makes a dead row due, with no attempts spent.
-    Replay,
-    /// Replaces the payload of a dead row.
-    Edit(Bytes),
-    /// Lets later rows of its key pass a dead row that blocks them.
-    ReleaseKey,
-    /// Deletes a row with this reason.
-    Delete(HeldReason),
-    /// Makes a row with this reason due after this time.
-    Reschedule(HeldReason, Duration),
-    /// Makes a retrying row dead.
-    DeadLetter {
-        /// Whether later rows of its key wait for it.
-        blocks_key: bool,
-    },
 }
 
 /// Which held rows.

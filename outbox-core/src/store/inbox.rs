@@ -1,20 +1,14 @@
 //! The inbox: a store's record of handled messages.
 
-use std::{
-    future::Future,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
+use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    attempts::AttemptStore,
+    AttemptEnd, AttemptLog, AttemptStart, RetryNote, Store,
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
-    ordering::OrderedStore,
-    processes::ProcessStore,
-    shared_transaction::SharedTransactionStore,
-    tombstones::TombstoneStore,
 };
 use crate::error::StoreError;
 
@@ -48,9 +42,10 @@ pub enum CallFailure {
 ///
 /// Methods without a transaction run on connections outside the handlers' pool, so that hung
 /// handlers cannot starve them.
-pub trait InboxStore:
-    AttemptStore + SharedTransactionStore + TombstoneStore + OrderedStore + ProcessStore
-{
+///
+/// In the attempt log, `id` is [`MessageKey::id_in_source`].
+#[async_trait]
+pub trait InboxStore: Store {
     /// Records that a consumer handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
     /// `messages` twice, the second is [`Duplicate`](Recorded::Duplicate).
     ///
@@ -60,12 +55,12 @@ pub trait InboxStore:
     /// # Errors
     ///
     /// [`StoreError`]; `Busy` if the wait ended in a deadlock, a time-out or a serialisation failure.
-    fn record(
+    async fn record(
         &self,
         tx: &Self::Tx,
         writer: &InboxWriter,
         messages: &[MessageKey],
-    ) -> impl Future<Output = Result<Vec<Recorded>, StoreError>> + Send;
+    ) -> Result<Vec<Recorded>, StoreError>;
 
     /// Begins a guarded transaction on the handlers' connections and [records](Self::record) in it that
     /// a consumer handles `messages`. Stores can do both in fewer round trips than one after
@@ -81,22 +76,18 @@ pub trait InboxStore:
     /// # Errors
     ///
     /// As [`begin`](super::Store::begin) and [`record`](Self::record).
-    fn begin_recorded(
+    async fn begin_recorded(
         &self,
         writer: &InboxWriter,
         messages: &[MessageKey],
-    ) -> impl Future<Output = Result<(Self::Tx, Vec<Recorded>), StoreError>> + Send;
+    ) -> Result<(Self::Tx, Vec<Recorded>), StoreError>;
 
     /// Commits a transaction that was begun with `writer`.
     ///
     /// # Errors
     ///
     /// As [`commit`](super::Store::commit).
-    fn commit_recorded(
-        &self,
-        tx: Self::Tx,
-        writer: &InboxWriter,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn commit_recorded(&self, tx: Self::Tx, writer: &InboxWriter) -> Result<(), StoreError>;
 
     /// Rolls back after a handler's call has failed. Returns whether the handler had ended the transaction, so that its
     /// later statements have committed one by one.
@@ -104,31 +95,19 @@ pub trait InboxStore:
     /// # Errors
     ///
     /// As [`rollback`](super::Store::rollback).
-    fn abort(
+    async fn abort(
         &self,
         tx: Self::Tx,
         writer: &InboxWriter,
         failure: CallFailure,
-    ) -> impl Future<Output = Result<bool, StoreError>> + Send;
+    ) -> Result<bool, StoreError>;
 
     /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
-    /// Whether a test rolls back this successful call of a handler, as a crash before the commit would.
-    #[cfg(feature = "failpoints")]
-    #[doc(hidden)]
-    fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
-        let _ = (consumer, messages);
-        false
-    }
-
     /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and
     /// the caller uses [`begin_recorded`](Self::begin_recorded).
-    fn try_record(
-        &self,
-        consumer: &str,
-        messages: &[MessageKey],
-    ) -> impl Future<Output = bool> + Send;
+    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool;
 
     /// The maximum number of connections for handlers.
     fn handler_connections(&self) -> usize;
@@ -142,33 +121,33 @@ pub trait InboxStore:
     /// # Errors
     ///
     /// The database is unavailable or refuses the statement.
-    fn check_settings(&self) -> impl Future<Output = Result<Option<String>, StoreError>> + Send;
+    async fn check_settings(&self) -> Result<Option<String>, StoreError>;
 
     /// Looks each of `messages` up in the inbox, outside the handler's transaction. Changes nothing.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn look_up(
+    async fn look_up(
         &self,
         consumer: &str,
         messages: &[MessageKey],
-    ) -> impl Future<Output = Result<Vec<Recorded>, StoreError>> + Send;
+    ) -> Result<Vec<Recorded>, StoreError>;
 
     /// Deletes inbox rows and attempts of `consumers` that are older than `age`, in steps. A step looks at up to
     /// `limit` rows of each table, the oldest first, and begins where the last one has ended. Rows of other consumers
-    /// stay, since their services may need them for longer. So do inbox rows with a tombstone.
+    /// stay, since their services may need them for longer. So do the inbox rows of dead letters.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn prune(
+    async fn prune(
         &self,
         consumers: &[String],
         age: Duration,
         limit: u32,
         pruned: &mut Pruned,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    ) -> Result<(), StoreError>;
 
     /// How long ago `consumer` handled the oldest and the latest message of which there are rows; failed attempts count
     /// as well. `None` if there are no rows.
@@ -176,8 +155,136 @@ pub trait InboxStore:
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn handled(
+    async fn handled(&self, consumer: &str) -> Result<Option<(Duration, Duration)>, StoreError>;
+
+    /// Begins a guarded transaction on the handlers' connections, and [records](super::InboxStore::record) the first
+    /// of `messages`. Returns one result per recorded message.
+    ///
+    /// A store can record all messages at once only if it prevents a handler's COMMIT. Otherwise that COMMIT would save
+    /// the inbox rows of messages that were not handled.
+    ///
+    /// # Errors
+    ///
+    /// As [`begin`](Store::begin) and [`record`](super::InboxStore::record).
+    async fn begin_shared(
+        &self,
+        writer: &InboxWriter,
+        messages: &[MessageKey],
+    ) -> Result<(Self::Tx, Vec<Recorded>), StoreError>;
+
+    /// Checks that a guarded transaction is still open and has no error. Then marks the rows of `writer` as finished,
+    /// and records `next`, if it is given.
+    ///
+    /// `lock_wait` limits how long the later statements of `tx` wait for a lock, if the database can do that.
+    ///
+    /// # Errors
+    ///
+    /// `TransactionLost` if the check fails. Otherwise as [`record`](super::InboxStore::record).
+    async fn checkpoint(
+        &self,
+        tx: &Self::Tx,
+        writer: &InboxWriter,
+        next: Option<MessageKey>,
+        lock_wait: Option<Duration>,
+    ) -> Result<Option<Recorded>, StoreError>;
+
+    /// Deletes the inbox rows that `writer` has written for `skipped`, whose handlers have not run.
+    ///
+    /// # Errors
+    ///
+    /// As [`checkpoint`](Self::checkpoint).
+    async fn unrecord(
+        &self,
+        tx: &Self::Tx,
+        writer: &InboxWriter,
+        skipped: &[MessageKey],
+    ) -> Result<(), StoreError>;
+
+    /// Reads the earlier attempts. All counts are zero if there are none.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError>;
+
+    /// Records a start before the handler runs: adds one to `open_starts`, and to `isolated_starts` if it is isolated.
+    /// Returns `false` and records nothing while another start is exclusive.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    async fn start_attempt(
         &self,
         consumer: &str,
-    ) -> impl Future<Output = Result<Option<(Duration, Duration)>, StoreError>> + Send;
+        id: Uuid,
+        start: &AttemptStart,
+    ) -> Result<bool, StoreError>;
+
+    /// Makes a recorded start exclusive for `exclusive_for` from now.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn renew_attempt(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        start: &AttemptStart,
+    ) -> Result<(), StoreError>;
+
+    /// Records how a start ended. Returns what is then known of the attempts.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    async fn finish_attempt(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        end: &AttemptEnd,
+    ) -> Result<AttemptLog, StoreError>;
+
+    /// Records when a message is retried. Changes nothing if the log does not have the message.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable or refuses the statement.
+    async fn note_retry(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        note: &RetryNote,
+    ) -> Result<(), StoreError>;
+
+    /// Forgets the attempts: a success, a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
+    /// another start than `own` is exclusive.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError>;
+
+    /// The last version of `entity` that `consumer` has applied; 0 if none. Until the end of `tx`, no other transaction changes
+    /// a version above 0.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; `Busy` if the wait for another transaction ended in a deadlock or a time-out.
+    async fn version(&self, tx: &Self::Tx, consumer: &str, entity: &str)
+    -> Result<u64, StoreError>;
+
+    /// Records inside `tx` the last version that `consumer` has applied. `applied` is the result of
+    /// [`version`](Self::version).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; `Busy` if another transaction has recorded the first version of `entity` meanwhile.
+    async fn set_version(
+        &self,
+        tx: &Self::Tx,
+        consumer: &str,
+        entity: &str,
+        applied: u64,
+        version: u64,
+    ) -> Result<(), StoreError>;
 }

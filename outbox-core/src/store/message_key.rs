@@ -82,7 +82,8 @@ impl MessageKey {
 }
 
 /// The UUIDv5 of a source and an id, which together identify a message.
-pub(crate) fn in_source(source: &str, id: Uuid) -> Uuid {
+#[must_use]
+pub fn in_source(source: &str, id: Uuid) -> Uuid {
     let source = Uuid::new_v5(&Uuid::NAMESPACE_URL, source.as_bytes());
     Uuid::new_v5(&source, id.as_bytes())
 }

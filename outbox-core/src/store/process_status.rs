@@ -1,6 +1,9 @@
 //! The state that a runtime reports with each heartbeat.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
 
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
@@ -20,24 +23,8 @@ pub struct ProcessStatus {
     pub running: Vec<RunningMessage>,
     /// The minutes of the last hour that had a backlog or a failure.
     pub samples: Vec<Sample>,
-    /// The events that the relay of the bus's own target has published in this process: the first 100 subjects.
-    pub published: Vec<SubjectTraffic>,
-}
-
-/// The events of one subject that a relay has published.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct SubjectTraffic {
-    /// The subject, without a namespace, and with `*` for its fields.
-    pub subject: String,
-    /// The number of events that the broker has confirmed.
-    pub count: u64,
-    /// When the broker confirmed the first one, by the process's clock.
-    #[serde(with = "serde_time")]
-    pub first: SystemTime,
-    /// When the broker confirmed the last one.
-    #[serde(with = "serde_time")]
-    pub last: SystemTime,
+    /// The first 100 subjects that the relay of the bus's own target has published in this process.
+    pub subjects: BTreeSet<String>,
 }
 
 /// A message whose handler runs.
@@ -80,7 +67,9 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub(crate) fn current_minute() -> u64 {
+    /// The present [`minute`](Self::minute).
+    #[must_use]
+    pub fn current_minute() -> u64 {
         SystemTime::UNIX_EPOCH
             .elapsed()
             .unwrap_or_default()

@@ -2,15 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     time::{Duration, SystemTime},
 };
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Store, process_status::ProcessStatus};
-use crate::{broker::BrokerInfo, error::StoreError, message::route::Route, serde_time};
+use super::process_status::ProcessStatus;
+use crate::{broker::BrokerInfo, message::route::Route, serde_time};
 
 /// A runtime that runs, or that ran.
 ///
@@ -142,43 +141,6 @@ impl HandlerDescription {
             filter: self.subject.as_deref(),
         }
     }
-}
-
-/// Keeps the descriptions of runtimes.
-pub trait ProcessStore: Store {
-    /// Records that a runtime of this service runs. Adds its entry if that is missing. The first problem of `status`
-    /// replaces the last error.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn heartbeat(
-        &self,
-        id: Uuid,
-        description: &ProcessDescription,
-        status: &ProcessStatus,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// Records that a runtime has stopped.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn mark_stopped(&self, id: Uuid) -> impl Future<Output = Result<(), StoreError>> + Send;
-
-    /// The runtimes of all services, in the order of their starts, without their status.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn processes(&self) -> impl Future<Output = Result<Vec<Process>, StoreError>> + Send;
-
-    /// Deletes the entry of a runtime.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses the statement.
-    fn delete_process(&self, id: Uuid) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
 /// This host and process, such as `web-1, process 17`. Containers have the host's name in `HOSTNAME`.

@@ -2,6 +2,7 @@
 
 use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
+use async_trait::async_trait;
 use tokio::runtime::Handle;
 
 use super::{
@@ -20,33 +21,13 @@ pub const DEFAULT_TARGET: &str = "default";
 /// A database that events can be written to.
 ///
 /// Cheap to clone; clones share their connections.
+#[async_trait]
 pub trait Store: Clone + Send + Sync + 'static {
     /// An open transaction.
     type Tx: Send + Sync + 'static;
     /// The result of [`Bus::begin`](crate::Bus::begin): a [`UnitOfWork`], or a type around it that the store's users
     /// can run their statements on.
     type Transaction: From<UnitOfWork<Self>> + Into<UnitOfWork<Self>> + OpenTx<Self> + Send + Sync;
-
-    /// The broker that a runtime uses unless it is given another one. [`NoBroker`](crate::NoBroker) if there is none.
-    type Broker: Clone + Send + Sync + 'static;
-
-    /// Returns a store that sees only the consumers, dead letters and audit log of this service. A bus calls it when it is
-    /// built. The result shares the connections, and the outboxes with their relays.
-    #[must_use]
-    fn for_service(&self, service: &str) -> Self;
-
-    /// The broker that a runtime uses unless it is given another one.
-    fn broker(&self) -> Self::Broker;
-
-    /// Deletes the messages that this [broker](Self::broker) has kept beyond their retention. Each runtime calls it once
-    /// per minute, even if it uses another broker. By default it does nothing.
-    ///
-    /// # Errors
-    ///
-    /// The database is unavailable or refuses a statement.
-    fn prune_messages(&self) -> impl Future<Output = Result<(), StoreError>> + Send {
-        async { Ok(()) }
-    }
 
     /// Writes `records` to the outbox of `target` inside `tx`, in order and in as few statements
     /// as the database allows. Records with a delay go to the held table.
@@ -55,35 +36,35 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// [`StoreError`]; nothing of the batch was written, and on PostgreSQL `tx` can only be
     /// rolled back.
-    fn insert(
+    async fn insert(
         &self,
         tx: &Self::Tx,
         target: &str,
         records: &[OutboxRecord],
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    ) -> Result<(), StoreError>;
 
     /// Writes a delayed event for each of `targets` inside `tx`, and cancels the earlier event of its name.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; roll `tx` back.
-    fn set_timer(
+    async fn set_timer(
         &self,
         tx: &Self::Tx,
         targets: &[&str],
         record: &OutboxRecord,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    ) -> Result<(), StoreError>;
 
     /// Deletes a delayed event of this service inside `tx`: for all its targets, or for none if a relay has taken it.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; roll `tx` back.
-    fn cancel_timer(
+    async fn cancel_timer(
         &self,
         tx: &Self::Tx,
         timer: &TimerRef,
-    ) -> impl Future<Output = Result<Cancellation, StoreError>> + Send;
+    ) -> Result<Cancellation, StoreError>;
 
     /// Begins a guarded transaction on the connections of `pool`.
     ///
@@ -94,7 +75,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`StoreErrorKind::Unavailable`] if no connection can be had.
-    fn begin(&self, pool: Pool) -> impl Future<Output = Result<Self::Tx, StoreError>> + Send;
+    async fn begin(&self, pool: Pool) -> Result<Self::Tx, StoreError>;
 
     /// Commits a transaction that [`begin`](Self::begin) opened, after proving that it is still
     /// the same open transaction.
@@ -107,14 +88,14 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// [`StoreErrorKind::TransactionLost`]: it had been ended or aborted before, nothing of it was
     /// committed by this call. [`StoreErrorKind::CommitUnknown`]: the connection broke meanwhile.
-    fn commit(&self, tx: Self::Tx) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn commit(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Rolls `tx` back and waits until its connection is free.
     ///
     /// # Errors
     ///
     /// The connection broke; the database then rolls back.
-    fn rollback(&self, tx: Self::Tx) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn rollback(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Checks that the database responds, over a connection outside the handlers' pool. Returns
     /// the [`epoch`](Self::epoch) afterwards.
@@ -122,7 +103,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// There was none within a few seconds.
-    fn ping(&self) -> impl Future<Output = Result<u64, StoreError>> + Send;
+    async fn ping(&self) -> Result<u64, StoreError>;
 
     /// A number that changes when the database was found to have been unavailable: a connection that no
     /// handler touches had to be made anew. Zero before the first [`ping`](Self::ping), and always
@@ -135,9 +116,9 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn notify(&self) {}
 
     /// Calls `wake` whenever another process [tells](Self::notify) of events. By default never.
-    fn listen(&self, wake: impl Fn() + Send + Sync) -> impl Future<Output = Infallible> + Send {
+    async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
         let _ = wake;
-        std::future::pending()
+        std::future::pending().await
     }
 
     /// The kind of the database error in `error` or in one of its sources. `None` if it is none of
@@ -150,20 +131,13 @@ pub trait Store: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Creates the tables, or upgrades them.
-    ///
-    /// # Errors
-    ///
-    /// The database cannot be reached, or refuses a statement.
-    fn migrate(&self) -> impl Future<Output = Result<(), StoreError>> + Send;
-
     /// Checks that the tables exist in the version that this build needs, and that the server's settings are suitable.
     ///
     /// # Errors
     ///
     /// [`StoreErrorKind::Schema`] with what to run, or [`StoreErrorKind::Configuration`] with what to
     /// change.
-    fn check_schema(&self) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn check_schema(&self) -> Result<(), StoreError>;
 }
 
 /// Which connections a transaction runs on.

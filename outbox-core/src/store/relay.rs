@@ -1,14 +1,17 @@
 //! The store's part of the relay: rows that leave the outbox, and rows that are held.
 
-use std::{future::Future, time::Duration};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::{
-    confirmed::ConfirmedStore,
+    Store,
     held::{HeldFrom, HeldHead, HoldMove},
-    lease::{Lease, LeaseStore},
+    lease::Lease,
 };
 use crate::{
-    error::StoreError,
+    error::{StoreError, StoreErrorKind},
     message::row::{OutboxRow, Settled},
 };
 
@@ -85,17 +88,14 @@ pub struct WatermarkProbe {
 /// Methods that take a [`Lease`] are fenced: they begin by renewing it in their own transaction and
 /// fail with [`StoreErrorKind::Fenced`](crate::error::StoreErrorKind::Fenced), changing nothing, if
 /// it is no longer held.
-pub trait RelayStore: LeaseStore + ConfirmedStore {
+#[async_trait]
+pub trait RelayStore: Store {
     /// Reads rows in the order of their numbers: one statement, one snapshot, no lock.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn read(
-        &self,
-        target: &str,
-        query: &ReadQuery,
-    ) -> impl Future<Output = Result<Vec<OutboxRow>, StoreError>> + Send;
+    async fn read(&self, target: &str, query: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError>;
 
     /// Returns rows that the database has sent to the store, in commit order: at most `limit` rows and `max_bytes` of payload.
     /// A first row that is larger is returned alone. `None` if the relay must [`read`](Self::read) the outbox.
@@ -106,14 +106,14 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn received(
+    async fn received(
         &self,
         target: &str,
         limit: u32,
         max_bytes: usize,
-    ) -> impl Future<Output = Result<Option<Vec<OutboxRow>>, StoreError>> + Send {
+    ) -> Result<Option<Vec<OutboxRow>>, StoreError> {
         let _ = (target, limit, max_bytes);
-        async { Ok(None) }
+        Ok(None)
     }
 
     /// Deletes acknowledged rows, by number and id. Not fenced: what the broker has acknowledged
@@ -122,11 +122,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn settle(
-        &self,
-        target: &str,
-        rows: &[Settled],
-    ) -> impl Future<Output = Result<u64, StoreError>> + Send;
+    async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError>;
 
     /// Moves rows from the outbox to the held table, all or none. They keep their numbers, by which later rows of their
     /// keys wait for them. Dead rows lose theirs, unless `dead_blocks`. Fenced.
@@ -134,12 +130,12 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// Fenced; or a row was gone, and nothing was moved.
-    fn hold(
+    async fn hold(
         &self,
         lease: &Lease,
         moves: &[HoldMove],
         dead_blocks: bool,
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    ) -> Result<(), StoreError>;
 
     /// Moves held rows back to the outbox, all or none: under their old numbers, or under new ones if they have none or
     /// if the old ones were handed out again. Fenced.
@@ -149,11 +145,7 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// Fenced; or a row was gone, and nothing was moved.
-    fn requeue(
-        &self,
-        lease: &Lease,
-        rows: &[HeldHead],
-    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+    async fn requeue(&self, lease: &Lease, rows: &[HeldHead]) -> Result<(), StoreError>;
 
     /// Up to `limit` retrying and scheduled rows that are due, except those of some subjects, and except scheduled
     /// rows that another transaction has locked.
@@ -161,12 +153,12 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn held_due(
+    async fn held_due(
         &self,
         target: &str,
         except: &[String],
         limit: u32,
-    ) -> impl Future<Output = Result<Vec<HeldHead>, StoreError>> + Send;
+    ) -> Result<Vec<HeldHead>, StoreError>;
 
     /// Up to `limit` held rows that have a number, from a place on, in their order. Those without a key and those with one
     /// are never returned together.
@@ -174,33 +166,30 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn held_from(
+    async fn held_from(
         &self,
         target: &str,
         from: &HeldFrom,
         limit: u32,
-    ) -> impl Future<Output = Result<Vec<HeldHead>, StoreError>> + Send;
+    ) -> Result<Vec<HeldHead>, StoreError>;
 
     /// The lowest held number of each of these keys that has one.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn lowest_held(
+    async fn lowest_held(
         &self,
         target: &str,
         keys: &[&str],
-    ) -> impl Future<Output = Result<Vec<(String, i64)>, StoreError>> + Send;
+    ) -> Result<Vec<(String, i64)>, StoreError>;
 
     /// How long until the next held row (retrying, scheduled) is due; zero if one is now.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn next_due(
-        &self,
-        target: &str,
-    ) -> impl Future<Output = Result<Option<Duration>, StoreError>> + Send;
+    async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError>;
 
     /// One step of proving a low watermark, given the last step's result; `None` where the database offers
     /// no proof.
@@ -208,12 +197,115 @@ pub trait RelayStore: LeaseStore + ConfirmedStore {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    fn probe_watermark(
+    async fn probe_watermark(
         &self,
         target: &str,
         last: Option<WatermarkProbe>,
-    ) -> impl Future<Output = Result<Option<WatermarkProbe>, StoreError>> + Send {
+    ) -> Result<Option<WatermarkProbe>, StoreError> {
         let _ = (target, last);
-        async { Ok(None) }
+        Ok(None)
+    }
+
+    /// Takes the lease of `target` if it is free, ran out, or lies further ahead than twice its own
+    /// length (a clock was set back). Returns whether it did.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn acquire(
+        &self,
+        target: &str,
+        owner: Uuid,
+        length: Duration,
+    ) -> Result<bool, StoreError>;
+
+    /// Renews the lease.
+    ///
+    /// # Errors
+    ///
+    /// Fenced if it was lost.
+    async fn renew(&self, lease: &Lease) -> Result<(), StoreError>;
+
+    /// Gives the lease up at once. Losing it before is no error.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn release(&self, lease: &Lease) -> Result<(), StoreError>;
+
+    /// Moves confirmed rows to the table of confirmed events, by number and id, instead of deleting them as
+    /// [`settle`](super::RelayStore::settle) does. Not fenced. Returns how many there were.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; the rows are still in the outbox, unless a commit's outcome is unknown.
+    async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
+        let _ = (target, rows);
+
+        let message = "this store cannot keep confirmed events: remove `keep_confirmed` from the relay's options";
+        Err(StoreError::new(
+            StoreErrorKind::Configuration,
+            "keep confirmed events",
+            message,
+        ))
+    }
+
+    /// Deletes up to `limit` confirmed events of a stream that have been kept for longer than `age`. Returns how
+    /// many.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn prune_kept(
+        &self,
+        target: &str,
+        stream: &str,
+        age: Duration,
+        limit: u32,
+    ) -> Result<u64, StoreError> {
+        let _ = (target, stream, age, limit);
+        Ok(0)
+    }
+
+    /// The streams that confirmed the kept events.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn kept_streams(&self, target: &str) -> Result<Vec<String>, StoreError> {
+        let _ = target;
+        Ok(Vec::new())
+    }
+
+    /// Sequence and message id of the last kept event of a stream, up to a sequence.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn last_kept(
+        &self,
+        target: &str,
+        stream: &str,
+        up_to: u64,
+    ) -> Result<Option<(u64, Uuid)>, StoreError> {
+        let _ = (target, stream, up_to);
+        Ok(None)
+    }
+
+    /// Moves up to `limit` kept events of a stream back to the outbox, from a sequence on, in the order of their
+    /// sequences. They get their old numbers, as in [`requeue`](super::RelayStore::requeue). Fenced. Returns how many.
+    ///
+    /// # Errors
+    ///
+    /// Fenced, and nothing was moved.
+    async fn return_kept(
+        &self,
+        lease: &Lease,
+        stream: &str,
+        from: u64,
+        limit: u32,
+    ) -> Result<u64, StoreError> {
+        let _ = (lease, stream, from, limit);
+        Ok(0)
     }
 }

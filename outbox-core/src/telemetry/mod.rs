@@ -5,5 +5,6 @@ mod outage_log;
 mod trace;
 
 pub(crate) use metrics::*;
-pub(crate) use outage_log::{Chain, OutageLog, one_line, short};
+pub use outage_log::{Chain, one_line};
+pub(crate) use outage_log::{OutageLog, short};
 pub(crate) use trace::{failed, handling, handling_part, handling_together, publishing, sending};

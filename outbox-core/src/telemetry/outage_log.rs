@@ -54,7 +54,8 @@ impl OutageLog {
 }
 
 /// An error with its causes, on one line.
-pub(crate) struct Chain<'e>(pub(crate) &'e (dyn std::error::Error + 'static));
+#[derive(Debug)]
+pub struct Chain<'e>(pub &'e (dyn std::error::Error + 'static));
 
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,7 +75,8 @@ impl fmt::Display for Chain<'_> {
 }
 
 /// `text` on one line: control and bidirectional characters escaped, at most `limit` characters.
-pub(crate) fn one_line(text: &str, limit: usize) -> String {
+#[must_use]
+pub fn one_line(text: &str, limit: usize) -> String {
     let mut out = String::with_capacity(text.len().min(limit));
     for (count, character) in text.chars().enumerate() {
         if count >= limit {

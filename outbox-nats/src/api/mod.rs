@@ -250,26 +250,6 @@ impl Api {
             .map(drop)
     }
 
-    /// How many subjects of a stream match a filter, and the stream's settings.
-    pub(crate) async fn count_subjects(
-        &self,
-        stream: &str,
-        filter: &str,
-    ) -> Result<(u64, Settings), ApiError> {
-        #[derive(Deserialize)]
-        struct Page {
-            #[serde(default)]
-            total: u64,
-            config: Settings,
-        }
-        // An offset beyond the end: the total without the subjects themselves.
-        let body = json!({ "subjects_filter": filter, "offset": i32::MAX });
-        let page: Page = self
-            .request(&format!("STREAM.INFO.{stream}"), &body)
-            .await?;
-        Ok((page.total, page.config))
-    }
-
     pub(crate) async fn consumer(
         &self,
         stream: &str,

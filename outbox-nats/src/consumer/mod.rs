@@ -13,13 +13,13 @@ mod watch;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, ConsumerBacklog, StreamPosition, Subscription, WireMessage,
+    async_trait,
 };
 use tokio::{sync::Mutex, task::JoinSet, time::timeout};
 
-pub(crate) use self::reader::Reader;
 use self::{
     new_streams::NewStreams,
     problems::{Problems, Scope},
@@ -28,9 +28,11 @@ use self::{
 };
 use crate::{
     stream::locate::no_stream,
-    subscription::{BacklogQuery, Changed, JetStreamDelivery, StreamSubscription},
+    subscription::{BacklogQuery, Changed, StreamSubscription},
     text::chain,
 };
+
+pub(crate) use self::reader::Reader;
 
 /// How long several streams have to deliver the messages that wait in them.
 const ROUND_TRIP: Duration = Duration::from_millis(3);
@@ -40,7 +42,7 @@ const LAST_POSITION: Duration = Duration::from_millis(500);
 /// The deliveries of one consumer, from all its streams.
 ///
 /// If you drop it without [`close`](Subscription::close), messages that have arrived are delivered again after the ack wait.
-pub struct JetStreamSubscription {
+pub(crate) struct JetStreamSubscription {
     streams: Vec<Stream>,
     /// One per stream.
     queries: Vec<BacklogQuery>,
@@ -52,13 +54,13 @@ pub struct JetStreamSubscription {
     /// Why a stream is not among `streams`.
     unopened: Option<BrokerError>,
     new_streams: Option<Arc<NewStreams>>,
-    /// It is one of the results of `into_streams`.
+    /// It is one of the results of `take_streams`.
     is_merged: bool,
 }
 
 impl JetStreamSubscription {
     /// Opens the durables. Fails if none can be opened, or if a setting is wrong at the consumer's first start in this process.
-    pub(crate) async fn open(reader: Reader) -> Result<Self, BrokerError> {
+    pub(crate) async fn open(reader: Reader) -> Result<Box<dyn Subscription>, BrokerError> {
         let (name, consumer) = (reader.name(), reader.spec.name.clone());
         let is_running = !reader.positions.streams_of(&name).is_empty();
         let mut plan = Box::pin(reader.plan()).await?;
@@ -120,13 +122,13 @@ impl JetStreamSubscription {
         watch.report_missing();
         let mut task = JoinSet::new();
         task.spawn(watch.run());
-        Ok(Self {
+        Ok(Box::new(Self {
             problems,
             watch: Arc::new(task),
             unopened: errors.pop(),
             new_streams: new_streams.map(Arc::new),
             ..Self::of(streams)
-        })
+        }))
     }
 
     /// Reads these durables, and looks for no others.
@@ -165,9 +167,8 @@ impl JetStreamSubscription {
     }
 }
 
+#[async_trait]
 impl Subscription for JetStreamSubscription {
-    type Handle = JetStreamDelivery;
-
     async fn pull(&mut self, demand: usize) -> Result<Deliveries, BrokerError> {
         if let [stream] = self.streams.as_slice() {
             return stream.lock().await.pull(demand).await;
@@ -229,25 +230,23 @@ impl Subscription for JetStreamSubscription {
         rest
     }
 
-    fn pending(
-        &self,
-    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
         let backlog = sum(self.queries.clone(), self.problems.clone());
         let new_streams = self.new_streams.clone().filter(|_| self.is_merged);
-        async move {
+        Box::pin(async move {
             if let Some(new_streams) = new_streams {
                 Box::pin(new_streams.check()).await?;
             }
             backlog.await
-        }
+        })
     }
 
     fn problem(&self) -> Option<String> {
         self.problems.text()
     }
 
-    fn into_streams(self) -> Result<Vec<Self>, BrokerError> {
-        if let Some(error) = self.unopened {
+    fn take_streams(&mut self) -> Result<Vec<Box<dyn Subscription>>, BrokerError> {
+        if let Some(error) = self.unopened.take() {
             let message = "an ordered consumer waits until it can read all its streams";
             return Err(BrokerError::new(error.kind(), message).with_source(error));
         }
@@ -261,8 +260,8 @@ impl Subscription for JetStreamSubscription {
             new_streams: self.new_streams.clone(),
             is_merged: true,
         };
-        let streams = self.streams.into_iter().zip(self.queries);
-        Ok(streams.map(single).collect())
+        let streams = self.streams.drain(..).zip(self.queries.drain(..));
+        Ok(streams.map(|it| Box::new(single(it)) as _).collect())
     }
 }
 

@@ -9,16 +9,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind, Delivered, DeliveryHandle, Subscription};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, Delivered, Subscription};
 use tokio::{
     sync::Mutex,
     task::{JoinError, JoinSet},
 };
 
-use crate::subscription::{JetStreamDelivery, StreamSubscription};
+use crate::subscription::StreamSubscription;
 
 pub(super) type Stream = Arc<Mutex<StreamSubscription>>;
-pub(super) type Deliveries = Vec<Delivered<JetStreamDelivery>>;
+pub(super) type Deliveries = Vec<Delivered>;
 /// The place of a stream, the time of the arrival, and the result of the pull.
 type Pulled = (usize, Instant, Result<Deliveries, BrokerError>);
 
@@ -29,7 +29,7 @@ pub(super) struct Pulls {
     /// The places of the streams without a task.
     idle: VecDeque<usize>,
     /// Messages, each with the time from which its ack wait runs.
-    ready: VecDeque<(Instant, Delivered<JetStreamDelivery>)>,
+    ready: VecDeque<(Instant, Delivered)>,
 }
 
 impl Pulls {

@@ -147,7 +147,7 @@ impl Reader {
             all_subjects: if records { self.subjects() } else { Vec::new() },
             ack_wait: spec.ack_wait,
             start: spec.start,
-            replays: false,
+
             instance: self.instance,
             since: None,
             other_streams: Vec::new(),
@@ -188,7 +188,7 @@ impl Reader {
         }
         let (api, changed) = (self.api.clone(), Arc::clone(changed));
         Ok(Some(StreamSubscription::new(
-            api, durable, position, &info, None, changed,
+            api, durable, position, &info, changed,
         )))
     }
 

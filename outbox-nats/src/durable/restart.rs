@@ -227,7 +227,7 @@ impl Durable {
     /// Whether the stream deletes messages when they are settled. A new durable then starts with all that it holds.
     fn keeps_only_unsettled(&self, stream: Option<&StreamInfo>) -> bool {
         let retention = stream.and_then(|stream| stream.config.get("retention"));
-        self.replays || retention.and_then(Value::as_str) == Some("workqueue")
+        retention.and_then(Value::as_str) == Some("workqueue")
     }
 
     fn position_lost(&self) -> BrokerError {

@@ -47,8 +47,6 @@ pub(crate) struct Durable {
     pub(crate) widens: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
-    /// It reads replayed dead letters, which leave their stream when they are settled.
-    pub(crate) replays: bool,
     /// Set if it belongs to one runtime. The server deletes it after an ack wait without a pull or a heartbeat.
     pub(crate) instance: Option<Instance>,
     /// Since when its subjects have been in this stream, if they came from another.
@@ -170,7 +168,7 @@ impl Durable {
     /// separate them.
     fn set_filters(&self, settings: &mut Settings, old: &Settings, new: &[String]) {
         // A subject that has moved here is not new to the consumer.
-        let backfills = (self.start == StartAt::Beginning || self.since.is_some()) && !self.replays;
+        let backfills = self.start == StartAt::Beginning || self.since.is_some();
         BackfillState::read(old)
             .with_filters(&subscribed(old), new, backfills)
             .write(settings);

@@ -10,7 +10,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use crate::{
     api::Api,
     connection::{CallError, violated_subject},
-    dead_letter::DeadLetters,
+    dlq::DeadLetters,
     scope::Scope,
 };
 
@@ -51,18 +51,19 @@ pub(crate) async fn missing(
         if streams.is_empty() {
             missing.push(format!("no stream stores messages for subject `{subject}`"));
         }
-        let replays = letters.replays(consumer, Duration::ZERO).name;
-        let mut durables = vec![(&letters.stream, &replays)];
-        durables.extend(streams.iter().map(|stream| (stream, durable)));
-        for (stream, durable) in durables {
+        for request in ["GET", "DELETE"] {
+            questions.insert(
+                api.subject(&format!("STREAM.MSG.{request}.{}", letters.stream)),
+                Question::Request,
+            );
+        }
+        for stream in &streams {
             for request in ["INFO", "MSG.NEXT"] {
                 let subject = api.subject(&format!("CONSUMER.{request}.{stream}.{durable}"));
                 questions.insert(subject, Question::Request);
             }
             let acknowledgement = format!("$JS.ACK.{stream}.{durable}.outbox-check");
             questions.insert(acknowledgement, Question::Acknowledgement);
-        }
-        for stream in &streams {
             questions.insert(letters.example(consumer, stream), Question::Message);
         }
     }

@@ -11,7 +11,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     api::{Api, ConsumerInfo},
-    dead_letter::DeadLetters,
+    dlq::DeadLetters,
     durable::{
         position::{Positions, oldest_unsettled},
         settings::subscribed,
@@ -19,7 +19,7 @@ use crate::{
     scope::Scope,
 };
 
-/// The progress of the scope's consumers in all streams. Replayed dead letters count for their consumer.
+/// The progress of the scope's consumers in all streams.
 pub(crate) async fn progress(
     api: &Api,
     scope: &Scope,
@@ -28,8 +28,6 @@ pub(crate) async fn progress(
 ) -> Result<Vec<ConsumerProgress>, BrokerError> {
     let streams = scope.streams(api).await;
     let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
-    // Without the permission to see them, replayed dead letters are not counted.
-    let replays = api.consumers(&letters.stream).await.unwrap_or_default();
     let mut all: Vec<ConsumerProgress> = Vec::new();
     for stream in streams
         .into_iter()
@@ -48,17 +46,11 @@ pub(crate) async fn progress(
             let Some(consumer) = scope.consumer(&name, &info.config) else {
                 continue;
             };
-            let mut progress = of_durable(api, scope, positions, &stream, consumer, &info).await?;
+            let progress = of_durable(api, scope, positions, &stream, consumer, &info).await?;
             if let Some(first) = all.iter_mut().find(|it| it.name == consumer) {
                 *first = merge(std::mem::take(first), progress);
                 continue;
             }
-            let replay = letters.replays(consumer, Duration::ZERO);
-            let replay = replays.iter().find(|(name, info)| {
-                *name == replay.name && replay.check_owner(info, true).is_ok()
-            });
-            progress.pending += replay.map_or(0, |(_, info)| info.num_pending);
-            progress.ack_pending += replay.map_or(0, |(_, info)| info.num_ack_pending);
             all.push(progress);
         }
     }

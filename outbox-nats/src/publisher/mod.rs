@@ -3,13 +3,15 @@
 mod failure;
 mod lost;
 
-use std::{borrow::Cow, fmt, future::Future, sync::Arc, time::Duration};
+use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, Subject, header::NATS_MESSAGE_ID};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use outbox_core::{
     broker::{
         BrokerError, Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, WireMessage,
+        async_trait,
     },
     failpoint::Failpoint,
     subject,
@@ -32,7 +34,7 @@ use crate::{
 /// is kept for later: what had not reached the socket when a connection broke, or when the
 /// publisher was dropped, is not sent. What had may still be stored; publishing it again under its
 /// id is then recognised by the stream's duplicate window.
-pub struct JetStreamPublisher {
+pub(crate) struct JetStreamPublisher {
     /// The API over the publisher's own connection.
     api: Api,
     provision: Arc<Provision>,
@@ -70,18 +72,19 @@ impl JetStreamPublisher {
     }
 }
 
+#[async_trait]
 impl Publisher for JetStreamPublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
+    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
         // Weak: neither this future nor its wait keeps the connection open.
         let connection = self.api.client.current().as_ref().map(Arc::downgrade);
         let names = self.names.clone();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
         let prepared = prepare(message, &self.namespace);
-        async move {
+        Box::pin(async move {
             let Prepared {
                 subject,
                 headers,
@@ -114,7 +117,7 @@ impl Publisher for JetStreamPublisher {
                     Err(failed(&subject, &error))
                 }
             }
-        }
+        })
     }
 
     fn connection(&self) -> Option<u64> {

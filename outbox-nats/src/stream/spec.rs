@@ -69,20 +69,10 @@ impl StreamSpec {
         self.set("max_bytes", limit(bytes))
     }
 
-    /// The maximum number of messages. When the stream is full, new events wait in the outbox. Zero means no limit.
-    pub fn max_messages(self, messages: u64) -> Self {
-        self.set("max_msgs", limit(messages))
-    }
-
     /// How long the server remembers message ids, to drop a message that is published twice. At most
     /// [`max_age`](Self::max_age). The server needs about 230 bytes of memory per message.
     pub fn duplicate_window(self, window: Duration) -> Self {
         self.set("duplicate_window", nanos(window))
-    }
-
-    /// Compresses the stream's files.
-    pub fn compressed(self) -> Self {
-        self.set("compression", json!("s2"))
     }
 
     /// Sets any other field of the server's stream configuration by its JSON name.

@@ -4,12 +4,11 @@ use std::{fmt, time::Duration};
 
 use async_nats::Subject;
 use bytes::Bytes;
-use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle, async_trait};
 
 use crate::{
     api::Api,
     connection::{CallError, Connection},
-    dead_letter::ReplayCopy,
     text::one_line,
 };
 
@@ -17,16 +16,14 @@ use crate::{
 const MAX_REASON: usize = 256;
 
 /// Settles one delivery. Each answer is a request, so that it is known to have arrived.
-pub struct JetStreamDelivery {
+pub(crate) struct JetStreamDelivery {
     api: Api,
     reply: Subject,
-    /// The cleanup after a replayed dead letter is settled.
-    copy: Option<ReplayCopy>,
 }
 
 impl JetStreamDelivery {
-    pub(crate) fn new(api: Api, reply: Subject, copy: Option<ReplayCopy>) -> Self {
-        Self { api, reply, copy }
+    pub(crate) fn new(api: Api, reply: Subject) -> Self {
+        Self { api, reply }
     }
 
     async fn settle(&self, what: &str, payload: Bytes) -> Result<(), BrokerError> {
@@ -51,6 +48,7 @@ impl JetStreamDelivery {
     }
 }
 
+#[async_trait]
 impl DeliveryHandle for JetStreamDelivery {
     /// The subject for acknowledgements, which any connection can use.
     fn receipt(&self) -> Option<String> {
@@ -59,11 +57,7 @@ impl DeliveryHandle for JetStreamDelivery {
 
     async fn ack(&self) -> Result<(), BrokerError> {
         self.settle("acknowledge", Bytes::from_static(b"+ACK"))
-            .await?;
-        if let Some(copy) = &self.copy {
-            copy.done(&self.api).await;
-        }
-        Ok(())
+            .await
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
@@ -103,11 +97,7 @@ impl DeliveryHandle for JetStreamDelivery {
         } else {
             format!("+TERM {reason}")
         };
-        self.settle("give up", Bytes::from(payload)).await?;
-        if let Some(copy) = &self.copy {
-            copy.given_up(&self.api).await;
-        }
-        Ok(())
+        self.settle("give up", Bytes::from(payload)).await
     }
 }
 

@@ -7,6 +7,10 @@ use outbox_core::{broker::Delivered, subject::matches};
 use super::{Delivery, JetStreamDelivery, StreamSubscription};
 use crate::{
     api::{Api, origin},
+    durable::{
+        settings::{filters, subscribed},
+        spec::Durable,
+    },
     namespace::{self, Namespace},
     text::one_line,
     wire,
@@ -14,22 +18,22 @@ use crate::{
 
 impl StreamSubscription {
     /// Makes deliveries of what arrived.
-    pub(super) async fn deliver(&mut self, demand: usize) -> Vec<Delivered<JetStreamDelivery>> {
+    pub(super) async fn deliver(&mut self, demand: usize) -> Vec<Delivered> {
         // This future may be dropped at any `await`, so deliveries are kept in `self.ready`.
         while self.ready.len() < demand {
             let Some(message) = self.arrived.front() else {
                 break;
             };
-            if let Some(reply) = message.reply.clone().filter(|_| self.is_skipped(message)) {
+            if let Some(reply) = message.reply.clone()
+                && (self.is_skipped(message)
+                    || is_unsubscribed(&self.api, &self.durable, &message.subject).await)
+            {
                 // If the acknowledgement is lost, the message is redelivered.
                 let _ = self.api.settle(&reply, Bytes::from_static(b"+ACK")).await;
                 self.arrived.pop_front();
                 continue;
             }
-            let delivered = match &self.letters {
-                None => delivered(&self.api, &self.durable.scope.namespace, message),
-                Some(letters) => letters.delivered(message).await,
-            };
+            let delivered = delivered(&self.api, &self.durable.scope.namespace, message);
             if let Some(place) = message.reply.as_deref().and_then(Delivery::parse) {
                 self.position.delivered(place.sequence, place.stored_at);
             }
@@ -56,11 +60,7 @@ impl StreamSubscription {
 }
 
 /// Makes a delivery of a message; `None` if it is none.
-fn delivered(
-    api: &Api,
-    namespace: &Namespace,
-    message: &Message,
-) -> Option<Delivered<JetStreamDelivery>> {
+fn delivered(api: &Api, namespace: &Namespace, message: &Message) -> Option<Delivered> {
     let reply = message.reply.clone()?;
     let Some(delivery) = Delivery::parse(&reply) else {
         tracing::warn!(
@@ -84,6 +84,20 @@ fn delivered(
         origin: origin(delivery.stream, delivery.sequence, delivery.stored_at),
         deliveries: delivery.deliveries,
         replay: None,
-        handle: JetStreamDelivery::new(api.clone(), reply, None),
+        handle: Box::new(JetStreamDelivery::new(api.clone(), reply)),
+    })
+}
+
+/// Whether only a widened filter matches the subject, so that no build of the consumer has asked for the message.
+///
+/// The server is asked after the delivery. So a build that adds the subject later gets the message by its backfill.
+async fn is_unsubscribed(api: &Api, durable: &Durable, subject: &str) -> bool {
+    let any_matches = |filters: &[String]| filters.iter().any(|it| matches(it, subject));
+    if any_matches(&durable.filters) {
+        return false;
+    }
+    let info = api.consumer(&durable.stream, &durable.name).await;
+    info.is_ok_and(|info| {
+        any_matches(&filters(&info.config)) && !any_matches(&subscribed(&info.config))
     })
 }

@@ -20,7 +20,6 @@ mod backlog;
 mod deliver;
 mod demand;
 mod pull_requests;
-pub(crate) mod replay;
 mod reply;
 mod status;
 mod steps;
@@ -33,24 +32,25 @@ use std::{
 };
 
 use async_nats::{Message, Subject};
+use futures_util::future::BoxFuture;
 use outbox_core::broker::{
-    BrokerError, ConsumerBacklog, Delivered, StreamPosition, Subscription, WireMessage,
+    BrokerError, ConsumerBacklog, Delivered, StreamPosition, Subscription, WireMessage, async_trait,
 };
 use serde_json::Value;
 
-pub use self::acknowledge::JetStreamDelivery;
-pub(crate) use self::{
-    backlog::{BacklogQuery, Changed},
-    reply::Delivery,
-};
 use self::{
     pull_requests::{Arrival, Inbox, Timing},
     unreadable::Losses,
 };
 use crate::{
     api::{Api, ConsumerInfo},
-    dead_letter::DeadLetters,
     durable::{backfill::Backfill, compare::Comparison, position::Position, spec::Durable},
+};
+
+pub(crate) use self::acknowledge::JetStreamDelivery;
+pub(crate) use self::{
+    backlog::{BacklogQuery, Changed},
+    reply::Delivery,
 };
 
 /// Short, since a request that outlives its silent network swallows a message until the ack wait.
@@ -67,15 +67,13 @@ pub(crate) struct StreamSubscription {
     api: Api,
     durable: Durable,
     position: Position,
-    /// Set if this reads replayed dead letters.
-    letters: Option<DeadLetters>,
     timing: Timing,
     pull_subject: Subject,
     inbox: Option<Inbox>,
     arrived: VecDeque<Message>,
     /// Deliveries for the next pull: those that a dropped pull had prepared, and messages that were read from the
     /// stream because the server cannot deliver them.
-    ready: VecDeque<Delivered<JetStreamDelivery>>,
+    ready: VecDeque<Delivered>,
     losses: Losses,
     /// When new pull requests are to expire; `None` for their usual life.
     expire: Option<Instant>,
@@ -97,7 +95,7 @@ impl StreamSubscription {
         durable: Durable,
         position: Position,
         info: &ConsumerInfo,
-        letters: Option<DeadLetters>,
+
         changed: Changed,
     ) -> Self {
         let pull_subject = api
@@ -126,7 +124,6 @@ impl StreamSubscription {
             api,
             durable,
             position,
-            letters,
             timing,
             pull_subject,
             inbox: None,
@@ -156,10 +153,7 @@ impl StreamSubscription {
     }
 
     /// Waits for messages.
-    async fn next(
-        &mut self,
-        demand: usize,
-    ) -> Result<Vec<Delivered<JetStreamDelivery>>, BrokerError> {
+    async fn next(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
             self.check_unchanged()?;
             self.comparison.check(&self.durable)?;
@@ -201,10 +195,9 @@ impl StreamSubscription {
     }
 }
 
+#[async_trait]
 impl Subscription for StreamSubscription {
-    type Handle = JetStreamDelivery;
-
-    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         self.expire = None;
         self.timing.no_wait = false;
         self.next(demand.max(1)).await
@@ -214,7 +207,7 @@ impl Subscription for StreamSubscription {
         &mut self,
         demand: usize,
         within: Duration,
-    ) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
+    ) -> Result<Vec<Delivered>, BrokerError> {
         if !within.is_zero() {
             self.expire = Some(Instant::now() + within);
             self.timing.no_wait = false;
@@ -227,10 +220,7 @@ impl Subscription for StreamSubscription {
         Ok(self.deliver(demand.max(1)).await)
     }
 
-    async fn pull_waiting(
-        &mut self,
-        demand: usize,
-    ) -> Result<Vec<Delivered<Self::Handle>>, BrokerError> {
+    async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         self.check_unchanged()?;
         // An ordered consumer that misses messages makes only this call, also after a lost connection.
         if self.api.client.current().is_some() {
@@ -247,7 +237,7 @@ impl Subscription for StreamSubscription {
         Ok(self.deliver(demand).await)
     }
 
-    async fn close(&mut self) -> Vec<Delivered<Self::Handle>> {
+    async fn close(&mut self) -> Vec<Delivered> {
         self.backfill = Backfill::default();
         let mut inbox = self.inbox.take();
         let rest = async {
@@ -264,8 +254,9 @@ impl Subscription for StreamSubscription {
         let ended = tokio::time::timeout(END, rest).await;
         if !matches!(ended, Ok(Some(()))) {
             tracing::debug!(
-                "{self}: the server did not confirm the end of the subscription; messages in flight are delivered again \
-                 after the ack wait"
+                "{}: the server did not confirm the end of the subscription; messages in flight are delivered again \
+                 after the ack wait",
+                self.durable
             );
         }
         self.deliver(usize::MAX).await
@@ -281,10 +272,8 @@ impl Subscription for StreamSubscription {
             .await
     }
 
-    fn pending(
-        &self,
-    ) -> impl Future<Output = Result<ConsumerBacklog, BrokerError>> + Send + 'static {
-        self.backlog_query().ask()
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
+        Box::pin(self.backlog_query().ask())
     }
 }
 

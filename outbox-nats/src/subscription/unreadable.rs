@@ -74,11 +74,7 @@ impl Losses {
     /// Searches what is delivered and not settled.
     ///
     /// If it is cancelled half-way, it is done again.
-    pub(super) async fn look_into(
-        &mut self,
-        api: &Api,
-        durable: &Durable,
-    ) -> Vec<Delivered<JetStreamDelivery>> {
+    pub(super) async fn look_into(&mut self, api: &Api, durable: &Durable) -> Vec<Delivered> {
         let found = match self.suspicion {
             None => return Vec::new(),
             Some(Reach::Recent) => {
@@ -113,10 +109,7 @@ impl Losses {
 }
 
 /// Searches the end of what is delivered and not settled.
-async fn search_recent(
-    api: &Api,
-    durable: &Durable,
-) -> Result<Vec<Delivered<JetStreamDelivery>>, ApiError> {
+async fn search_recent(api: &Api, durable: &Durable) -> Result<Vec<Delivered>, ApiError> {
     let info = api.consumer(&durable.stream, &durable.name).await?;
     let last = info.delivered.stream_seq;
     let first = (info.ack_floor.stream_seq + 1).max(last.saturating_sub(RECENT));
@@ -128,7 +121,7 @@ async fn search(
     api: &Api,
     durable: &Durable,
     from: u64,
-) -> Result<(Vec<Delivered<JetStreamDelivery>>, u64), ApiError> {
+) -> Result<(Vec<Delivered>, u64), ApiError> {
     let info = api.consumer(&durable.stream, &durable.name).await?;
     let first = info.ack_floor.stream_seq + 1;
     let first = if from <= info.delivered.stream_seq {
@@ -153,7 +146,7 @@ async fn between(
     info: &ConsumerInfo,
     first: u64,
     last: u64,
-) -> Result<Vec<Delivered<JetStreamDelivery>>, ApiError> {
+) -> Result<Vec<Delivered>, ApiError> {
     let mut found = Vec::new();
     for filter in &durable.filters {
         let mut sequence = first;
@@ -178,12 +171,7 @@ async fn between(
     Ok(found)
 }
 
-fn delivery(
-    api: &Api,
-    durable: &Durable,
-    stored: Stored,
-    last_delivery: u64,
-) -> Delivered<JetStreamDelivery> {
+fn delivery(api: &Api, durable: &Durable, stored: Stored, last_delivery: u64) -> Delivered {
     // The server finds the delivery by the message's sequence; of the delivery's own it only wants
     // to know that it is not an old one.
     let reply = format!(
@@ -198,6 +186,6 @@ fn delivery(
         message: wire::from_stored(stored, &durable.scope.namespace),
         deliveries: 2,
         replay: None,
-        handle: JetStreamDelivery::new(api.clone(), Subject::from(reply), None),
+        handle: Box::new(JetStreamDelivery::new(api.clone(), Subject::from(reply))),
     }
 }

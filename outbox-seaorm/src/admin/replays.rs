@@ -1,210 +1,298 @@
-//! Replays of many dead letters.
+//! Replays dead letters: at once, or at a rate after a canary.
+//!
+//! The caller runs the canary, and then gives each other letter a due time. Consumers and relays take the letters that are due.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use outbox_core::{
+    broker::DeadLetterId,
     error::StoreError,
-    store::{AuditKey, Replay, ReplayProgress, ReplayState, ReplayStore},
+    store::{Backlog, HeldReason, RuntimeStore, Store},
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::Statement;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::audit::{MESSAGE_COLUMNS, message};
+use super::{
+    AuditState,
+    action::ReplayOptions,
+    error::AdminError,
+    handle::Admin,
+    plan::{Outcome, Place, Plan, PlannedMessage},
+    selection::MessageRef,
+    sql::{self, changes::HeldChange, replays::Replay},
+};
 use crate::{
-    SeaOrm,
-    db::{clock::duration_micros, rows::Row},
+    audit::entry::{AuditKey, ChangeState},
+    db::system_transaction::SystemTransaction,
+    dead_letter::replay::schedule,
+    outbox::held,
 };
 
-const START: &str = "start a replay";
-const READ: &str = "read the replays";
-const CLAIM: &str = "claim a replay";
-const SAVE: &str = "save a replay";
-/// How many of the latest replays are listed, beside the running ones.
-const LISTED: usize = 20;
+/// How long to wait for the result of the canary.
+const CANARY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(100);
+/// Letters that one transaction schedules.
+const PAGE: usize = 100;
 
-impl SeaOrm {
-    /// Changes a replay of this service that has the state `from`.
-    async fn change_replay(
-        &self,
-        id: i64,
-        from: &str,
-        changes: &str,
-        mut values: Vec<Value>,
-    ) -> Result<bool, StoreError> {
-        let tables = self.tables();
-        let sql = format!(
-            "UPDATE {} SET {changes}, changed_at = {} WHERE entry = (SELECT id FROM {} WHERE id = ? AND {}) AND state = '{from}'",
-            tables.replay,
-            self.now(),
-            tables.audit_log,
-            self.service.owns("service")
-        );
-        values.push(id.into());
-        Ok(self
-            .execute(SAVE, self.sql(&sql, values))
-            .await?
-            .rows_affected()
-            > 0)
-    }
+/// A dead letter that a replay has replayed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ReplayedMessage {
+    /// Its position in the replay's plan, from 1.
+    pub position: u64,
+    /// The dead letter that it was.
+    pub id: DeadLetterId,
+    /// The message's id, if it could be read.
+    pub message_id: Option<Uuid>,
+    /// Its consumer. `None` for an event of the outbox.
+    pub consumer: Option<String>,
+    /// The result.
+    pub outcome: ReplayOutcome,
 }
 
-impl ReplayStore for SeaOrm {
-    async fn start_replay(&self, replay: &Replay) -> Result<(), StoreError> {
-        let (table, now) = (&self.tables().replay, self.now());
-        let sql = format!(
-            "INSERT INTO {table} (entry, broker, canary, per_second, planned, canary_after, replayed, skipped, state, \
-             claimed_until, changed_at) VALUES (?, ?, ?, ?, ?, 0, 0, 0, 'running', {now}, {now})"
-        );
-        let values = vec![
-            replay.id.into(),
-            replay.broker.as_str().into(),
-            i64::from(replay.canary).into(),
-            i64::from(replay.per_second).into(),
-            signed(replay.planned),
-        ];
-        self.insert_new(START, self.sql(&sql, values))
-            .await
-            .map(drop)
+/// The result of a replayed dead letter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ReplayOutcome {
+    /// It still waits, or its result is not known.
+    Unknown,
+    /// The consumer has handled it, or the event was published.
+    Done,
+    /// It has failed again, with this error.
+    Failed(String),
+}
+
+impl Admin {
+    /// The 20 latest replays with a rate, the latest first.
+    pub async fn replays(&self) -> Result<Vec<Replay>, AdminError> {
+        Ok(sql::replays::list(self.store(), None).await?)
     }
 
-    async fn replays(&self) -> Result<Vec<Replay>, StoreError> {
-        let tables = self.tables();
-        let sql = format!(
-            "SELECT * FROM (\
-               SELECT r.entry, j.operator, j.reason, j.subject, {} AS started_at, r.broker, r.canary, r.canary_after, r.per_second, \
-               r.planned, r.replayed, r.skipped, r.state, r.stop_reason, {} AS idle, ROW_NUMBER() OVER (ORDER BY r.entry DESC) AS place \
-               FROM {} AS r JOIN {} AS j ON j.id = r.entry WHERE {}\
-             ) AS r WHERE place <= {LISTED} OR state = 'running' ORDER BY entry DESC",
-            self.micros("j.at"),
-            self.age("r.changed_at"),
-            tables.replay,
-            tables.audit_log,
-            self.service.owns("j.service")
-        );
-        self.fetch(READ, self.sql(&sql, vec![]), read).await
-    }
-
-    async fn claim_replay(
+    /// The results of a replay's dead letters after a position, up to `limit` of them. The first page is after 0.
+    pub async fn replayed(
         &self,
         id: i64,
-        process: Uuid,
-        length: Duration,
-    ) -> Result<bool, StoreError> {
-        let now = self.now();
-        // MySQL assigns from left to right. The time before a takeover does not count as time in which nothing happened.
-        let sql = format!(
-            "UPDATE {} SET changed_at = CASE WHEN process = ? THEN changed_at ELSE {now} END, process = ?, claimed_until = {} \
-             WHERE entry = ? AND state = 'running' AND (process IS NULL OR process = ? OR claimed_until < {now})",
-            self.tables().replay,
-            self.later()
-        );
-        let values = vec![
-            process.into(),
-            process.into(),
-            duration_micros(length).into(),
-            id.into(),
-            process.into(),
-        ];
-        let done = self.execute(CLAIM, self.sql(&sql, values)).await?;
-        Ok(done.rows_affected() > 0)
-    }
-
-    async fn save_replay(&self, replay: &Replay, process: Uuid) -> Result<(), StoreError> {
-        let (state, stop_reason) = match &replay.state {
-            ReplayState::Running => ("running", None),
-            ReplayState::Done => ("done", None),
-            ReplayState::Stopped(reason) => ("stopped", Some(reason.as_str())),
-        };
-        // While nothing is replayed, the time of the last change stays. MySQL assigns from left to right.
-        let sql = format!(
-            "UPDATE {} SET changed_at = CASE WHEN replayed + skipped = ? AND state = '{state}' THEN changed_at ELSE {} END, \
-             canary = ?, replayed = ?, skipped = ?, stop_reason = CASE WHEN state = 'running' THEN ? ELSE stop_reason END, \
-             state = CASE WHEN state = 'running' THEN '{state}' ELSE state END WHERE entry = ? AND process = ?",
-            self.tables().replay,
-            self.now()
-        );
-        let values = vec![
-            signed(replay.position()),
-            i64::from(replay.canary).into(),
-            signed(replay.replayed),
-            signed(replay.skipped),
-            stop_reason.into(),
-            replay.id.into(),
-            process.into(),
-        ];
-        self.execute(SAVE, self.sql(&sql, values)).await.map(drop)
-    }
-
-    async fn stop_replay(&self, id: i64, reason: &str) -> Result<bool, StoreError> {
-        self.change_replay(
-            id,
-            "running",
-            "state = 'stopped', stop_reason = ?",
-            vec![reason.into()],
-        )
-        .await
-    }
-
-    async fn resume_replay(&self, id: i64) -> Result<bool, StoreError> {
-        let changes = "state = 'running', stop_reason = NULL, process = NULL, canary_after = replayed + skipped";
-        self.change_replay(id, "stopped", changes, vec![]).await
-    }
-
-    async fn replay_progress(
-        &self,
-        after: AuditKey,
+        after: u64,
         limit: u32,
-    ) -> Result<Vec<ReplayProgress>, StoreError> {
-        let sql = format!(
-            "SELECT {MESSAGE_COLUMNS}, CASE WHEN i.discarded = 0 THEN 1 ELSE 0 END AS handled, \
-             COALESCE(a.attempts, 0) AS attempts, a.last_error FROM {} \
-             LEFT JOIN {} AS i ON i.message_id = m.message_id AND i.consumer = m.consumer \
-             LEFT JOIN {} AS a ON a.message_id = m.attempt_id AND a.consumer = m.consumer \
-             WHERE m.entry = ? AND m.ordinal > ? AND m.state = 'changed' ORDER BY m.ordinal LIMIT ?",
-            self.own_audited_messages(),
-            self.tables().inbox,
-            self.tables().attempt,
-        );
-        let values = vec![
-            after.entry.into(),
-            after.position.into(),
-            i64::from(limit).into(),
-        ];
-        self.fetch(READ, self.sql(&sql, values), |row| {
-            Ok(ReplayProgress {
-                message: message(self, row)?,
-                handled: row.get("handled")?,
-                attempts: row.get("attempts")?,
-                last_error: row.get("last_error")?,
-            })
-        })
-        .await
+    ) -> Result<Vec<ReplayedMessage>, AdminError> {
+        let mut results = Vec::new();
+        for (message, failure) in sql::replays::messages(self.store(), id, after, limit).await? {
+            let Ok(id) = message.reference.parse() else {
+                continue;
+            };
+            let outcome = match id {
+                DeadLetterId::Outbox(_) => {
+                    self.published(id, message.message_id.unwrap_or_default())
+                        .await?
+                }
+                DeadLetterId::Consumer(number) => {
+                    match sql::replays::letter_state(self.store(), number).await? {
+                        None => ReplayOutcome::Done,
+                        Some((true, _)) => {
+                            failure.map_or(ReplayOutcome::Unknown, ReplayOutcome::Failed)
+                        }
+                        Some((false, error)) => ReplayOutcome::Failed(error),
+                    }
+                }
+            };
+            results.push(ReplayedMessage {
+                position: message.key.position.cast_unsigned(),
+                id,
+                message_id: message.message_id,
+                consumer: message.consumer,
+                outcome,
+            });
+        }
+        Ok(results)
     }
-}
 
-pub(super) fn signed(count: u64) -> Value {
-    i64::try_from(count).unwrap_or(i64::MAX).into()
-}
+    /// Whether an event of the outbox was published after its replay.
+    async fn published(
+        &self,
+        letter: DeadLetterId,
+        message: Uuid,
+    ) -> Result<ReplayOutcome, AdminError> {
+        // It stays in its place until the relay takes it.
+        if let DeadLetterId::Outbox(id) = letter
+            && let Some(row) = held::row(self.store(), id).await?
+            && (row.attempts == 0 || row.reason == HeldReason::Dead)
+        {
+            return Ok(ReplayOutcome::Unknown);
+        }
+        let trace = sql::trace::trace(self.store(), message).await?;
+        let mut held = trace.held.iter();
+        match held.find(|row| row.reason != HeldReason::Scheduled) {
+            Some(row) if row.attempts > 0 => Ok(ReplayOutcome::Failed(
+                row.last_error.clone().unwrap_or_default(),
+            )),
+            None if trace.waiting.is_none() => {
+                // Behind very many other events, it would not have been found.
+                for target in self.store().targets() {
+                    if self.store().backlog(&target).await?.pending >= Backlog::COUNT_LIMIT {
+                        return Ok(ReplayOutcome::Unknown);
+                    }
+                }
+                Ok(ReplayOutcome::Done)
+            }
+            _ => Ok(ReplayOutcome::Unknown),
+        }
+    }
 
-fn read(row: Row<'_>) -> Result<Replay, DbErr> {
-    Ok(Replay {
-        id: row.get("entry")?,
-        operator: row.get("operator")?,
-        reason: row.get("reason")?,
-        subject: row.get("subject")?,
-        started_at: row.get("started_at")?,
-        broker: row.get("broker")?,
-        canary: row.get("canary")?,
-        canary_after: row.get("canary_after")?,
-        per_second: row.get("per_second")?,
-        planned: row.get("planned")?,
-        replayed: row.get("replayed")?,
-        skipped: row.get("skipped")?,
-        state: match row.get::<String>("state")?.as_str() {
-            "running" => ReplayState::Running,
-            "done" => ReplayState::Done,
-            _ => ReplayState::Stopped(row.get("stop_reason")?),
-        },
-        idle: row.get("idle")?,
-    })
+    /// Replays the plan's messages up to the position `end`, from the first one that `outcome` lacks. `false` if the replay was stopped.
+    pub(super) async fn schedule(
+        &self,
+        plan: &Plan,
+        entry: i64,
+        end: usize,
+        per_second: Option<u32>,
+        outcome: &mut Outcome,
+    ) -> Result<bool, AdminError> {
+        let (store, began) = (self.store(), Instant::now());
+        let first = outcome.changed.len() + outcome.skipped.len() - plan.missing.len();
+        let messages: Vec<_> = plan
+            .messages
+            .iter()
+            .zip(1..)
+            .take(end)
+            .skip(first)
+            .collect();
+        let mut count = 0;
+        for page in messages.chunks(PAGE) {
+            let tx = SystemTransaction::begin(store, "replay dead letters").await?;
+            let (mut changed, mut skipped) = (Vec::new(), Vec::new());
+            for &(message, position) in page {
+                let delay = per_second.map(|rate| {
+                    (Duration::from_secs(count) / rate).saturating_sub(began.elapsed())
+                });
+                let is_changed = match self.replay_statement(message, entry, delay) {
+                    Some(statement) => tx.execute(statement).await? > 0,
+                    None => false,
+                };
+                let (list, state) = match is_changed {
+                    true => (&mut changed, ChangeState::Changed),
+                    false => (&mut skipped, ChangeState::Skipped),
+                };
+                count += u64::from(is_changed);
+                list.push(message.id.clone());
+                tx.execute(store.change_state(AuditKey { entry, position }, state))
+                    .await?;
+            }
+            if tx
+                .execute(sql::replays::count(store, entry, changed.len()))
+                .await?
+                == 0
+            {
+                tx.rollback().await;
+                return Ok(false);
+            }
+            tx.commit().await?;
+            outcome.changed.extend(changed);
+            outcome.skipped.extend(skipped);
+            let consumers: BTreeSet<_> = page
+                .iter()
+                .filter_map(|(it, _)| it.consumer.as_deref())
+                .collect();
+            for consumer in consumers {
+                schedule::notify(store, consumer);
+            }
+            self.bus.notify_relay();
+        }
+        Ok(true)
+    }
+
+    /// The statement that replays a planned dead letter. With a `delay`, the letter also waits for the replay's rate.
+    pub(super) fn replay_statement(
+        &self,
+        message: &PlannedMessage,
+        entry: i64,
+        delay: Option<Duration>,
+    ) -> Option<Statement> {
+        let (MessageRef::Stored(id), Place::Dead(since)) = (&message.id, &message.place) else {
+            return None;
+        };
+        Some(match *id {
+            DeadLetterId::Outbox(id) => sql::changes::statement(
+                self.store(),
+                id,
+                HeldChange::Replay(delay.unwrap_or_default()),
+                entry,
+            ),
+            DeadLetterId::Consumer(number) => schedule::statement(
+                self.store(),
+                number,
+                *since,
+                delay.map(|delay| (entry, delay)),
+            ),
+        })
+    }
+
+    /// Runs the canary, schedules the other letters, and records the result. Returns the summary.
+    pub(super) async fn start_replay(
+        &self,
+        plan: &Plan,
+        entry: i64,
+        options: &ReplayOptions,
+        outcome: &mut Outcome,
+    ) -> Result<String, AdminError> {
+        let (store, rate, all) = (self.store(), options.per_second.max(1), plan.messages.len());
+        sql::replays::start(store, entry, all, rate).await?;
+        outcome.replay = Some(entry);
+        // Letters that are gone do not count for the canary.
+        let mut end = 0;
+        while outcome.changed.len() < options.canary as usize && end < all {
+            end += options.canary as usize - outcome.changed.len();
+            self.schedule(plan, entry, end, None, outcome).await?;
+        }
+        if let Some(failure) = self.await_canary(entry, options.canary).await? {
+            store
+                .finish_entry(entry, AuditState::Failed, &failure)
+                .await?;
+            return Ok(format!("replay {entry} has stopped: {failure}"));
+        }
+        if !self.schedule(plan, entry, all, Some(rate), outcome).await? {
+            return Ok(format!("replay {entry} was stopped"));
+        }
+        let summary = format!("replay {entry} is started");
+        store
+            .finish_entry(entry, AuditState::Done, &summary)
+            .await?;
+        Ok(summary)
+    }
+
+    /// Returns why the replay must not continue.
+    async fn await_canary(&self, entry: i64, size: u32) -> Result<Option<String>, AdminError> {
+        let began = Instant::now();
+        loop {
+            let mut unknown = None;
+            for message in self.replayed(entry, 0, size).await? {
+                match message.outcome {
+                    ReplayOutcome::Failed(error) => {
+                        return Ok(Some(format!("{} failed again: {error}", message.id)));
+                    }
+                    ReplayOutcome::Unknown => unknown = Some(message.id),
+                    ReplayOutcome::Done => {}
+                }
+            }
+            if unknown.is_none() || began.elapsed() > CANARY_TIMEOUT {
+                let seconds = CANARY_TIMEOUT.as_secs();
+                return Ok(unknown.map(|id| format!("{id} has no result after {seconds} s. Check that its relay or consumer runs and is not paused")));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// The entry changes first, so that the replay's caller schedules no further letter.
+    pub(super) async fn stop_replay(&self, id: i64, operator: &str) -> Result<(), StoreError> {
+        self.store()
+            .finish_entry(
+                id,
+                AuditState::Failed,
+                &format!("{operator} has stopped it"),
+            )
+            .await?;
+        sql::replays::withdraw(self.store(), id).await
+    }
 }

@@ -7,7 +7,7 @@ use crate::db::{Db, dialect::Query};
 /// One statement carries at most this many bytes, or one row.
 const MAX_BYTES: usize = 4 << 20;
 /// Up to this many bytes are written without asking for the server's limit.
-const SMALL: usize = 256 << 10;
+pub(crate) const SMALL: usize = 256 << 10;
 
 /// The server's limit in bytes. `None` if it has none, or the rows are small.
 #[derive(Clone, Copy)]

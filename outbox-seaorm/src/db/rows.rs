@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sea_orm::{DbErr, QueryResult};
+use sea_orm::{DbErr, QueryResult, Value};
 use uuid::Uuid;
 
 use super::clock::{moment, to_duration};
@@ -110,4 +110,9 @@ impl Decode for Duration {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(to_duration))
     }
+}
+
+/// A count as a parameter.
+pub(crate) fn signed(count: u64) -> Value {
+    i64::try_from(count).unwrap_or(i64::MAX).into()
 }

@@ -5,9 +5,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{
-        AttemptEnd, AttemptLog, AttemptStart, AttemptStore, Charge, OperatorRequest, RetryNote,
-    },
+    store::{AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, OperatorRequest, RetryNote},
 };
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
@@ -24,114 +22,130 @@ const END: &str = "record an attempt's end";
 const NOTE: &str = "record when a message is retried";
 const CLEAR: &str = "forget the attempts at a message";
 
-impl AttemptStore for SeaOrm {
-    async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError> {
-        let log = self.fetch_one(LOG, read(self, consumer, id), |row| {
-            Ok(AttemptLog {
-                attempts: row.get("attempts")?,
-                open_starts: row.get("open_starts")?,
-                isolated_starts: row.get("isolated_starts")?,
-                waits: row.get::<Option<_>>("waits")?.unwrap_or(0),
-                transaction_ended: row.get::<Option<_>>("transaction_ended")? == Some(true),
-                running: row.get("running")?,
-                waiting_since: row.get("waiting_since")?,
-                uncounted: row.get("uncounted")?,
-                first_error: row.get("first_error")?,
-                last_error: row.get("last_error")?,
-                first_failed_at: row.get("first_failed_at")?,
-                last_failed_at: row.get("last_failed_at")?,
-                request: match row.get::<Option<String>>("request")?.as_deref() {
-                    Some("retry") => Some(OperatorRequest::Retry),
-                    Some("dead-letter") => Some(OperatorRequest::DeadLetter),
-                    _ => None,
-                },
-            })
-        });
-        Ok(log.await?.unwrap_or_default())
-    }
+pub(super) async fn attempt_log(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+) -> Result<AttemptLog, StoreError> {
+    let log = store.fetch_one(LOG, read(store, consumer, id), |row| {
+        Ok(AttemptLog {
+            attempts: row.get("attempts")?,
+            open_starts: row.get("open_starts")?,
+            isolated_starts: row.get("isolated_starts")?,
+            waits: row.get::<Option<_>>("waits")?.unwrap_or(0),
+            transaction_ended: row.get::<Option<_>>("transaction_ended")? == Some(true),
+            running: row.get("running")?,
+            waiting_since: row.get("waiting_since")?,
+            uncounted: row.get("uncounted")?,
+            first_error: row.get("first_error")?,
+            last_error: row.get("last_error")?,
+            first_failed_at: row.get("first_failed_at")?,
+            last_failed_at: row.get("last_failed_at")?,
+            request: match row.get::<Option<String>>("request")?.as_deref() {
+                Some("retry") => Some(OperatorRequest::Retry),
+                Some("dead-letter") => Some(OperatorRequest::DeadLetter),
+                _ => None,
+            },
+        })
+    });
+    Ok(log.await?.unwrap_or_default())
+}
 
-    async fn start_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        start: &AttemptStart,
-    ) -> Result<bool, StoreError> {
-        let step = Step::Start(start.exclusive_for);
-        if start.first
-            && self
-                .coalesced(OPEN, step, consumer, [(id, start.start)])
-                .await
-        {
-            return Ok(true);
-        }
-        self.upsert(OPEN, &record_start(self, consumer, id, start))
+pub(super) async fn start_attempt(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    start: &AttemptStart,
+) -> Result<bool, StoreError> {
+    let step = Step::Start(start.exclusive_for);
+    if start.first
+        && store
+            .coalesced(OPEN, step, consumer, [(id, start.start)])
             .await
+    {
+        return Ok(true);
     }
+    store
+        .upsert(OPEN, &record_start(store, consumer, id, start))
+        .await
+}
 
-    async fn renew_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        start: &AttemptStart,
-    ) -> Result<(), StoreError> {
-        let write = record_start(self, consumer, id, start);
-        self.execute(OPEN, write.update).await.map(drop)
-    }
+pub(super) async fn renew_attempt(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    start: &AttemptStart,
+) -> Result<(), StoreError> {
+    let write = record_start(store, consumer, id, start);
+    store.execute(OPEN, write.update).await.map(drop)
+}
 
-    async fn finish_attempt(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        end: &AttemptEnd,
-    ) -> Result<AttemptLog, StoreError> {
-        self.upsert(END, &record_end(self, consumer, id, end))
-            .await?;
-        self.attempt_log(consumer, id).await
-    }
+pub(super) async fn finish_attempt(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    end: &AttemptEnd,
+) -> Result<AttemptLog, StoreError> {
+    store
+        .upsert(END, &record_end(store, consumer, id, end))
+        .await?;
+    store.attempt_log(consumer, id).await
+}
 
-    async fn note_retry(
-        &self,
-        consumer: &str,
-        id: Uuid,
-        note: &RetryNote,
-    ) -> Result<(), StoreError> {
-        let sql = format!(
-            "UPDATE {} SET event_id = ?, event_type = ?, ordering_key = ?, receipt = ?, next_attempt_at = {} \
-             WHERE message_id = ? AND consumer = ?",
-            self.tables().attempt,
-            self.later()
-        );
-        let values = vec![
-            note.message_id.into(),
-            note.event_type.as_str().into(),
-            note.key.clone().into(),
-            note.receipt.clone().into(),
-            duration_micros(note.delay).into(),
-            id.into(),
-            self.service.qualify(consumer).into(),
-        ];
-        self.execute(NOTE, self.sql(&sql, values)).await.map(drop)
-    }
+pub(super) async fn note_retry(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    note: &RetryNote,
+) -> Result<(), StoreError> {
+    let sql = format!(
+        "UPDATE {} SET event_id = ?, event_type = ?, ordering_key = ?, receipt = ?, next_attempt_at = {} \
+         WHERE message_id = ? AND consumer = ?",
+        store.tables().attempt,
+        store.later()
+    );
+    let values = vec![
+        note.message_id.into(),
+        note.event_type.as_str().into(),
+        note.key.clone().into(),
+        note.receipt.clone().into(),
+        duration_micros(note.delay).into(),
+        id.into(),
+        store.service.qualify(consumer).into(),
+    ];
+    store.execute(NOTE, store.sql(&sql, values)).await.map(drop)
+}
 
-    async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError> {
-        if let Some(own) = own
-            && self
-                .coalesced(CLEAR, Step::Clear, consumer, [(id, own)])
-                .await
-        {
-            return Ok(());
-        }
-        // A copy must not erase that the original has to become a dead letter.
-        let keep_ended = own.map_or("", |_| " AND transaction_ended IS NULL");
-        let sql = format!(
-            "DELETE FROM {} WHERE message_id = ? AND consumer = ? \
-             AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?){keep_ended}",
-            self.tables().attempt,
-            self.now()
-        );
-        let values = vec![id.into(), self.service.qualify(consumer).into(), own.into()];
-        self.execute(CLEAR, self.sql(&sql, values)).await.map(drop)
+pub(super) async fn clear(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    own: Option<Uuid>,
+) -> Result<(), StoreError> {
+    if let Some(own) = own
+        && store
+            .coalesced(CLEAR, Step::Clear, consumer, [(id, own)])
+            .await
+    {
+        return Ok(());
     }
+    // A copy must not erase that the original has to become a dead letter.
+    let keep_ended = own.map_or("", |_| " AND transaction_ended IS NULL");
+    let sql = format!(
+        "DELETE FROM {} WHERE message_id = ? AND consumer = ? \
+         AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?){keep_ended}",
+        store.tables().attempt,
+        store.now()
+    );
+    let values = vec![
+        id.into(),
+        store.service.qualify(consumer).into(),
+        own.into(),
+    ];
+    store
+        .execute(CLEAR, store.sql(&sql, values))
+        .await
+        .map(drop)
 }
 
 fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {

@@ -1,4 +1,4 @@
-//! The records of each consumer: the inbox, the attempt log, tombstones and entity versions.
+//! The records of each consumer: the inbox, the attempt log, and entity versions.
 
 mod attempt_log;
 mod coalesce;
@@ -7,5 +7,5 @@ mod handler_commit;
 pub(crate) mod prune;
 mod record;
 mod shared_transaction;
-mod tombstones;
+mod store;
 mod versions;

@@ -74,11 +74,11 @@ async fn old_rows(
         store.dialect().later(&store.statement_time(), "?"),
     );
     let Tables {
-        inbox, tombstone, ..
+        inbox, dead_letter, ..
     } = store.tables();
     let not_dead = if table == inbox {
         format!(
-            "AND NOT EXISTS (SELECT 1 FROM {tombstone} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
+            "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
         )
     } else {
         String::new()
@@ -115,13 +115,9 @@ async fn old_rows(
 pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
     let (tables, consumer) = (store.tables(), store.service.qualify(consumer));
     let mut deleted = 0;
-    for (table, key) in [
-        (&tables.inbox, "message_id"),
-        (&tables.attempt, "message_id"),
-        (&tables.tombstone, "fingerprint"),
-    ] {
+    for table in [&tables.inbox, &tables.attempt] {
         let select = format!(
-            "SELECT {key} AS id FROM {table} WHERE consumer = ? AND {key} >= ? ORDER BY {key} LIMIT {PAGE}"
+            "SELECT message_id AS id FROM {table} WHERE consumer = ? AND message_id >= ? ORDER BY message_id LIMIT {PAGE}"
         );
         let mut from = Uuid::nil();
         loop {
@@ -131,7 +127,7 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
             from = *last;
             let mut values: Vec<Value> = padded(&ids).map(|id| (*id).into()).collect();
             let sql = format!(
-                "DELETE FROM {table} WHERE {key} IN ({}) AND consumer = ?",
+                "DELETE FROM {table} WHERE message_id IN ({}) AND consumer = ?",
                 binds(values.len())
             );
             values.push(consumer.as_str().into());

@@ -7,9 +7,9 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    error::{StoreError, StoreErrorKind},
+    error::StoreError,
     failpoint::Failpoint,
-    store::{CallFailure, Identity, InboxStore, InboxWriter, MessageKey, Pruned, Recorded},
+    store::{Identity, InboxStore, InboxWriter, MessageKey, Recorded},
 };
 use sea_orm::{
     ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
@@ -17,199 +17,29 @@ use sea_orm::{
 };
 use uuid::Uuid;
 
-use super::{coalesce::Step, handler_commit, prune};
+use super::handler_commit;
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        connection_limit,
         dialect::{Column, Items, binds, literal},
-        error::{DatabaseError, cause, failed, is_duplicate},
+        error::{failed, is_duplicate},
         guard,
         pools::Sessions,
-        rollback::State,
-        row_security,
         rows::read_all,
     },
 };
 
 pub(crate) const RECORD: &str = "record a message in the inbox";
-const RECORD_AFTER: &str = "record a handled message in the inbox";
-const LOOK_UP: &str = "look messages up in the inbox";
-const HANDLED: &str = "look for what a consumer has handled";
-
-impl InboxStore for SeaOrm {
-    async fn record(
-        &self,
-        tx: &DatabaseTransaction,
-        writer: &InboxWriter,
-        messages: &[MessageKey],
-    ) -> Result<Vec<Recorded>, StoreError> {
-        let recorded = record(self, tx, writer, messages).await;
-        let recorded = recorded.map_err(|error| failed(RECORD, &error))?;
-        Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-        Ok(recorded)
-    }
-
-    async fn begin_recorded(
-        &self,
-        writer: &InboxWriter,
-        messages: &[MessageKey],
-    ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-        begin(self, None, writer, messages).await
-    }
-
-    async fn commit_recorded(
-        &self,
-        tx: DatabaseTransaction,
-        writer: &InboxWriter,
-    ) -> Result<(), StoreError> {
-        let last = handler_commit::before_commit(self, writer);
-        self.committed(guard::commit(&self.connections, tx, last))
-            .await
-    }
-
-    async fn abort(
-        &self,
-        tx: DatabaseTransaction,
-        writer: &InboxWriter,
-        failure: CallFailure,
-    ) -> Result<bool, StoreError> {
-        // The rollback waits behind the handler's last statement.
-        const PATIENCE: Duration = Duration::from_millis(500);
-        let rollback: BoxFuture<'_, _> = Box::pin(self.roll_back(tx));
-        let state = match writer.session().map(Sessions) {
-            Some(session) => {
-                Box::pin(
-                    self.connections
-                        .watchdog
-                        .cancel_after(PATIENCE, &session, rollback),
-                )
-                .await?
-            }
-            None => rollback.await?,
-        };
-        Ok(match (state, failure) {
-            (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
-            // The other databases end a transaction at some errors.
-            (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
-            _ => self.has_autocommit(),
-        })
-    }
-
-    fn is_autocommit(&self, error: &StoreError) -> bool {
-        let code = cause(error).and_then(DatabaseError::code);
-        // The codes of PostgreSQL, MySQL and SQLite for a savepoint that does not exist.
-        let is_guard_gone = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
-        is_guard_gone && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
-    }
-
-    #[cfg(feature = "testing")]
-    fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
-        self.inner.faults.loses_success(consumer, messages)
-    }
-
-    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
-        self.coalesced(
-            RECORD_AFTER,
-            Step::Record,
-            consumer,
-            messages.iter().map(row).collect::<Vec<_>>(),
-        )
-        .await
-    }
-
-    fn handler_connections(&self) -> usize {
-        self.connections.handler_budget() as usize
-    }
-
-    fn has_single_writer(&self) -> bool {
-        self.dialect().backend() == DbBackend::Sqlite
-    }
-
-    async fn check_settings(&self) -> Result<Option<String>, StoreError> {
-        match row_security::check(self).await? {
-            None => connection_limit::check(self, &self.inner.limit_warning).await,
-            problem => Ok(problem),
-        }
-    }
-
-    async fn look_up(
-        &self,
-        consumer: &str,
-        messages: &[MessageKey],
-    ) -> Result<Vec<Recorded>, StoreError> {
-        let rows: Vec<_> = messages.iter().map(row).collect();
-        if self.coalesced(LOOK_UP, Step::IsNew, consumer, rows).await {
-            return Ok(vec![Recorded::New; messages.len()]);
-        }
-        let ids = messages
-            .iter()
-            .flat_map(|message| [message.id(), message.id_in_source()]);
-        let Some(statement) = self.fingerprints(consumer, ids) else {
-            return Ok(Vec::new());
-        };
-        let found = by_id(&self.query(LOOK_UP, statement).await?)
-            .map_err(|error| failed(LOOK_UP, &error))?;
-        let known = |message: &MessageKey| {
-            let under = |id| {
-                found
-                    .get(&id)
-                    .map_or(Some(Recorded::New), |row| row.compare(message))
-            };
-            under(message.id())
-                .or_else(|| under(message.id_in_source()))
-                .unwrap_or(Recorded::ReusedId)
-        };
-        Ok(messages.iter().map(known).collect())
-    }
-
-    async fn prune(
-        &self,
-        consumers: &[String],
-        age: Duration,
-        limit: u32,
-        pruned: &mut Pruned,
-    ) -> Result<(), StoreError> {
-        prune::prune(self, consumers, age, limit, pruned).await
-    }
-
-    /// Looks for the latest row first, which is found at once if the consumer was active recently.
-    async fn handled(&self, consumer: &str) -> Result<Option<(Duration, Duration)>, StoreError> {
-        let (tables, consumer) = (self.tables(), self.service.qualify(consumer));
-        let mut ages: Vec<Duration> = Vec::new();
-        for (table, column) in [
-            (&tables.inbox, "processed_at"),
-            (&tables.attempt, "first_failed_at"),
-        ] {
-            for order in ["DESC", "ASC"] {
-                let sql = format!(
-                    "SELECT {} AS age FROM {table} WHERE consumer = ? AND {column} IS NOT NULL \
-                     ORDER BY {column} {order} LIMIT 1",
-                    self.age(column)
-                );
-                let statement = self.sql(&sql, vec![consumer.as_str().into()]);
-                let Some(age) = self
-                    .fetch_one(HANDLED, statement, |row| row.get("age"))
-                    .await?
-                else {
-                    break;
-                };
-                ages.push(age);
-            }
-        }
-        Ok(ages.iter().max().copied().zip(ages.iter().min().copied()))
-    }
-}
 
 impl SeaOrm {
     /// Whether a handler's statements commit after its transaction has ended. Our own MySQL connections have autocommit off.
-    fn has_autocommit(&self) -> bool {
+    pub(super) fn has_autocommit(&self) -> bool {
         self.dialect().backend() != DbBackend::MySql || self.connections.shared()
     }
 
     /// The query for the fingerprints of those `ids` that the inbox has; `None` if there are no `ids`.
-    fn fingerprints(
+    pub(super) fn fingerprints(
         &self,
         consumer: &str,
         ids: impl IntoIterator<Item = Uuid>,
@@ -238,14 +68,14 @@ impl SeaOrm {
 
 /// An inbox row that exists.
 #[derive(Clone, Copy)]
-struct Existing {
+pub(super) struct Existing {
     fingerprint: Uuid,
     unfinished: bool,
 }
 
 impl Existing {
     /// Compares the row with a message that has its id. `None` if the row is of another source.
-    fn compare(self, message: &MessageKey) -> Option<Recorded> {
+    pub(super) fn compare(self, message: &MessageKey) -> Option<Recorded> {
         match message.compare(self.fingerprint) {
             Identity::Same if self.unfinished => Some(Recorded::Unfinished),
             Identity::Same => Some(Recorded::Duplicate),
@@ -255,7 +85,7 @@ impl Existing {
     }
 }
 
-fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, Existing>, DbErr> {
+pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, Existing>, DbErr> {
     let rows = read_all(rows, |row| {
         let existing = Existing {
             fingerprint: row.get("fingerprint")?,
@@ -346,7 +176,7 @@ fn note_inserted(store: &SeaOrm, writer: &InboxWriter, id: Uuid) {
 ///
 /// Most are, so the rows are inserted first, and only those that are there already are compared. A message
 /// whose id another source has used is recorded under its [`id_in_source`](MessageKey::id_in_source).
-async fn record(
+pub(super) async fn record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     writer: &InboxWriter,
@@ -483,7 +313,7 @@ pub(crate) async fn record_guarded(
     Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
 }
 
-fn row(message: &MessageKey) -> (Uuid, Uuid) {
+pub(super) fn row(message: &MessageKey) -> (Uuid, Uuid) {
     (message.id(), message.fingerprint())
 }
 

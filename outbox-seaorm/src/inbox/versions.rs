@@ -1,9 +1,6 @@
 //! The last version of each entity that a consumer has applied.
 
-use outbox_core::{
-    error::{StoreError, StoreErrorKind},
-    store::VersionStore,
-};
+use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::{
@@ -17,58 +14,56 @@ use crate::{
 const READ: &str = "read the version of an entity";
 const RECORD: &str = "record the version of an entity";
 
-impl VersionStore for SeaOrm {
-    async fn version(
-        &self,
-        tx: &DatabaseTransaction,
-        consumer: &str,
-        entity: &str,
-    ) -> Result<u64, StoreError> {
-        let sql = format!(
-            "SELECT version FROM {} WHERE consumer = ? AND entity = ?{}",
-            self.tables().version,
-            self.dialect().for_update()
-        );
-        let statement = self.sql(
-            &sql,
-            vec![self.service.qualify(consumer).into(), entity.into()],
-        );
-        let found = tx.query_all_raw(statement).await;
-        let versions = found.and_then(|found| read_all(&found, |row| row.get("version")));
-        Ok(versions
-            .map_err(|error| failed(READ, &error))?
-            .pop()
-            .unwrap_or(0))
-    }
+pub(super) async fn version(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    consumer: &str,
+    entity: &str,
+) -> Result<u64, StoreError> {
+    let sql = format!(
+        "SELECT version FROM {} WHERE consumer = ? AND entity = ?{}",
+        store.tables().version,
+        store.dialect().for_update()
+    );
+    let statement = store.sql(
+        &sql,
+        vec![store.service.qualify(consumer).into(), entity.into()],
+    );
+    let found = tx.query_all_raw(statement).await;
+    let versions = found.and_then(|found| read_all(&found, |row| row.get("version")));
+    Ok(versions
+        .map_err(|error| failed(READ, &error))?
+        .pop()
+        .unwrap_or(0))
+}
 
-    async fn set_version(
-        &self,
-        tx: &DatabaseTransaction,
-        consumer: &str,
-        entity: &str,
-        applied: u64,
-        version: u64,
-    ) -> Result<(), StoreError> {
-        let table = &self.tables().version;
-        let version = i64::try_from(version).unwrap_or(i64::MAX);
-        // A missing row was not locked. If another transaction has inserted it since, the INSERT fails.
-        let sql = match applied {
-            0 => format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
-            _ => format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
-        };
-        let values = vec![
-            version.into(),
-            self.service.qualify(consumer).into(),
-            entity.into(),
-        ];
-        match tx.execute_raw(self.sql(&sql, values)).await {
-            Ok(_) => Ok(()),
-            Err(error) if is_duplicate(&error) => Err(refused(
-                StoreErrorKind::Busy,
-                RECORD,
-                "another transaction was first",
-            )),
-            Err(error) => Err(failed(RECORD, &error)),
-        }
+pub(super) async fn set_version(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    consumer: &str,
+    entity: &str,
+    applied: u64,
+    version: u64,
+) -> Result<(), StoreError> {
+    let table = &store.tables().version;
+    let version = i64::try_from(version).unwrap_or(i64::MAX);
+    // A missing row was not locked. If another transaction has inserted it since, the INSERT fails.
+    let sql = match applied {
+        0 => format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
+        _ => format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
+    };
+    let values = vec![
+        version.into(),
+        store.service.qualify(consumer).into(),
+        entity.into(),
+    ];
+    match tx.execute_raw(store.sql(&sql, values)).await {
+        Ok(_) => Ok(()),
+        Err(error) if is_duplicate(&error) => Err(refused(
+            StoreErrorKind::Busy,
+            RECORD,
+            "another transaction was first",
+        )),
+        Err(error) => Err(failed(RECORD, &error)),
     }
 }

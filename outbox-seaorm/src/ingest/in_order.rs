@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use outbox_core::broker::{
-    BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, Subscription,
+use outbox_core::{
+    broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, Subscription},
+    internal::counted,
+    periods::Periods,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -17,6 +19,7 @@ use super::{
     input::{Input, Received},
     tick::next_tick,
 };
+use crate::state::source_problems::Problems;
 
 /// How often an idle source asks the broker. A pull waits for a lost connection without an error.
 const ASK_EVERY: Duration = Duration::from_millis(3400);
@@ -25,14 +28,17 @@ const UNREACHABLE: Duration = Duration::from_secs(10);
 /// The pause before the next look for messages that another process has received and not acknowledged.
 const MISSING: Duration = Duration::from_millis(100);
 
-pub(super) struct InOrder<S: Subscription> {
-    subscription: S,
+pub(super) struct InOrder {
+    subscription: Box<dyn Subscription>,
     consumer: String,
+    problems: Problems,
     ack_wait: Duration,
     /// Messages that were received and are not acknowledged.
-    held: Vec<Delivered<S::Handle>>,
+    held: Vec<Delivered>,
     /// `held` has all unacknowledged messages, in their order.
     is_complete: bool,
+    /// It has reported that it waits for other messages.
+    has_gap: bool,
     /// How many of them the last `receive` has returned.
     returned: usize,
     /// The broker's last answer, and its time. `None` until the transfer begins.
@@ -41,14 +47,20 @@ pub(super) struct InOrder<S: Subscription> {
     empty_at: Instant,
 }
 
-impl<S: Subscription> InOrder<S> {
-    pub(super) fn new(subscription: S, spec: &ConsumerSpec) -> Self {
+impl InOrder {
+    pub(super) fn new(
+        subscription: Box<dyn Subscription>,
+        spec: &ConsumerSpec,
+        problems: Problems,
+    ) -> Self {
         Self {
+            problems,
             subscription,
             consumer: spec.name.clone(),
             ack_wait: spec.ack_wait,
             held: Vec::new(),
             is_complete: false,
+            has_gap: false,
             returned: 0,
             answer: None,
             empty_at: Instant::now(),
@@ -73,6 +85,9 @@ impl<S: Subscription> InOrder<S> {
         {
             self.held.sort_by_key(|delivered| delivered.origin.sequence);
             self.is_complete = true;
+            if std::mem::take(&mut self.has_gap) {
+                self.problems.set_gap(None);
+            }
             return Ok(());
         }
         sleep(MISSING).await;
@@ -92,7 +107,7 @@ impl<S: Subscription> InOrder<S> {
         }
     }
 
-    fn hold(&mut self, deliveries: Vec<Delivered<S::Handle>>) {
+    fn hold(&mut self, deliveries: Vec<Delivered>) {
         for delivered in deliveries {
             // It comes again if it has been held for long.
             match self
@@ -144,13 +159,22 @@ impl<S: Subscription> InOrder<S> {
             );
             return Received::Stalled;
         }
-        if !self.held.is_empty() && self.empty_at.elapsed() > self.ack_wait * 2 {
-            tracing::warn!(
-                consumer,
-                "the ordered consumer waits, because another process has messages that it has not acknowledged: stop the \
-                 processes that run this consumer without `.ordered()`"
+        let missing = pending.map_or(0, |it| {
+            it.ack_pending.saturating_sub(self.held.len() as u64)
+        });
+        if !self.held.is_empty()
+            && missing > 0
+            && self.empty_at.elapsed() > Periods::current().stalled
+        {
+            let text = format!(
+                "all keys wait for {} that the broker has delivered before, without an acknowledgement. If a retry from before \
+                 `.ordered()` waits, run `outbox retry --consumer {consumer}`. If a process runs the consumer without `.ordered()`, stop it",
+                counted(missing, "message")
             );
-            return Received::Stalled;
+            if !std::mem::replace(&mut self.has_gap, true) {
+                tracing::warn!(consumer, "{text}");
+            }
+            self.problems.set_gap(Some(text));
         }
         Received::Messages {
             messages: Vec::new(),
@@ -161,7 +185,7 @@ impl<S: Subscription> InOrder<S> {
 }
 
 #[async_trait]
-impl<S: Subscription> Input for InOrder<S> {
+impl Input for InOrder {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if self.answer.is_none() {
             self.answer = Some((ConsumerBacklog::default(), Instant::now()));

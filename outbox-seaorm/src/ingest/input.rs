@@ -34,10 +34,10 @@ pub(super) enum Received {
 }
 
 /// The older messages of a subject that was added to a consumer without `.ordered()`.
-pub(super) struct Backfill<S>(pub(super) S);
+pub(super) struct Backfill(pub(super) Box<dyn Subscription>);
 
 #[async_trait]
-impl<S: Subscription> Input for Backfill<S> {
+impl Input for Backfill {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         let messages = self.0.backfill(max, false).await?;
         Ok(match messages.is_empty() {

@@ -8,19 +8,19 @@ use std::collections::VecDeque;
 
 use async_trait::async_trait;
 use futures_util::future::{join_all, select_all};
-use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage};
+use outbox_core::broker::{BrokerError, StreamPosition, WireMessage};
 
 use super::{
     in_order::InOrder,
     input::{Input, Received},
 };
 
-pub(super) struct Merged<S: Subscription> {
-    streams: Vec<Stream<S>>,
+pub(super) struct Merged {
+    streams: Vec<Stream>,
 }
 
-struct Stream<S: Subscription> {
-    source: InOrder<S>,
+struct Stream {
+    source: InOrder,
     /// The rest of the source's last result.
     page: VecDeque<(WireMessage, StreamPosition)>,
 }
@@ -34,7 +34,7 @@ enum State {
     Stalled,
 }
 
-impl<S: Subscription> Stream<S> {
+impl Stream {
     fn take(&mut self, received: Received) -> State {
         match received {
             Received::Messages { messages, .. } if !messages.is_empty() => {
@@ -61,8 +61,8 @@ impl<S: Subscription> Stream<S> {
     }
 }
 
-impl<S: Subscription> Merged<S> {
-    pub(super) fn new(sources: Vec<InOrder<S>>) -> Self {
+impl Merged {
+    pub(super) fn new(sources: Vec<InOrder>) -> Self {
         let stream = |source| Stream {
             source,
             page: VecDeque::new(),
@@ -113,7 +113,7 @@ impl<S: Subscription> Merged<S> {
 }
 
 #[async_trait]
-impl<S: Subscription> Input for Merged<S> {
+impl Input for Merged {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if !self.has_page() {
             self.first_page(max).await?;

@@ -8,7 +8,7 @@ use outbox_core::{
     broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec},
     error::{StoreError, StoreErrorKind},
     foreign::{self, KeyFunctions},
-    store::{Lease, LeaseStore},
+    store::{Lease, RelayStore},
 };
 use tokio::{
     runtime::Handle,

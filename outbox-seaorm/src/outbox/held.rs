@@ -18,7 +18,7 @@ const LIST: &str = "read held rows";
 const NEXT_DUE: &str = "read when the next held row is due";
 
 /// The columns that [`rows::held`] reads.
-fn columns(store: &SeaOrm) -> String {
+pub(crate) fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
         "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
@@ -45,10 +45,7 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     } else {
         "blocks_key DESC, seq, due_at, id"
     };
-    let targets = store.tables().outboxes();
-    let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
-    let (targets, own) = (binds(values.len()), store.service.sees("service"));
-    let mut condition = format!("target IN ({targets}) AND {own}");
+    let (mut condition, mut values) = (own(store), Vec::<Value>::new());
     if !filter.reasons.is_empty() {
         condition.push_str(&format!(" AND reason IN ({})", binds(filter.reasons.len())));
         values.extend(filter.reasons.iter().map(|reason| reason.as_str().into()));
@@ -75,7 +72,7 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
 
 pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, StoreError> {
     let sql = format!(
-        "SELECT {} FROM {} AS h WHERE h.id = ? AND {}",
+        "SELECT {} FROM {} AS h WHERE h.id = ? AND h.reason NOT IN ('discarded', 'superseded') AND {}",
         columns(store),
         store.tables().held,
         store.service.sees("h.service")
@@ -118,4 +115,18 @@ pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Dura
     store
         .fetch_one(NEXT_DUE, statement, |row| row.get("due_in"))
         .await
+}
+
+/// The condition for the service's rows. It names the targets, with which the indexes begin.
+pub(crate) fn own(store: &SeaOrm) -> String {
+    let targets: Vec<_> = store
+        .tables()
+        .outboxes()
+        .map(|(target, _)| target)
+        .collect();
+    format!(
+        "target IN ('{}') AND {}",
+        targets.join("', '"),
+        store.service.sees("service")
+    )
 }

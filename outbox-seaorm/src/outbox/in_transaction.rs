@@ -14,7 +14,7 @@ use crate::{SeaOrm, outbox::transaction::Transaction};
 /// # use outbox_core::IntegrationEvent;
 /// # use outbox_seaorm::InTransaction;
 /// # use sea_orm::DbErr;
-/// # type Bus = outbox_core::Bus<outbox_seaorm::SeaOrm>;
+/// # type Bus = outbox_seaorm::Bus;
 /// async fn close_shop(bus: &Bus, tx: &impl InTransaction, closed: &impl IntegrationEvent) -> Result<(), DbErr> {
 ///     tx.execute_unprepared("UPDATE shop SET open = FALSE").await?;
 ///     bus.publish(tx, closed).await?;

@@ -1,5 +1,6 @@
 //! The outbox: writing events, and the statements of the relay.
 
+pub(crate) mod backlog;
 mod claim;
 mod confirmed;
 mod fencing;
@@ -15,8 +16,8 @@ mod reinsert;
 #[cfg(feature = "replication")]
 mod replicated;
 mod requeue;
-mod rows;
-mod schedules;
+pub(crate) mod rows;
+pub(crate) mod schedules;
 pub(crate) mod timer_names;
 mod timer_turns;
 mod timers;
@@ -24,39 +25,21 @@ pub(crate) mod transaction;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use outbox_core::{
     error::StoreError,
     store::{
-        ConfirmedStore, HeldFrom, HeldHead, HoldMove, Lease, LeaseStore, OutboxRow, ReadQuery,
-        RelayStore, Settled, WatermarkProbe,
+        HeldFrom, HeldHead, HoldMove, Lease, OutboxRow, ReadQuery, RelayStore, Settled,
+        WatermarkProbe,
     },
 };
 use uuid::Uuid;
 
-pub(crate) use read::select;
-
 use crate::SeaOrm;
 
-impl LeaseStore for SeaOrm {
-    async fn acquire(
-        &self,
-        target: &str,
-        owner: Uuid,
-        length: Duration,
-    ) -> Result<bool, StoreError> {
-        self.outbox(target, lease::ACQUIRE)?;
-        lease::acquire(self, target, owner, length).await
-    }
+pub(crate) use read::select;
 
-    async fn renew(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::renew(self, lease, false).await
-    }
-
-    async fn release(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::release(self, lease).await
-    }
-}
-
+#[async_trait]
 impl RelayStore for SeaOrm {
     async fn read(&self, target: &str, query: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError> {
         let rows = select(self, target, query).await?;
@@ -129,9 +112,25 @@ impl RelayStore for SeaOrm {
     ) -> Result<Option<WatermarkProbe>, StoreError> {
         low_watermark::probe(self, target, last).await
     }
-}
 
-impl ConfirmedStore for SeaOrm {
+    async fn acquire(
+        &self,
+        target: &str,
+        owner: Uuid,
+        length: Duration,
+    ) -> Result<bool, StoreError> {
+        self.outbox(target, lease::ACQUIRE)?;
+        lease::acquire(self, target, owner, length).await
+    }
+
+    async fn renew(&self, lease: &Lease) -> Result<(), StoreError> {
+        lease::renew(self, lease, false).await
+    }
+
+    async fn release(&self, lease: &Lease) -> Result<(), StoreError> {
+        lease::release(self, lease).await
+    }
+
     async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
         confirmed::keep(self, target, rows).await
     }

@@ -1,7 +1,8 @@
 //! Writing events in transactions, and what else each process asks of its store.
 
-use std::{convert::Infallible, error::Error, sync::Arc, time::Duration};
+use std::{convert::Infallible, error::Error, time::Duration};
 
+use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
@@ -9,39 +10,21 @@ use outbox_core::{
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
 
-use super::{insert, timers::Timers};
+use super::{insert, timers::Timers, transaction::Transaction};
 use crate::{
     db::{
-        Db,
         error::{self, failed, is_outdated, overdue, refused},
         guard,
-        service::Service,
     },
     notify::Notification,
-    outbox::transaction::Transaction,
-    queue::{self, DatabaseBroker},
     schema::migrate,
     store::SeaOrm,
 };
 
+#[async_trait]
 impl Store for SeaOrm {
     type Tx = DatabaseTransaction;
     type Transaction = Transaction;
-    type Broker = DatabaseBroker;
-
-    fn for_service(&self, service: &str) -> Self {
-        Self {
-            inner: self.inner.clone(),
-            db: Arc::new(Db {
-                service: Service::new(service),
-                ..Db::clone(self)
-            }),
-        }
-    }
-
-    fn broker(&self) -> DatabaseBroker {
-        DatabaseBroker::new(self.clone())
-    }
 
     fn notify(&self) {
         self.send_notification(Notification::Events, &[]);
@@ -49,10 +32,6 @@ impl Store for SeaOrm {
 
     async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
         self.hear(wake).await
-    }
-
-    async fn prune_messages(&self) -> Result<(), StoreError> {
-        queue::delete_old(self).await
     }
 
     async fn insert(
@@ -149,10 +128,6 @@ impl Store for SeaOrm {
     fn targets(&self) -> Vec<String> {
         let targets = self.tables().outboxes();
         targets.map(|(target, _)| target.to_owned()).collect()
-    }
-
-    async fn migrate(&self) -> Result<(), StoreError> {
-        Self::migrate(self).await
     }
 
     async fn check_schema(&self) -> Result<(), StoreError> {

@@ -5,132 +5,117 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::StoreError,
-    store::{OutboxRecord, PeriodState, SCHEDULE_PREFIX, ScheduleStore, StoredSchedule},
+    store::{OutboxRecord, PeriodState, SCHEDULE_PREFIX, StoredSchedule},
 };
 use sea_orm::{Statement, Value};
-use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::timers::Timers;
 use crate::{
-    Clock, SeaOrm,
+    SeaOrm,
     db::{clock::time_micros, error::overdue, system_transaction::SystemTransaction},
 };
 
 const READ: &str = "read the schedules";
 const CHANGE: &str = "change a schedule";
 
-impl ScheduleStore for SeaOrm {
-    async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError> {
-        let sql = format!(
-            "SELECT name, definition, {} AS period_micros, state FROM {} WHERE {}",
-            self.dialect().micros("period_at"),
-            self.tables().schedule,
-            self.service.owns("service")
-        );
-        let schedules = self.fetch(READ, self.sql(&sql, vec![]), |row| {
-            Ok(StoredSchedule {
-                name: row.get("name")?,
-                definition: row.get("definition")?,
-                period: row.get("period_micros")?,
-                state: match row.get::<String>("state")?.as_str() {
-                    "set" => PeriodState::Set,
-                    "withdrawn" => PeriodState::Withdrawn,
-                    _ => PeriodState::Spent,
-                },
-            })
-        });
-        schedules.await
-    }
+pub(crate) async fn schedules(store: &SeaOrm) -> Result<Vec<StoredSchedule>, StoreError> {
+    let sql = format!(
+        "SELECT name, definition, {} AS period_micros, state FROM {} WHERE {}",
+        store.dialect().micros("period_at"),
+        store.tables().schedule,
+        store.service.owns("service")
+    );
+    let schedules = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+        Ok(StoredSchedule {
+            name: row.get("name")?,
+            definition: row.get("definition")?,
+            period: row.get("period_micros")?,
+            state: match row.get::<String>("state")?.as_str() {
+                "set" => PeriodState::Set,
+                "withdrawn" => PeriodState::Withdrawn,
+                _ => PeriodState::Spent,
+            },
+        })
+    });
+    schedules.await
+}
 
-    async fn add_schedule(&self, name: &str) -> Result<bool, StoreError> {
-        let sql = format!(
-            "INSERT INTO {} (service, name, definition, period_at, state) VALUES ({}, ?, ?, {}, 'spent')",
-            self.tables().schedule,
-            self.service.literal(),
-            self.time_parameter()
-        );
-        let values = vec![name.into(), Uuid::nil().into(), 0_i64.into()];
-        self.insert_new(CHANGE, self.sql(&sql, values)).await
-    }
+pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, StoreError> {
+    let sql = format!(
+        "INSERT INTO {} (service, name, definition, period_at, state) VALUES ({}, ?, ?, {}, 'spent')",
+        store.tables().schedule,
+        store.service.literal(),
+        store.time_parameter()
+    );
+    let values = vec![name.into(), Uuid::nil().into(), 0_i64.into()];
+    store.insert_new(CHANGE, store.sql(&sql, values)).await
+}
 
-    async fn set_period(
-        &self,
-        old: &StoredSchedule,
-        definition: Uuid,
-        period: SystemTime,
-        targets: &[&str],
-        record: &OutboxRecord,
-    ) -> Result<bool, StoreError> {
-        let new = StoredSchedule {
-            name: old.name.clone(),
-            definition,
-            period,
-            state: PeriodState::Set,
-        };
-        let Some(tx) = begin_change(self, old, &new).await? else {
-            return Ok(false);
-        };
-        let timers = Timers::new(self, tx.connection()?)?;
-        let ids = bounded(self, Box::pin(timers.set(targets, record, false))).await?;
-        let (held, time) = (&self.tables().held, self.time_parameter());
-        let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
-        let period = time_micros(period);
-        for id in ids {
-            let values = vec![period.into(), period.into(), id.into()];
-            tx.execute(self.sql(&sql, values)).await?;
-        }
-        tx.commit().await.map(|()| true)
+pub(crate) async fn set_period(
+    store: &SeaOrm,
+    old: &StoredSchedule,
+    definition: Uuid,
+    period: SystemTime,
+    targets: &[&str],
+    record: &OutboxRecord,
+) -> Result<bool, StoreError> {
+    let new = StoredSchedule {
+        name: old.name.clone(),
+        definition,
+        period,
+        state: PeriodState::Set,
+    };
+    let Some(tx) = begin_change(store, old, &new).await? else {
+        return Ok(false);
+    };
+    let timers = Timers::new(store, tx.connection()?)?;
+    let ids = bounded(store, Box::pin(timers.set(targets, record, false))).await?;
+    let (held, time) = (&store.tables().held, store.time_parameter());
+    let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
+    let period = time_micros(period);
+    for id in ids {
+        let values = vec![period.into(), period.into(), id.into()];
+        tx.execute(store.sql(&sql, values)).await?;
     }
+    tx.commit().await.map(|()| true)
+}
 
-    async fn withdraw_period(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
-        let with = |state| StoredSchedule {
-            state,
-            ..old.clone()
-        };
-        let (spent, withdrawn) = (with(PeriodState::Spent), with(PeriodState::Withdrawn));
-        let Some(tx) = begin_change(self, old, &spent).await? else {
-            return Ok(false);
-        };
-        let timers = Timers::new(self, tx.connection()?)?;
-        let name = format!("{SCHEDULE_PREFIX}{}", old.name).into();
-        let result = bounded(self, Box::pin(timers.cancel(&name))).await?;
-        if result.is_cancelled() {
-            tx.execute(update(self, &spent, &withdrawn)).await?;
-        }
-        tx.commit().await.map(|()| true)
+pub(crate) async fn withdraw_period(
+    store: &SeaOrm,
+    old: &StoredSchedule,
+) -> Result<bool, StoreError> {
+    let with = |state| StoredSchedule {
+        state,
+        ..old.clone()
+    };
+    let (spent, withdrawn) = (with(PeriodState::Spent), with(PeriodState::Withdrawn));
+    let Some(tx) = begin_change(store, old, &spent).await? else {
+        return Ok(false);
+    };
+    let timers = Timers::new(store, tx.connection()?)?;
+    let name = format!("{SCHEDULE_PREFIX}{}", old.name).into();
+    let result = bounded(store, Box::pin(timers.cancel(&name))).await?;
+    if result.is_cancelled() {
+        tx.execute(update(store, &spent, &withdrawn)).await?;
     }
+    tx.commit().await.map(|()| true)
+}
 
-    async fn delete_schedule(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
-        let (condition, values) = unchanged(self, old);
-        let sql = format!("DELETE FROM {} WHERE {condition}", self.tables().schedule);
-        let done = self.execute(CHANGE, self.sql(&sql, values)).await?;
-        Ok(done.rows_affected() > 0)
-    }
+pub(crate) async fn delete_schedule(
+    store: &SeaOrm,
+    old: &StoredSchedule,
+) -> Result<bool, StoreError> {
+    let (condition, values) = unchanged(store, old);
+    let sql = format!("DELETE FROM {} WHERE {condition}", store.tables().schedule);
+    let done = store.execute(CHANGE, store.sql(&sql, values)).await?;
+    Ok(done.rows_affected() > 0)
+}
 
-    async fn current_time(&self) -> Result<SystemTime, StoreError> {
-        let sql = format!("SELECT {} AS micros", self.dialect().micros(&self.now()));
-        let now = self.fetch_one(READ, self.sql(&sql, vec![]), |row| row.get("micros"));
-        Ok(now.await?.unwrap_or(SystemTime::UNIX_EPOCH))
-    }
-
-    fn clock_moved(&self, longest: Duration) -> impl Future<Output = ()> + Send {
-        let watched = match &self.clock {
-            Clock::Manual(clock) => Some((clock, clock.now())),
-            Clock::Database => None,
-        };
-        async move {
-            let Some((clock, before)) = watched else {
-                return sleep(longest).await;
-            };
-            let moved = async {
-                while clock.now() == before {
-                    sleep(Duration::from_millis(20)).await;
-                }
-            };
-            let _ = timeout(longest, moved).await;
-        }
-    }
+pub(crate) async fn current_time(store: &SeaOrm) -> Result<SystemTime, StoreError> {
+    let sql = format!("SELECT {} AS micros", store.dialect().micros(&store.now()));
+    let now = store.fetch_one(READ, store.sql(&sql, vec![]), |row| row.get("micros"));
+    Ok(now.await?.unwrap_or(SystemTime::UNIX_EPOCH))
 }
 
 /// Begins a transaction that has replaced `old` by `new`. `None` if another process was faster.

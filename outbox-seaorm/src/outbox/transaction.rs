@@ -40,7 +40,7 @@ pub(crate) const ENDED: &str = "the database rolled this transaction back after 
 /// #     pub struct Model { #[sea_orm(primary_key)] pub id: i64 }
 /// #     impl ActiveModelBehavior for ActiveModel {}
 /// # }
-/// # async fn example(bus: outbox_core::Bus<outbox_seaorm::SeaOrm>, order: order::ActiveModel, order_placed: impl IntegrationEvent) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(bus: outbox_seaorm::Bus, order: order::ActiveModel, order_placed: impl IntegrationEvent) -> Result<(), Box<dyn std::error::Error>> {
 /// let tx = bus.begin().await?;
 /// order.insert(&tx).await?;
 /// bus.publish(&tx, &order_placed).await?;

@@ -1,9 +1,8 @@
 //! Lists the messages that wait for an earlier message of their key.
 
-use outbox_core::{
-    broker::{BlockedMessage, WireMessage},
-    error::StoreError,
-};
+use std::time::SystemTime;
+
+use outbox_core::{broker::WireMessage, error::StoreError};
 use sea_orm::Value;
 
 use super::message::headers;
@@ -11,7 +10,7 @@ use crate::SeaOrm;
 
 const LIST: &str = "list blocked messages";
 
-pub(super) async fn list(
+pub(crate) async fn list(
     store: &SeaOrm,
     consumer: Option<&str>,
     limit: u32,
@@ -24,13 +23,13 @@ pub(super) async fn list(
         "SELECT b.consumer, m.message_id, m.subject, m.headers, {} AS stored_micros, \
          f.message_id AS first_id, f.subject AS first_subject, f.headers AS first_headers, \
          d.number FROM (\
-           SELECT q.consumer, c.queue, c.seq, \
+           SELECT q.consumer, c.queue, c.seq, c.chain, \
              (SELECT MIN(o.seq) FROM {claims} AS o WHERE o.chain = c.chain AND o.queue = c.queue) AS first_seq \
            FROM {} AS q JOIN {claims} AS c ON c.queue = q.name AND c.seq >= q.low_seq \
            WHERE {}{} AND c.state = 'blocked' ORDER BY c.queue, c.seq LIMIT ?\
          ) AS b JOIN {messages} AS m ON m.queue = b.queue AND m.seq = b.seq \
          JOIN {messages} AS f ON f.queue = b.queue AND f.seq = b.first_seq \
-         LEFT JOIN {} AS d ON d.consumer = b.queue AND d.origin_seq = f.origin_seq AND d.blocking_seq = b.first_seq \
+         LEFT JOIN {} AS d ON d.chain = b.chain AND d.state = 'dead' AND d.blocking_seq = b.first_seq \
          ORDER BY b.queue, b.seq",
         store.micros("m.stored_at"),
         tables.queue,
@@ -57,4 +56,19 @@ pub(super) async fn list(
             })
         })
         .await
+}
+
+/// A message of an ordered consumer that waits for an earlier message of its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BlockedMessage {
+    /// Its consumer.
+    pub(crate) consumer: String,
+    /// The message, without its payload.
+    pub(crate) message: WireMessage,
+    /// When the stream stored it.
+    pub(crate) stored_at: SystemTime,
+    /// The first message of its key, without its payload.
+    pub(crate) first: WireMessage,
+    /// The number of that message's dead letter, if it is dead.
+    pub(crate) dead_letter: Option<u64>,
 }

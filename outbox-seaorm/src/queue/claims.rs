@@ -18,7 +18,7 @@ use crate::db::{
 };
 
 /// A message that the consumer has read from its queue.
-pub(super) struct Claim<'a> {
+pub(crate) struct Claim<'a> {
     queue: &'a str,
     seq: i64,
     /// When it is delivered again. `None` if it waits for an earlier message of its key.
@@ -29,7 +29,7 @@ pub(super) struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     /// A first delivery.
-    pub(super) fn delivered(queue: &'a Queue, seq: i64) -> Self {
+    pub(crate) fn delivered(queue: &'a Queue, seq: i64) -> Self {
         Self {
             queue: &queue.name,
             seq,
@@ -39,7 +39,7 @@ impl<'a> Claim<'a> {
     }
 
     /// A message of an ordered consumer, delivered or blocked.
-    pub(super) fn ordered(queue: &'a Queue, seq: i64, chain: Option<i64>, blocked: bool) -> Self {
+    pub(crate) fn ordered(queue: &'a Queue, seq: i64, chain: Option<i64>, blocked: bool) -> Self {
         let mut claim = Self::delivered(queue, seq);
         claim.chain = chain.unwrap_or_default();
         claim.due_in = claim.due_in.filter(|_| !blocked);
@@ -48,7 +48,7 @@ impl<'a> Claim<'a> {
 }
 
 /// Statements that store claims.
-pub(super) fn claims(store: &Db, messages: &[Claim<'_>]) -> Vec<Statement> {
+pub(crate) fn claims(store: &Db, messages: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
     let due_at = dialect.later(&store.now(), "NULLIF(?, -1)");
     let chained = messages.iter().any(|claim| claim.chain != 0);
@@ -83,14 +83,14 @@ pub(super) fn claims(store: &Db, messages: &[Claim<'_>]) -> Vec<Statement> {
 }
 
 /// The text after `FROM` for the claims `c` of a queue in `state`. Its parameter is the queue's name.
-pub(super) fn in_state(store: &Db, state: &str) -> String {
+pub(crate) fn in_state(store: &Db, state: &str) -> String {
     let (dialect, claims) = (store.dialect(), &store.tables().queue_claim);
     let by_due = dialect.by_index(claims, "due");
     format!("{claims} AS c{by_due} WHERE {}", dialect.claims_in(state))
 }
 
 /// The expression for the time when the first claim is due, in microseconds. Both its parameters are the queue's name.
-pub(super) fn first_due(store: &Db) -> String {
+pub(crate) fn first_due(store: &Db) -> String {
     // With `ORDER BY due_at LIMIT 1`, MySQL ignores the watermark when its statistics say that the table is empty.
     format!(
         "(SELECT {} FROM {} AND due_at >= {})",

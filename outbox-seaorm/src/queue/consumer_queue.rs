@@ -15,19 +15,19 @@ use crate::{
 
 /// The queue of a consumer.
 #[derive(Debug, Clone)]
-pub(super) struct Queue {
-    pub(super) store: SeaOrm,
-    pub(super) name: Arc<str>,
+pub(crate) struct Queue {
+    pub(crate) store: SeaOrm,
+    pub(crate) name: Arc<str>,
     /// The subjects that this process needs in it.
-    pub(super) subjects: Arc<[String]>,
-    pub(super) ack_wait: Duration,
+    pub(crate) subjects: Arc<[String]>,
+    pub(crate) ack_wait: Duration,
     /// Set if the messages of each key are delivered one after the other.
-    pub(super) order: Option<DeadKeyPolicy>,
+    pub(crate) order: Option<DeadKeyPolicy>,
 }
 
 impl Queue {
     /// A queue without the settings of a subscription.
-    pub(super) fn named(store: &SeaOrm, name: impl Into<Arc<str>>) -> Self {
+    pub(crate) fn named(store: &SeaOrm, name: impl Into<Arc<str>>) -> Self {
         Self {
             store: store.clone(),
             name: name.into(),
@@ -38,18 +38,18 @@ impl Queue {
     }
 
     /// Tells the subscriptions of all processes that they may have messages.
-    pub(super) fn notify(&self) {
+    pub(crate) fn notify(&self) {
         self.store.notify_queues(&[&self.name]);
     }
 
-    pub(super) fn delete(&self, table: &Table, seqs: &[i64]) -> Statement {
+    pub(crate) fn delete(&self, table: &Table, seqs: &[i64]) -> Statement {
         let (these, values) = self.these(seqs);
         self.store
             .sql(&format!("DELETE FROM {table} WHERE {these}"), values)
     }
 
     /// The condition for the messages with these numbers, and its values.
-    pub(super) fn these(&self, seqs: &[i64]) -> (String, Vec<Value>) {
+    pub(crate) fn these(&self, seqs: &[i64]) -> (String, Vec<Value>) {
         // Two deliveries of one message may be settled together.
         let mut seqs = seqs.to_vec();
         seqs.sort_unstable();

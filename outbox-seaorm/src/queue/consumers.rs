@@ -10,8 +10,8 @@ use outbox_core::{
 };
 
 use super::{
-    head::{self, Head, State, replays_of},
-    stream::{self, Stream},
+    head::{self, Head, State},
+    stream::counter::{self, Stream},
 };
 use crate::{
     SeaOrm,
@@ -24,7 +24,7 @@ const REMOVE: &str = "remove a consumer";
 const PAGE: u32 = 1000;
 
 /// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another build may need them.
-pub(super) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), StoreError> {
+pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), StoreError> {
     let name = store.service.qualify(&spec.name);
     let known = head::get(store, &name).await?;
     if known
@@ -66,16 +66,6 @@ pub(super) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
     tx.commit().await
 }
 
-/// Creates the queue for a consumer's replays, unless it exists. Returns its name.
-pub(super) async fn register_replays(store: &SeaOrm, consumer: &str) -> Result<String, StoreError> {
-    let name = replays_of(&store.service.qualify(consumer));
-    if head::get(store, &name).await?.is_none() {
-        let (tx, ..) = lock_or_create(store, consumer, &name).await?;
-        tx.commit().await?;
-    }
-    Ok(name)
-}
-
 /// Where a consumer with [`StartAt::Now`] continues if its queue is gone: at the oldest message that its inbox remembers.
 /// `None` if it is new.
 async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, StoreError> {
@@ -100,7 +90,7 @@ async fn lock_or_create<'a>(
     consumer: &str,
     name: &str,
 ) -> Result<(SystemTransaction<'a>, Stream, Head), StoreError> {
-    let (tx, stream) = stream::lock(store, REGISTER).await?;
+    let (tx, stream) = counter::lock(store, REGISTER).await?;
     if let Some(head) = head::lock(&tx, name).await? {
         return Ok((tx, stream, head));
     }
@@ -154,7 +144,7 @@ async fn lock_or_create<'a>(
 }
 
 /// Removes the subjects that `spec` does not have, unless it has `subject`. Returns whether `subject` is not needed.
-pub(super) async fn unsubscribe(
+pub(crate) async fn unsubscribe(
     store: &SeaOrm,
     spec: &ConsumerSpec,
     subject: &str,
@@ -173,7 +163,7 @@ pub(super) async fn unsubscribe(
     {
         return Ok(true);
     }
-    let (tx, _) = stream::lock(store, UNSUBSCRIBE).await?;
+    let (tx, _) = counter::lock(store, UNSUBSCRIBE).await?;
     if let Some(mut head) = head::lock(&tx, &name).await? {
         for removed in head
             .subjects
@@ -191,44 +181,43 @@ pub(super) async fn unsubscribe(
     Ok(true)
 }
 
-/// Deletes both queues of a consumer. Returns whether it had one.
-pub(super) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
-    let (tables, own) = (store.tables(), store.service.qualify(consumer));
+/// Deletes the queue of a consumer. Returns whether it had one.
+pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
+    let (tables, name) = (store.tables(), store.service.qualify(consumer));
     let mut deleted = 0;
-    for name in [replays_of(&own), own] {
-        for sql in [
-            format!("DELETE FROM {} WHERE name = ?", tables.queue),
-            format!(
-                "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
-                tables.dead_letter
-            ),
-        ] {
-            let statement = store.sql(&sql, vec![name.as_str().into()]);
-            deleted += store.execute(REMOVE, statement).await?.rows_affected();
-        }
-        for table in [&tables.queue_message, &tables.queue_claim] {
-            let rest = format!("FROM {table} WHERE queue = ? AND seq > ?");
-            let (select, delete) = (
-                format!("SELECT seq {rest} ORDER BY seq LIMIT {PAGE}"),
-                format!("DELETE {rest} AND seq <= ?"),
-            );
-            let mut after = 0_i64;
-            loop {
-                let page = store.sql(&select, vec![name.as_str().into(), after.into()]);
-                let Some(last) = store
-                    .fetch(REMOVE, page, |row| row.get::<i64>("seq"))
-                    .await?
-                    .pop()
-                else {
-                    break;
-                };
-                let values = vec![name.as_str().into(), after.into(), last.into()];
-                deleted += store
-                    .execute(REMOVE, store.sql(&delete, values))
-                    .await?
-                    .rows_affected();
-                after = last;
-            }
+
+    for sql in [
+        format!("DELETE FROM {} WHERE name = ?", tables.queue),
+        format!(
+            "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
+            tables.dead_letter
+        ),
+    ] {
+        let statement = store.sql(&sql, vec![name.as_str().into()]);
+        deleted += store.execute(REMOVE, statement).await?.rows_affected();
+    }
+    for table in [&tables.queue_message, &tables.queue_claim] {
+        let rest = format!("FROM {table} WHERE queue = ? AND seq > ?");
+        let (select, delete) = (
+            format!("SELECT seq {rest} ORDER BY seq LIMIT {PAGE}"),
+            format!("DELETE {rest} AND seq <= ?"),
+        );
+        let mut after = 0_i64;
+        loop {
+            let page = store.sql(&select, vec![name.as_str().into(), after.into()]);
+            let Some(last) = store
+                .fetch(REMOVE, page, |row| row.get::<i64>("seq"))
+                .await?
+                .pop()
+            else {
+                break;
+            };
+            let values = vec![name.as_str().into(), after.into(), last.into()];
+            deleted += store
+                .execute(REMOVE, store.sql(&delete, values))
+                .await?
+                .rows_affected();
+            after = last;
         }
     }
     Ok(deleted > 0)

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use futures_util::future::BoxFuture;
 use outbox_core::{
     broker::{FailureKind, PublishAck, PublishFailure, Publisher, StreamPosition, WireMessage},
     error::{StoreError, StoreErrorKind},
@@ -20,7 +21,7 @@ use super::{
     head,
     message::{STREAM, content},
     source_gate::SourceGate,
-    stream,
+    stream::counter,
 };
 use crate::{
     SeaOrm,
@@ -41,14 +42,14 @@ const MESSAGES: usize = 500;
 
 /// The publishing side of a [`DatabaseBroker`](super::DatabaseBroker).
 #[derive(Debug)]
-pub struct DatabasePublisher {
+pub(super) struct DatabasePublisher {
     messages: Batches<WireMessage, Result<PublishAck, PublishFailure>>,
     #[cfg(feature = "testing")]
     store: SeaOrm,
 }
 
 impl DatabasePublisher {
-    pub(super) fn new(store: SeaOrm) -> Self {
+    pub(crate) fn new(store: SeaOrm) -> Self {
         #[cfg(feature = "testing")]
         let tested = store.clone();
         let gate = Arc::<Mutex<SourceGate>>::default();
@@ -76,11 +77,11 @@ impl Publisher for DatabasePublisher {
     fn publish(
         &self,
         message: WireMessage,
-    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
+    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
         let messages = self.messages.clone();
         #[cfg(feature = "testing")]
         let disconnected = self.is_disconnected();
-        async move {
+        Box::pin(async move {
             #[cfg(feature = "testing")]
             if disconnected {
                 let message = "a test has disconnected the broker";
@@ -95,7 +96,7 @@ impl Publisher for DatabasePublisher {
                     "the tokio runtime has ended, or the database driver panicked",
                 ))
             })
-        }
+        })
     }
 
     fn connection(&self) -> Option<u64> {
@@ -169,7 +170,7 @@ async fn publish(
 
 /// Stores messages, and hands them to subscriptions of this process that ask for some. Returns the number before the first one.
 async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, StoreError> {
-    let (tx, stream) = stream::lock(store, STORE).await?;
+    let (tx, stream) = counter::lock(store, STORE).await?;
     let subjects = messages.iter().map(|message| &*message.subject).collect();
     let queues = head::lock_live(&tx, &subjects).await?;
     let numbered = || (stream.last_seq + 1..).zip(messages.iter().copied());
@@ -307,7 +308,6 @@ impl Copy<'_> {
                 sequence: self.number.try_into().unwrap_or_default(),
                 stored_at: self.stored_at,
             },
-            replays: 0,
         };
         (self.seq, 1, stored, store.inner.in_flight.clone())
     }
@@ -359,7 +359,6 @@ async fn insert(
                 ),
                 Column::new("origin_stream", texts(|copy| copy.stream.to_owned())),
                 Column::new("origin_seq", numbers(|copy| copy.number)),
-                Column::constant("replays", "0"),
             ]);
         }
         last = vec![store.dialect().insert(table, &columns, count)];

@@ -14,12 +14,12 @@ use crate::db::{
 };
 
 /// The columns of a [`Head`].
-pub(super) const COLUMNS: &str =
+pub(crate) const COLUMNS: &str =
     "name, subjects, copied_seqs, state, last_seq, delivered_seq, low_seq";
 
 /// Where a queue gets its messages from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(crate) enum State {
     /// The publisher adds each new message.
     Live,
     /// Undelivered messages are removed, to be copied again together with those of an added subject.
@@ -29,7 +29,7 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Live => "live",
             Self::Rewinding => "rewinding",
@@ -39,22 +39,22 @@ impl State {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Head {
-    pub(super) name: String,
-    pub(super) subjects: Vec<String>,
+pub(crate) struct Head {
+    pub(crate) name: String,
+    pub(crate) subjects: Vec<String>,
     /// During a backfill: the number of the stream up to which each subject is copied. Stored as one line per subject.
-    pub(super) copied: BTreeMap<String, i64>,
-    pub(super) state: State,
+    pub(crate) copied: BTreeMap<String, i64>,
+    pub(crate) state: State,
     /// The number of the last message.
-    pub(super) last_seq: i64,
+    pub(crate) last_seq: i64,
     /// The messages up to this number have a claim, or are settled.
-    pub(super) delivered_seq: i64,
+    pub(crate) delivered_seq: i64,
     /// The low watermark: no message has a lower number.
-    pub(super) low_seq: i64,
+    pub(crate) low_seq: i64,
 }
 
 impl Head {
-    pub(super) fn read(row: Row<'_>) -> Result<Self, DbErr> {
+    pub(crate) fn read(row: Row<'_>) -> Result<Self, DbErr> {
         let state: String = row.get("state")?;
         let states = [State::Live, State::Rewinding, State::Backfilling];
         let state = states.into_iter().find(|known| known.as_str() == state);
@@ -85,30 +85,30 @@ impl Head {
     }
 
     /// Whether this row proves that the queue has no message, and no older ones to copy.
-    pub(super) fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.state == State::Live
             && self.delivered_seq == self.last_seq
             && self.low_seq > self.last_seq
     }
 
     /// A backfill still needs the stream's messages after this number.
-    pub(super) fn copied_seq(&self) -> Option<i64> {
+    pub(crate) fn copied_seq(&self) -> Option<i64> {
         self.copied.values().copied().min()
     }
 
-    pub(super) fn wants(&self, subject: &str) -> bool {
+    pub(crate) fn wants(&self, subject: &str) -> bool {
         let mut filters = self.subjects.iter();
         filters.any(|filter| subject::matches(filter, subject))
     }
 
-    pub(super) fn has_all(&self, subjects: &[String]) -> bool {
+    pub(crate) fn has_all(&self, subjects: &[String]) -> bool {
         subjects
             .iter()
             .all(|subject| self.subjects.contains(subject))
     }
 
     /// Writes all columns except the watermark. The row is locked.
-    pub(super) fn update(&self, store: &Db) -> Statement {
+    pub(crate) fn update(&self, store: &Db) -> Statement {
         let sql = format!(
             "UPDATE {} SET subjects = ?, copied_seqs = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
             store.tables().queue
@@ -140,14 +140,14 @@ fn select(store: &Db, name: &str, lock: &str) -> Statement {
 }
 
 /// Reads a queue without a lock. `None` if it does not exist.
-pub(super) async fn get(store: &Db, name: &str) -> Result<Option<Head>, StoreError> {
+pub(crate) async fn get(store: &Db, name: &str) -> Result<Option<Head>, StoreError> {
     store
         .fetch_one("look for a queue", select(store, name, ""), Head::read)
         .await
 }
 
 /// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](Db::fetch_shared).
-pub(super) async fn shared<T>(
+pub(crate) async fn shared<T>(
     store: &Db,
     name: &str,
     after: Instant,
@@ -165,7 +165,7 @@ pub(super) async fn shared<T>(
 }
 
 /// Reads the queues of all services without a lock.
-pub(super) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
+pub(crate) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
     let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
     store
         .fetch("list the queues", store.sql(&sql, vec![]), Head::read)
@@ -173,7 +173,7 @@ pub(super) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
 }
 
 /// Locks a queue. `None` if it does not exist.
-pub(super) async fn lock(
+pub(crate) async fn lock(
     tx: &SystemTransaction<'_>,
     name: &str,
 ) -> Result<Option<Head>, StoreError> {
@@ -184,7 +184,7 @@ pub(super) async fn lock(
 /// Locks the live queues of all services that may want one of these subjects.
 ///
 /// The caller has locked the stream, so no queue becomes live or changes its subjects meanwhile.
-pub(super) async fn lock_live(
+pub(crate) async fn lock_live(
     tx: &SystemTransaction<'_>,
     subjects: &BTreeSet<&str>,
 ) -> Result<Vec<Head>, StoreError> {
@@ -224,7 +224,7 @@ pub(super) async fn lock_live(
 }
 
 /// Records `last_seq` and `delivered_seq` of locked queues.
-pub(super) fn set_numbers(store: &Db, queues: &[(&str, i64, i64)]) -> Statement {
+pub(crate) fn set_numbers(store: &Db, queues: &[(&str, i64, i64)]) -> Statement {
     let cases = vec!["WHEN ? THEN ?"; queues.len()].join(" ");
     let sql = format!(
         "UPDATE {} SET last_seq = CASE name {cases} ELSE last_seq END, delivered_seq = CASE name {cases} ELSE delivered_seq END \
@@ -242,9 +242,4 @@ pub(super) fn set_numbers(store: &Db, queues: &[(&str, i64, i64)]) -> Statement 
         .collect();
     values.extend(queues.iter().map(|(name, ..)| Value::from(*name)));
     store.sql(&sql, values)
-}
-
-/// The name of the queue from which a consumer gets its replayed dead letters. No consumer can have this name.
-pub(super) fn replays_of(queue: &str) -> String {
-    format!("{queue}/replays")
 }

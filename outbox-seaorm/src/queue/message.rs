@@ -20,13 +20,13 @@ use crate::{
 };
 
 /// The name of the broker's one stream.
-pub(super) const STREAM: &str = "database";
+pub(crate) const STREAM: &str = "database";
 
 /// The columns that the stream, the queues and the dead letters have in common.
-pub(super) const CONTENT: &str = "message_id, subject, headers, payload, stored_at";
+pub(crate) const CONTENT: &str = "message_id, subject, headers, payload, stored_at";
 
 /// Headers, one per line. PostgreSQL has no NUL character in texts.
-pub(super) fn lines(headers: &Headers) -> String {
+pub(crate) fn lines(headers: &Headers) -> String {
     let line = |(name, value): (&str, &str)| format!("{name}: {value}\n");
     headers
         .iter()
@@ -35,7 +35,7 @@ pub(super) fn lines(headers: &Headers) -> String {
         .replace('\0', "")
 }
 
-pub(super) fn headers(lines: &str) -> Headers {
+pub(crate) fn headers(lines: &str) -> Headers {
     let pairs = lines.lines().filter_map(|line| line.split_once(": "));
     pairs
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -43,7 +43,7 @@ pub(super) fn headers(lines: &str) -> Headers {
 }
 
 /// The values of [`CONTENT`].
-pub(super) fn content(store: &Db, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
+pub(crate) fn content(store: &Db, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
     let times = messages
         .iter()
         .map(|(_, stored_at)| time_micros(*stored_at));
@@ -72,20 +72,20 @@ pub(super) fn content(store: &Db, messages: &[(&WireMessage, SystemTime)]) -> Ve
 }
 
 /// The columns for [`read`] in a queue or in the dead letters.
-pub(super) fn columns(store: &Db) -> String {
+pub(crate) fn columns(store: &Db) -> String {
     let stored = store.dialect().micros("stored_at");
     format!(
-        "message_id, subject, headers, payload, origin_stream, origin_seq, replays, {stored} AS stored_micros"
+        "message_id, subject, headers, payload, origin_stream, origin_seq, {stored} AS stored_micros"
     )
 }
 
 /// The same in the stream.
-pub(super) fn stream_columns(store: &Db) -> String {
-    let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq, 0 AS replays");
-    columns(store).replace("origin_stream, origin_seq, replays", &origin)
+pub(crate) fn stream_columns(store: &Db) -> String {
+    let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq");
+    columns(store).replace("origin_stream, origin_seq", &origin)
 }
 
-pub(super) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
+pub(crate) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
     Ok(Stored {
         message: WireMessage {
             id: row.get("message_id")?,
@@ -98,6 +98,5 @@ pub(super) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
             sequence: row.get("origin_seq")?,
             stored_at: row.get("stored_micros")?,
         },
-        replays: row.get("replays")?,
     })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{ConsumerBacklog, ConsumerProgress},
+    broker::{BrokerInfo, ConsumerBacklog, ConsumerProgress},
     error::StoreError,
     store::Backlog,
 };
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{
     claims::{first_due, in_state},
     consumer_queue::Queue,
-    head::{self, Head, replays_of},
+    head::{self, Head},
     watermark::{Watermark, low_seq},
 };
 use crate::SeaOrm;
@@ -21,24 +21,24 @@ const COUNT: &str = "count the messages of a queue";
 
 /// The counts of a queue. Claims are counted up to [`Backlog::COUNT_LIMIT`].
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    pub(super) pending: ConsumerBacklog,
+pub(crate) struct Progress {
+    pub(crate) pending: ConsumerBacklog,
     redelivered: u64,
     /// Messages that wait for an earlier one of their key.
-    pub(super) blocked: u64,
+    pub(crate) blocked: u64,
     /// The number of the first message, or of the next one.
-    pub(super) first_seq: i64,
+    pub(crate) first_seq: i64,
     /// The age of the oldest message, and of the oldest one that is not dead.
-    pub(super) oldest: Option<Duration>,
+    pub(crate) oldest: Option<Duration>,
     oldest_not_dead: Option<Duration>,
     /// The number of the first message, if it was delivered and its claim was deleted by hand.
-    pub(super) unclaimed: Option<i64>,
+    pub(crate) unclaimed: Option<i64>,
     /// The present watermark and a better one.
     watermarks: Option<(Watermark, Watermark)>,
 }
 
 /// The counts at some time after `after`. All zeros if the queue does not exist.
-pub(super) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
+pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
     match head::shared(&queue.store, &queue.name, after, Head::read)
         .await?
         .0
@@ -53,7 +53,7 @@ pub(super) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreE
 }
 
 /// The present counts, with a statement for this queue alone.
-pub(super) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
+pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
     let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
     let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
     let by_key = store.dialect().by_primary_key();
@@ -129,7 +129,7 @@ pub(super) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
 }
 
 /// As [`of`], for a subscription. Also moves the queue's watermarks.
-pub(super) async fn track(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
+pub(crate) async fn track(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
     let progress = of(queue, after).await?;
     if let Some((old, new)) = progress.watermarks
         && let Err(error) = new.store(queue, old).await
@@ -164,8 +164,8 @@ async fn with_backfill(
     Ok(progress)
 }
 
-/// How far the service's consumers are, replayed dead letters included.
-pub(super) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
+/// How far the service's consumers are.
+pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
     let sql = format!(
         "SELECT consumer, {} FROM {} WHERE subjects <> '' AND {} ORDER BY name",
         head::COLUMNS,
@@ -177,16 +177,13 @@ pub(super) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
     });
     let (mut consumers, now) = (Vec::new(), Instant::now());
     for (consumer, head) in heads.await? {
-        let replays = of(&Queue::named(store, replays_of(&head.name)), now)
-            .await?
-            .pending;
         let own = of(&Queue::named(store, head.name), now).await?;
         consumers.push(ConsumerProgress {
             name: consumer,
-            stream: "the database".to_owned(),
+            stream: BrokerInfo::database().kind,
             subjects: head.subjects,
-            pending: own.pending.pending + replays.pending,
-            ack_pending: own.pending.ack_pending + replays.ack_pending,
+            pending: own.pending.pending,
+            ack_pending: own.pending.ack_pending,
             redelivered: own.redelivered,
             oldest: own.oldest_not_dead,
             blocked_keys: own.pending.blocked_keys,

@@ -11,22 +11,18 @@ use std::collections::HashMap;
 use outbox_core::{
     broker::BrokerInfo,
     error::StoreError,
-    store::{Process, ProcessStore},
+    store::{Process, RuntimeStore},
     subject,
 };
-
 use uuid::Uuid;
 
 use crate::SeaOrm;
-
-/// The kind of the broker in the database.
-pub(super) const KIND: &str = "the database";
 
 const READ: &str = "check whether ordered consumers have left their other broker";
 
 /// The name of the lease of the transfer from `broker` into a queue. While a service changes its broker, a queue has two transfers.
 pub(crate) fn transfer_lease(queue: &str, broker: &BrokerInfo) -> String {
-    if broker.queues_in().is_none() {
+    if !broker.is_source {
         return format!("transfer {queue}");
     }
     let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, broker.to_string().as_bytes());
@@ -50,7 +46,7 @@ pub(crate) async fn times_caught_up(
 
 /// The gate of one leader.
 #[derive(Debug, Default)]
-pub(super) struct SourceGate {
+pub(crate) struct SourceGate {
     is_open: bool,
     /// The counts at the takeover, by lease.
     first_counts: HashMap<String, i64>,
@@ -60,7 +56,7 @@ pub(super) struct SourceGate {
 
 impl SourceGate {
     /// Needs no statement once all transfers have caught up.
-    pub(super) async fn refresh(&mut self, store: &SeaOrm) -> Result<(), StoreError> {
+    pub(crate) async fn refresh(&mut self, store: &SeaOrm) -> Result<(), StoreError> {
         if self.is_open {
             return Ok(());
         }
@@ -79,7 +75,7 @@ impl SourceGate {
     }
 
     /// The consumer for which events of this subject have to wait.
-    pub(super) fn holder_of(&self, subject: &str) -> Option<&str> {
+    pub(crate) fn holder_of(&self, subject: &str) -> Option<&str> {
         let holds = |subjects: &[String]| {
             subjects
                 .iter()
@@ -96,7 +92,7 @@ impl SourceGate {
 fn transfers(process: &Process) -> Vec<(String, String, Vec<String>)> {
     let description = &process.description;
     let broker = description.targets.first().map(|target| &target.broker);
-    let Some(broker) = broker.filter(|broker| broker.kind != KIND && process.is_live()) else {
+    let Some(broker) = broker.filter(|broker| !broker.is_database() && process.is_live()) else {
         return Vec::new();
     };
     let ordered = description.consumers.iter().filter(|it| it.ordered);

@@ -4,8 +4,10 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{ConsumerBacklog, ConsumerSpec, Delivered, Instance},
+    broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, Instance, Subscription},
     error::StoreError,
     subject,
 };
@@ -19,10 +21,7 @@ use super::message;
 use crate::{
     SeaOrm,
     db::clock::duration_micros,
-    state::{
-        stored::Stored,
-        tail::{Tail, TailDelivery},
-    },
+    state::{stored::Stored, tail::Tail},
 };
 
 const READ: &str = "read the stream for this instance";
@@ -35,7 +34,7 @@ const POLL: (Duration, Duration) = (Duration::from_millis(25), Duration::from_mi
 const AFTER_ERROR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct TailSubscription {
+pub(crate) struct TailSubscription {
     store: SeaOrm,
     tail: Arc<Tail>,
     /// Changes when a test has moved its clock.
@@ -44,7 +43,7 @@ pub(super) struct TailSubscription {
 }
 
 impl TailSubscription {
-    pub(super) async fn open(
+    pub(crate) async fn open(
         store: &SeaOrm,
         spec: &ConsumerSpec,
         instance: &Instance,
@@ -63,13 +62,15 @@ impl TailSubscription {
             _reading: AbortOnDropHandle::new(reading),
         })
     }
+}
 
-    /// Waits for messages. Cancel safe.
-    pub(super) async fn next(&mut self, demand: usize) -> Vec<Delivered<TailDelivery>> {
+#[async_trait]
+impl Subscription for TailSubscription {
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
-            let taken = self.waiting(demand.max(1));
+            let taken = self.pull_waiting(demand.max(1)).await?;
             if !taken.is_empty() {
-                return taken;
+                return Ok(taken);
             }
             let due = self.tail.next_due();
             tokio::select! {
@@ -80,15 +81,20 @@ impl TailSubscription {
         }
     }
 
-    pub(super) fn waiting(&self, demand: usize) -> Vec<Delivered<TailDelivery>> {
-        self.tail.take(demand, &self.store.inner.in_flight)
+    async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+        Ok(self.tail.take(demand, &self.store.inner.in_flight))
     }
 
-    pub(super) fn backlog(&self) -> ConsumerBacklog {
-        self.tail.backlog()
+    /// No other process can take these messages.
+    async fn close(&mut self) -> Vec<Delivered> {
+        Vec::new()
     }
 
-    pub(super) fn error(&self) -> Option<String> {
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
+        Box::pin(std::future::ready(Ok(self.tail.backlog())))
+    }
+
+    fn problem(&self) -> Option<String> {
         self.tail.state.lock().error.clone()
     }
 }

@@ -19,15 +19,15 @@ const STEP: i64 = 1000;
 const LATE_COMMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Watermark {
+pub(crate) struct Watermark {
     /// No message and no claim has a lower number.
-    pub(super) seq: i64,
+    pub(crate) seq: i64,
     /// No claim is due earlier. In microseconds since 1970.
-    pub(super) due_at: i64,
+    pub(crate) due_at: i64,
 }
 
 /// The expression for a queue's [`Watermark::seq`]. Its parameter is the queue's name.
-pub(super) fn low_seq(store: &Db) -> String {
+pub(crate) fn low_seq(store: &Db) -> String {
     format!(
         "(SELECT low_seq FROM {} WHERE name = ?)",
         store.tables().queue
@@ -35,7 +35,7 @@ pub(super) fn low_seq(store: &Db) -> String {
 }
 
 /// The same for [`Watermark::due_at`].
-pub(super) fn low_due_at(store: &Db) -> String {
+pub(crate) fn low_due_at(store: &Db) -> String {
     format!(
         "(SELECT low_due_at FROM {} WHERE name = ?)",
         store.tables().queue
@@ -44,7 +44,7 @@ pub(super) fn low_due_at(store: &Db) -> String {
 
 impl Watermark {
     /// The watermark that should replace this one, from what a query has found at the time `now`.
-    pub(super) fn next(
+    pub(crate) fn next(
         self,
         first_seq: i64,
         delivered_seq: i64,
@@ -62,7 +62,7 @@ impl Watermark {
     }
 
     /// Replaces `old`, unless the queue was created again, or another process was first.
-    pub(super) async fn store(self, queue: &Queue, old: Self) -> Result<(), StoreError> {
+    pub(crate) async fn store(self, queue: &Queue, old: Self) -> Result<(), StoreError> {
         let (store, time) = (&queue.store, queue.store.time_parameter());
         let sql = format!(
             "UPDATE {} SET low_seq = ?, low_due_at = {time} WHERE name = ? AND low_seq = ? AND delivered_seq >= ?",

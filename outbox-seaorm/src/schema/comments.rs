@@ -12,7 +12,7 @@ pub(super) fn of(table: &Table) -> String {
             "committed events that are not published yet. Deleting a row loses its event"
         }
         "outbox_held" => {
-            "scheduled, retrying, blocked and dead events. Deleting a row loses its event"
+            "scheduled, retrying, blocked, dead and discarded events. Deleting a row loses its event"
         }
         "outbox_timer" => "the names of scheduled events",
         "outbox_schedule" => "recurring events, each with its latest period",
@@ -25,7 +25,6 @@ pub(super) fn of(table: &Table) -> String {
         }
         "outbox_attempt" => "failed and unfinished attempts to handle a message",
         "outbox_entity_version" => "the last version of each entity that a consumer has applied",
-        "outbox_tombstone" => "the identities of messages that became dead letters",
         "outbox_stream" => "the message counter of the broker in the database",
         "outbox_stream_message" => {
             "recent messages, for consumers that are added later or run on every instance"
@@ -36,14 +35,11 @@ pub(super) fn of(table: &Table) -> String {
         }
         "outbox_queue_claim" => "messages that a consumer has read, and when they are redelivered",
         "outbox_dead_letter" => {
-            "messages that could not be handled, until an operator replays or discards them"
+            "messages that could not be handled: dead, replaying and discarded ones"
         }
         "outbox_audit_log" => "the actions of operators",
-        "outbox_audit_message" => {
-            "the messages of each action, with copies of discarded and edited ones"
-        }
+        "outbox_audit_message" => "the messages of each action",
         "outbox_pause" => "paused consumers and relays",
-        "outbox_replay" => "the progress of replays that run in the background",
         "outbox_expiry" => {
             "how many messages the broker has deleted before a consumer handled them"
         }

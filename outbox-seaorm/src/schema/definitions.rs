@@ -91,6 +91,7 @@ pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definiti
         inbox(types, tables),
         stream(types, tables),
         queues(dialect, tables),
+        vec![dead_letters(types, tables)],
         administration(types, tables),
     ];
     groups.into_iter().flatten().collect()
@@ -152,7 +153,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     let others = [
         // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
         // the event returns under this number, and later events of its key wait for it. A scheduled event has one row per target,
-        // and `copies` is their number.
+        // and `copies` is their number. `entry` is the operator's action that has discarded, edited or replayed the event.
         Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
@@ -167,6 +168,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     changed_at {time} NOT NULL,
     timer_name {key},
     copies {count} NOT NULL DEFAULT 1,
+    entry {number},
     {event}"
         ))
         .index("due", "target, reason, due_at")
@@ -263,16 +265,6 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     version {number} NOT NULL"
         ))
         .constraint("PRIMARY KEY (consumer, entity)"),
-        Definition::new(&tables.tombstone, types.keyed_table, format!(
-   "consumer {long_name} NOT NULL,
-    fingerprint {id} NOT NULL,
-    origin_stream {long_name} NOT NULL,
-    origin_seq {number} NOT NULL,
-    stored_at {time} NOT NULL,
-    dead_at {time} NOT NULL"
-        ))
-        .constraint("PRIMARY KEY (consumer, fingerprint)")
-        .index("dead", "consumer, dead_at"),
     ]
 }
 
@@ -309,12 +301,11 @@ fn stream<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 #[rustfmt::skip]
 fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
     let types = dialect.types();
-    let Types { serial, number, count, time, name, long_name, state, .. } = types;
+    let Types { number, time, name, long_name, state, .. } = types;
     let copy = format!(
    "{},
     origin_stream {long_name} NOT NULL,
-    origin_seq {number} NOT NULL,
-    replays {count} NOT NULL", message(types)
+    origin_seq {number} NOT NULL", message(types)
     );
     vec![
         Definition::new(&tables.queue, types.table, format!(
@@ -347,12 +338,22 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> 
         .constraint("PRIMARY KEY (queue, seq)")
         .index("due", dialect.due_claims_index())
         .partial_index("chain", "chain, seq", "chain IS NOT NULL"),
-        // `blocking_seq` is the number of the message in its queue, while it blocks its key there.
-        Definition::new(&tables.dead_letter, types.table, format!(
+    ]
+}
+
+/// The module `dead_letter` describes the columns.
+#[rustfmt::skip]
+fn dead_letters<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
+    let Types { serial, number, count, id, time, name, long_name, state, .. } = types;
+    Definition::new(&tables.dead_letter, types.table, format!(
    "number {serial},
     service {name},
     consumer {long_name} NOT NULL,
-    {copy},
+    fingerprint {id} NOT NULL,
+    state {state} NOT NULL,
+    {},
+    origin_stream {long_name} NOT NULL,
+    origin_seq {number} NOT NULL,
     reason {state} NOT NULL,
     error TEXT NOT NULL,
     first_error TEXT,
@@ -360,19 +361,29 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> 
     deliveries {number} NOT NULL,
     first_failed_at {time},
     dead_at {time} NOT NULL,
-    blocking_seq {number}"
-        ))
-        .constraint("UNIQUE (consumer, origin_seq, stored_at)")
-        .index("service", "service, number")
-        .index("consumer", "consumer, number"),
-    ]
+    chain {number},
+    blocking_seq {number},
+    replays {count} NOT NULL,
+    replay_at {time},
+    replay_deliveries {number} NOT NULL DEFAULT 0,
+    paced_by {number},
+    entry {number},
+    discarded_at {time},
+    has_copy {count} NOT NULL DEFAULT 0,
+    copy_outdated_at {time}", message(types)))
+        .constraint("UNIQUE (consumer, fingerprint)")
+        .index("service", "service, state, number")
+        .index("consumer", "consumer, state, number")
+        .partial_index("chain", "chain, state, stored_at", "chain IS NOT NULL")
+        .partial_index("replay", "paced_by, consumer, replay_at", "paced_by IS NOT NULL")
+        .partial_index("copy", "service, copy_outdated_at", "copy_outdated_at IS NOT NULL")
 }
 
 #[rustfmt::skip]
 fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
-    let Types { serial, number, id, time, name, long_name, state, headers, payload, .. } = types;
+    let Types { serial, number, id, time, name, long_name, state, .. } = types;
     vec![
-        // `request` finds the number of a new entry.
+        // `request` finds the number of a new entry. The columns from `per_second` on are for a replay with a rate.
         Definition::new(&tables.audit_log, types.table, format!(
    "id {serial},
     request {id} NOT NULL UNIQUE,
@@ -383,10 +394,13 @@ fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> 
     subject {long_name} NOT NULL,
     reason TEXT NOT NULL,
     state {state} NOT NULL,
-    result TEXT NOT NULL"
+    result TEXT NOT NULL,
+    per_second {number},
+    planned {number},
+    scheduled {number},
+    release_at {time}"
         ))
         .index("at", "at"),
-        // With a `backup_kind`, `content` and `payload` are the copy of a discarded or edited message.
         Definition::new(&tables.audit_message, types.table, format!(
    "entry {number} NOT NULL,
     ordinal {number} NOT NULL,
@@ -395,37 +409,17 @@ fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> 
     message_id {id},
     attempt_id {id},
     consumer {long_name},
-    state {state} NOT NULL,
-    backup_kind {state},
-    content {headers},
-    payload {payload}"
+    state {state} NOT NULL"
         ))
         .constraint("PRIMARY KEY (entry, ordinal)")
         .index("message", "message_id")
-        .index("reference", "reference")
-        .partial_index("backup", "backup_kind, entry, ordinal", "backup_kind IS NOT NULL"),
+        .index("reference", "reference"),
         // All services share the pause of a relay, which has no `service`.
         Definition::new(&tables.pause, types.table, format!(
    "component {long_name} NOT NULL PRIMARY KEY,
     service {name},
     entry {number} NOT NULL"
         )),
-        Definition::new(&tables.replay, types.table, format!(
-   "entry {number} NOT NULL PRIMARY KEY,
-    broker {name} NOT NULL,
-    canary {number} NOT NULL,
-    canary_after {number} NOT NULL,
-    per_second {number} NOT NULL,
-    planned {number} NOT NULL,
-    replayed {number} NOT NULL,
-    skipped {number} NOT NULL,
-    state {state} NOT NULL,
-    stop_reason TEXT,
-    process {id},
-    claimed_until {time} NOT NULL,
-    changed_at {time} NOT NULL"
-        ))
-        .index("state", "state"),
         Definition::new(&tables.expiry, types.table, format!(
    "consumer {long_name} NOT NULL PRIMARY KEY,
     checkpoint TEXT NOT NULL,

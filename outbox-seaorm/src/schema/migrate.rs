@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{ConnectionTrait, DbBackend, DbErr, RuntimeErr};
 
@@ -46,8 +47,8 @@ impl SeaOrm {
     ///
     /// A table of the application, of another schema on the `search_path`, or of a build before version 1 has one of
     /// outbox's names. The database refused a statement, or a table was locked for a minute.
-    pub async fn migrate(&self) -> Result<(), StoreError> {
-        self.migrate_to(UPGRADES).await
+    pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.migrate_to(UPGRADES))
     }
 
     pub(crate) async fn migrate_to(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {

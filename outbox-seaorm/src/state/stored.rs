@@ -9,8 +9,6 @@ use super::in_flight::InFlight;
 pub(crate) struct Stored {
     pub(crate) message: WireMessage,
     pub(crate) origin: StreamPosition,
-    /// Zero if it is no replay.
-    pub(crate) replays: u32,
 }
 
 /// A message with its number in a queue, and how often it was delivered.

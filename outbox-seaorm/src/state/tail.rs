@@ -6,7 +6,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use outbox_core::broker::{ConsumerBacklog, Delivered};
+use async_trait::async_trait;
+use outbox_core::broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryHandle};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
@@ -73,11 +74,7 @@ impl Tail {
     }
 
     /// Takes up to `demand` messages: due retries first.
-    pub(crate) fn take(
-        self: &Arc<Self>,
-        demand: usize,
-        in_flight: &InFlight,
-    ) -> Vec<Delivered<TailDelivery>> {
+    pub(crate) fn take(self: &Arc<Self>, demand: usize, in_flight: &InFlight) -> Vec<Delivered> {
         let (now, mut state, mut taken) = (self.now(), self.state.lock(), Vec::new());
         while taken.len() < demand {
             let due = state.retries.first_entry().filter(|it| it.key().0 <= now);
@@ -92,12 +89,12 @@ impl Tail {
                 origin: stored.origin.clone(),
                 deliveries: before + 1,
                 replay: None,
-                handle: TailDelivery {
+                handle: Box::new(TailDelivery {
                     tail: Arc::clone(self),
                     stored,
                     deliveries: before + 1,
                     _in_flight: in_flight.clone(),
-                },
+                }),
             });
         }
         if state.has_room() && state.read_seq < state.last_seq {
@@ -138,8 +135,13 @@ pub(crate) struct TailDelivery {
     _in_flight: InFlight,
 }
 
-impl TailDelivery {
-    pub(crate) fn redeliver(&self, delay: Duration) {
+#[async_trait]
+impl DeliveryHandle for TailDelivery {
+    async fn ack(&self) -> Result<(), BrokerError> {
+        Ok(())
+    }
+
+    async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
         let key = (
             self.tail.now() + delay.min(LONGEST_DELAY),
             self.stored.origin.sequence,
@@ -147,6 +149,15 @@ impl TailDelivery {
         let retry = (self.stored.clone(), self.deliveries);
         self.tail.state.lock().retries.insert(key, retry);
         self.tail.added.notify_one();
+        Ok(())
+    }
+
+    async fn in_progress(&self) -> Result<(), BrokerError> {
+        Ok(())
+    }
+
+    async fn terminate(&self, _: &str) -> Result<(), BrokerError> {
+        Ok(())
     }
 }
 

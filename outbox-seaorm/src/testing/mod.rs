@@ -3,14 +3,21 @@
 
 use std::time::Duration;
 
-use outbox_core::{broker::WireMessage, error::StoreError, store::SCHEDULE_PREFIX};
+use outbox_core::{
+    broker::WireMessage,
+    error::StoreError,
+    store::{HeldFilter, HeldRow, SCHEDULE_PREFIX},
+};
 use sea_orm::DbErr;
 
 use crate::{
     SeaOrm,
+    admin::sql::handled,
     db::{error::failed, rows::Row},
+    outbox::held,
     queue,
 };
+
 pub use crate::{schema::Upgrade, state::faults::Faults};
 
 const LOOK: &str = "look for unfinished work";
@@ -65,15 +72,18 @@ impl SeaOrm {
             self.now()
         );
         let sql = format!(
-            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason <> 'dead' AND {counts} AND NOT EXISTS (\
+            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', 'scheduled') AND {counts} AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
                AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
-               WHERE c.queue = m.queue AND c.seq = m.seq)) AS messages, \
+               WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0) AS messages, \
              (SELECT -MAX({}) FROM (\
                SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {counts} \
-               UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0) AS d) AS next_due, \
+               UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0 \
+               UNION ALL SELECT replay_at FROM {letters} AS l WHERE paced_by >= 0 AND (replay_deliveries > 0 OR NOT EXISTS (\
+                 SELECT 1 FROM {letters} AS o WHERE o.chain = l.chain AND o.state = 'replaying' AND o.replay_at > {now}\
+                 ) OR replay_at > {now})) AS d) AS next_due, \
              (SELECT -MAX({period_age}) FROM {schedule} \
                WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
              (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread, \
@@ -93,6 +103,7 @@ impl SeaOrm {
             schedule = tables.schedule,
             own = self.service.owns("service"),
             held = tables.held,
+            letters = tables.dead_letter,
             queue = tables.queue,
             claim = tables.queue_claim,
         );
@@ -162,5 +173,35 @@ impl SeaOrm {
     /// Lets all consumers look for messages now, because the clock was changed.
     pub fn look(&self) {
         self.inner.subscriptions.look();
+    }
+
+    /// The held rows that match.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    pub async fn held(&self, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
+        held::held(self, filter).await
+    }
+
+    /// One held row.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    pub async fn held_row(&self, id: i64) -> Result<Option<HeldRow>, StoreError> {
+        held::row(self, id).await
+    }
+
+    /// The throughput of the last hour: the consumer, how many minutes ago, and the number of messages.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    pub async fn handled_by_minute(&self) -> Result<Vec<(String, u32, u64)>, StoreError> {
+        let minutes = handled::by_minute(self).await?.into_iter();
+        Ok(minutes
+            .map(|it| (it.consumer, it.minutes_ago, it.count))
+            .collect())
     }
 }

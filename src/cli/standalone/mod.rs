@@ -106,7 +106,7 @@ async fn run_command(
     // A refused start leaves no process.
     let is_takeover = matches!(command, Command::TakeOver(_));
     let service = Service::choose(store, arguments.service.as_deref(), is_takeover).await?;
-    let admin = service.bus.admin();
+    let mut admin = service.bus.admin();
     let mut connections = Connections {
         database: Some(place),
         ..Connections::default()
@@ -121,17 +121,7 @@ async fn run_command(
         Some(url) => match arguments.nats.connect(&url, service.last_broker()).await {
             Ok(nats) => {
                 connections.broker = Some(nats.describe().to_string());
-                let admin = admin.broker(nats);
-                return dispatch(
-                    Session {
-                        admin,
-                        out,
-                        program,
-                        connections,
-                    },
-                    command,
-                )
-                .await;
+                admin = admin.broker(nats);
             }
             Err(error) if error.code == "broker" => connections.broker_error = Some(error),
             Err(error) => return Err(error),

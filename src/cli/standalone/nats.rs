@@ -102,9 +102,6 @@ pub(super) struct NatsOptions {
     /// The time-out of requests to the JetStream API
     #[arg(long, global = true, hide_short_help = true, env = "NATS_REQUEST_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
     nats_request_timeout: Option<Duration>,
-    /// The time-out for the confirmation of a published message
-    #[arg(long, global = true, hide_short_help = true, env = "NATS_ACK_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
-    nats_ack_timeout: Option<Duration>,
     /// The prefix of reply subjects. By default the service's
     #[arg(
         long,
@@ -237,9 +234,6 @@ impl NatsOptions {
         }
         if let Some(timeout) = self.nats_request_timeout {
             builder = builder.request_timeout(timeout);
-        }
-        if let Some(timeout) = self.nats_ack_timeout {
-            builder = builder.ack_timeout(timeout);
         }
         builder
     }

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use outbox_core::{
-    admin::{MessageFilter, MessageState},
-    broker::BrokerInfo,
-    store::Process,
-};
+use outbox_core::{broker::BrokerInfo, store::Process};
+use outbox_seaorm::admin::{MessageFilter, MessageState};
 
 use crate::{
     Bus, SeaOrm,
@@ -86,7 +83,7 @@ impl Service {
 
 fn external_broker(process: &Process) -> Option<&BrokerInfo> {
     let broker = &process.description.targets.first()?.broker;
-    (!broker.addresses.is_empty()).then_some(broker)
+    (!broker.is_database()).then_some(broker)
 }
 
 /// A service that only publishes has no process, but it can have held or discarded events.

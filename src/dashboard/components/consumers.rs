@@ -4,7 +4,6 @@ use maud::{Markup, html};
 
 use super::{curves, links, problems, totals};
 use crate::{
-    Broker,
     admin::{
         Activity, Admin, Backlog, Component, ConsumerOverview, ConsumerProgress, DeadLetterCause,
         MessageFilter, MessageState, Overview,
@@ -17,8 +16,8 @@ use crate::{
 };
 
 /// The causes of all dead letters. `None` if they are unknown, or too many to read for each update of a page.
-pub(in crate::dashboard) async fn causes<B: Broker>(
-    admin: &Admin<B>,
+pub(in crate::dashboard) async fn causes(
+    admin: &Admin,
     overview: &Overview,
 ) -> Option<Vec<DeadLetterCause>> {
     match totals::dead_letters(overview)? {
@@ -57,7 +56,6 @@ pub(in crate::dashboard) fn state(
             Problem::ConsumerInactive { .. } => "has no process",
             Problem::HandlerSlow { .. } => "hangs or is slow",
             Problem::MessagesRetrying { .. } => "retries messages",
-            Problem::MessageLoop { .. } => "is in a loop",
             Problem::ConsumerLag { .. } => "is behind",
             _ => "has a problem",
         };

@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
-use outbox_core::store::Throughput;
 
 use crate::{
     admin::Activity,
@@ -82,7 +81,7 @@ pub(in crate::dashboard) fn section(
     }
     pending[MINUTES - 1] = backlog.unwrap_or(pending[MINUTES - 1]);
     let all_handled = series(activity, None, |it| &it.handled);
-    let is_cut = all_handled.iter().sum::<u64>() >= Throughput::LIMIT;
+    let is_cut = all_handled.iter().sum::<u64>() >= Activity::HANDLED_LIMIT;
     let curves = [
         Curve {
             level: Some(backlog.map_or("?".to_owned(), number)),

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{buttons::button, links};
 use crate::{
-    admin::{Action, Component, Step, View},
+    admin::{Action, Advice, Component, Step, View},
     dashboard::{
         auth::Authenticated,
         text::{ago, capitalized, prose},
@@ -59,7 +59,7 @@ fn since(problem: &Problem) -> Markup {
 
 /// The button or the link of a problem's advice.
 pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Markup {
-    match problem.advice().step {
+    match Advice::of(problem).step {
         Step::Apply(action) => button(user, &action, &label(&action)),
         Step::Show(view) => {
             let label = match &view {
@@ -106,7 +106,7 @@ pub(in crate::dashboard) fn list(
                 }
                 div.first {
                     h2 { "Do first" }
-                    p { (prose(&worst.advice().text)) }
+                    p { (prose(&Advice::of(worst).text)) }
                     (step(user, worst))
                 }
             }
@@ -115,7 +115,7 @@ pub(in crate::dashboard) fn list(
                     h2 { (headline(&user.urls, problem)) }
                     // One error often causes several problems.
                     @if problem.error() != worst.error() { (error(problem)) }
-                    p { (since(problem)) b { "Do first: " } (prose(&problem.advice().text)) }
+                    p { (since(problem)) b { "Do first: " } (prose(&Advice::of(problem).text)) }
                     (step(user, problem))
                 }
             }

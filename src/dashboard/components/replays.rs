@@ -54,11 +54,7 @@ pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> M
                     _ => "Done.",
                 }
             }
-            @match &replay.state {
-                ReplayState::Running => (button(user, &Action::StopReplay(replay.id), "Stop the replay")),
-                ReplayState::Stopped(_) => (button(user, &Action::ResumeReplay(replay.id), "Resume the replay")),
-                _ => {}
-            }
+            @if replay.state == ReplayState::Running { (button(user, &Action::StopReplay(replay.id), "Stop the replay")) }
         }
     }
 }
@@ -74,12 +70,11 @@ fn pace(replay: &Replay) -> String {
     let left = replay.planned.saturating_sub(replay.position());
     match (left * seconds).checked_div(replay.position()) {
         _ if replay.idle > STALLED => format!("No progress for {}.", rough(replay.idle)),
-        Some(time) if replay.canary == 0 => format!(
+        Some(time) => format!(
             "{} per minute since its start, about {} to go.",
             number(replay.position() * 60 / seconds),
             rough(Duration::from_secs(time))
         ),
-        _ if replay.canary > 0 => "It waits for the result of the canary.".to_owned(),
         _ => "It is starting.".to_owned(),
     }
 }

@@ -4,14 +4,11 @@ use axum::{extract::Query, response::Response};
 use maud::html;
 use serde::Deserialize;
 
-use crate::{
-    Broker,
-    dashboard::{
-        components::audit,
-        filter::PAGE_SIZE,
-        frame::{Frame, Page, Section},
-        state::App,
-    },
+use crate::dashboard::{
+    components::audit,
+    filter::PAGE_SIZE,
+    frame::{Frame, Page, Section},
+    state::App,
 };
 
 #[derive(Deserialize)]
@@ -19,8 +16,8 @@ pub(in crate::dashboard) struct Params {
     before: Option<i64>,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(params): Query<Params>,
 ) -> Response {

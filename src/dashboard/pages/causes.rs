@@ -5,7 +5,6 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    Broker,
     admin::{
         Action, Admin, AdminError, Backlog, Component, DeadLetterCause, MessageFilter, Replay,
         ReplayOptions,
@@ -29,8 +28,8 @@ pub(in crate::dashboard) struct Params {
     all: bool,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
     Query(params): Query<Params>,
@@ -40,8 +39,8 @@ pub(in crate::dashboard) async fn get<B: Broker>(
         .await
 }
 
-async fn load<B: Broker>(
-    admin: &Admin<B>,
+async fn load(
+    admin: &Admin,
     frame: &Frame,
     filter: &Filter,
     all: bool,

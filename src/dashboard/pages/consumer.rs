@@ -5,9 +5,8 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    Broker,
     admin::{
-        Action, Admin, AdminError, Component, ConsumerDescription, ConsumerOverview,
+        Action, Admin, AdminError, Advice, Component, ConsumerDescription, ConsumerOverview,
         DeadLetterCause, MessageFilter, MessageState, PendingMessage, Step,
     },
     dashboard::{
@@ -29,15 +28,15 @@ pub(in crate::dashboard) struct Params {
     name: String,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(params): Query<Params>,
 ) -> Response {
     frame.show(load(&app.admin, &frame, &params.name)).await
 }
 
-async fn load<B: Broker>(admin: &Admin<B>, frame: &Frame, name: &str) -> Result<Page, AdminError> {
+async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminError> {
     let Some(consumer) = frame.overview.consumer(name) else {
         let error = format!("no process and no broker knows a consumer `{name}`");
         return Ok(Page::failure("There is no such consumer", &error).status(StatusCode::NOT_FOUND));
@@ -113,7 +112,7 @@ fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -
     actions.retain(|action| {
         problems
             .iter()
-            .all(|it| it.advice().step != Step::Apply(action.clone()))
+            .all(|it| Advice::of(it).step != Step::Apply(action.clone()))
     });
     html! {
         div.acts.bulk {

@@ -3,21 +3,24 @@
 use axum::response::Response;
 use maud::html;
 
-use crate::{
-    Broker,
-    dashboard::{
-        components::consumers,
-        frame::{Frame, Page, Section},
-        state::App,
-        text::counted,
-    },
+use crate::dashboard::{
+    components::consumers,
+    frame::{Frame, Page, Section},
+    state::App,
+    text::counted,
 };
 
-pub(in crate::dashboard) async fn get<B: Broker>(app: App<B>, frame: Frame) -> Response {
+pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
     let load = async {
         let overview = &frame.overview;
         let activity = app.admin.activity().await?;
         let causes = consumers::causes(&app.admin, overview).await;
+        // The overview reports a broker that does not answer.
+        let unread = app
+            .admin
+            .subjects_without_consumer()
+            .await
+            .unwrap_or_default();
         let title = counted(overview.consumers.len() as u64, "consumer");
         let main = html! {
             section.verdict {
@@ -25,6 +28,7 @@ pub(in crate::dashboard) async fn get<B: Broker>(app: App<B>, frame: Frame) -> R
                 p { "Pending messages wait in the broker. Messages in flight are being handled, or wait for a retry." }
             }
             (consumers::table(frame.urls(), overview, Some(&activity), causes.as_deref()))
+            @if !unread.is_empty() { p { "Published subjects without a consumer: " (unread.join(", ")) } }
         };
         Ok(Page::new(Section::Consumers, title, main))
     };

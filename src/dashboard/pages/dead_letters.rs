@@ -4,7 +4,6 @@ use axum::{extract::Query, response::Response};
 use maud::html;
 
 use crate::{
-    Broker,
     admin::{Action, DeadLetterSummary, MessageRef},
     dashboard::{
         components::{
@@ -20,8 +19,8 @@ use crate::{
 
 const PATH: &str = "/dead-letter-list";
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
 ) -> Response {

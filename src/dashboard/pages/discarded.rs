@@ -4,7 +4,6 @@ use axum::{extract::Query, response::Response};
 use maud::html;
 
 use crate::{
-    Broker,
     admin::{Action, DiscardedMessage, MessageRef, RESTORABLE_FOR},
     dashboard::{
         components::{
@@ -18,8 +17,8 @@ use crate::{
     },
 };
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
 ) -> Response {

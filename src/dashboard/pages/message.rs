@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 use super::messages::actions;
 use crate::{
-    Broker,
     admin::{
         Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
         HistoryEntry, KeyedMessage, MessageHistory, MessageRef, Selection,
@@ -30,19 +29,15 @@ pub(in crate::dashboard) struct Params {
     id: String,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(params): Query<Params>,
 ) -> Response {
     frame.show(load(&app.admin, &frame, params.id.trim())).await
 }
 
-async fn load<B: Broker>(
-    admin: &Admin<B>,
-    frame: &Frame,
-    wanted: &str,
-) -> Result<Page, AdminError> {
+async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminError> {
     let history = match wanted.parse() {
         Ok(id) => admin.history(&id).await?,
         Err(_) => MessageHistory::default(),

@@ -11,7 +11,6 @@ use outbox_core::store::SCHEDULE_PREFIX;
 use serde::Deserialize;
 
 use crate::{
-    Broker,
     admin::{Action, HeldReason, MessageState, Overview, PendingMessage, Selection},
     dashboard::{
         components::{
@@ -38,8 +37,8 @@ pub(in crate::dashboard) struct Params {
     state: Option<MessageState>,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
     Query(params): Query<Params>,

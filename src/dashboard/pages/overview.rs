@@ -4,7 +4,6 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::{
-    Broker,
     admin::{Activity, Admin, Component, DeadLetterCause, MessageState, Replay, ServerInfo},
     dashboard::{
         components::{consumers, curves, links, path, problems, replays, totals},
@@ -24,7 +23,7 @@ struct Details {
     servers: Vec<ServerInfo>,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(app: App<B>, frame: Frame) -> Response {
+pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
     let details = match frame.database_error() {
         None => load(&app.admin, &frame).await,
         Some(_) => Details::default(),
@@ -32,7 +31,7 @@ pub(in crate::dashboard) async fn get<B: Broker>(app: App<B>, frame: Frame) -> R
     frame.render(&page(&frame, &details))
 }
 
-async fn load<B: Broker>(admin: &Admin<B>, frame: &Frame) -> Details {
+async fn load(admin: &Admin, frame: &Frame) -> Details {
     let servers = async {
         // An unavailable broker would delay the page by another time-out.
         frame.overview.dead_messages?;

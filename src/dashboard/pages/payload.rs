@@ -4,7 +4,6 @@ use axum::{http::StatusCode, response::Response};
 use maud::{Markup, html};
 
 use crate::{
-    Broker,
     admin::{Action, Admin, AdminError, MessageContent, MessageRef},
     dashboard::{
         auth::{Authenticated, Role, VerifiedForm},
@@ -21,7 +20,7 @@ use crate::{
 };
 
 /// Opening is a `POST`, because the audit log records it.
-pub(in crate::dashboard) async fn post<B: Broker>(app: App<B>, form: VerifiedForm) -> Response {
+pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Inspector) {
         return response;
     }
@@ -37,10 +36,7 @@ pub(in crate::dashboard) async fn post<B: Broker>(app: App<B>, form: VerifiedFor
     Frame::load(&app, form.user).await.render(&page.snapshot())
 }
 
-async fn load<B: Broker>(
-    admin: &Admin<B>,
-    form: &VerifiedForm,
-) -> Result<Option<Page>, AdminError> {
+async fn load(admin: &Admin, form: &VerifiedForm) -> Result<Option<Page>, AdminError> {
     let operator = &form.user.operator.name;
     if let Some(entry) = form.get("entry").and_then(|entry| entry.parse().ok()) {
         return Ok(admin

@@ -4,7 +4,6 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::{
-    Broker,
     admin::{Action, Component, MessageState, Process, TargetOverview},
     dashboard::{
         components::{buttons::button, links, problems, totals},
@@ -14,7 +13,7 @@ use crate::{
     },
 };
 
-pub(in crate::dashboard) async fn get<B: Broker>(app: App<B>, frame: Frame) -> Response {
+pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
     frame
         .show(async { Ok(page(&frame, app.admin.processes().await?)) })
         .await

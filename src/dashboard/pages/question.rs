@@ -78,7 +78,6 @@ fn effect(action: &Action) -> String {
             "The canary goes first. If one of its messages fails again, the replay stops, and the others stay dead letters."
         }
         Action::StopReplay(_) => "The dead letters that are not replayed yet stay. You can resume the replay later.",
-        Action::ResumeReplay(_) => "It continues with the dead letters that it has not replayed yet.",
         Action::Discard(_) => return format!("They will not be handled. You can restore them for {kept}."),
         Action::Cancel(_) => return format!("They will not be published. You can restore them as dead letters for {kept}."),
         Action::Restore(_) => "They become dead letters again, with new ids.",

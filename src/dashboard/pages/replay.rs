@@ -5,7 +5,6 @@ use maud::html;
 use serde::Deserialize;
 
 use crate::{
-    Broker,
     admin::{Replay, ReplayOutcome, ReplayedMessage},
     dashboard::{
         components::{links, replays},
@@ -23,8 +22,8 @@ pub(in crate::dashboard) struct Params {
     after: u64,
 }
 
-pub(in crate::dashboard) async fn get<B: Broker>(
-    app: App<B>,
+pub(in crate::dashboard) async fn get(
+    app: App,
     frame: Frame,
     Query(params): Query<Params>,
 ) -> Response {

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::{DEADLINE, Scene, message, receive, texts};
 
 /// Reads as the store does, until nothing waits. No message may come.
-async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut impl Source) {
+async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut Box<dyn Source>) {
     eventually("no backlog", DEADLINE, async || {
         if let Ok(received) = timeout(Duration::from_millis(200), source.receive(9)).await {
             assert_eq!(received.unwrap(), []);

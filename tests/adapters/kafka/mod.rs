@@ -114,7 +114,7 @@ impl Scene {
             .with_mock(move |mock| mock.request_errors(request, &errors));
     }
 
-    async fn publisher(&self) -> impl Publisher + use<> {
+    async fn publisher(&self) -> Arc<dyn Publisher> {
         let publisher = self.kafka.publisher().await.unwrap();
         let is_connected = async || publisher.connection().is_some();
         eventually("a connection", DEADLINE, is_connected).await;
@@ -149,7 +149,7 @@ fn texts(messages: &[WireMessage]) -> Vec<&str> {
 }
 
 /// Receives exactly `count` messages.
-async fn receive(source: &mut impl Source, count: usize) -> Vec<WireMessage> {
+async fn receive(source: &mut Box<dyn Source>, count: usize) -> Vec<WireMessage> {
     let mut messages = Vec::new();
     while messages.len() < count {
         let received = timeout(DEADLINE, source.receive(count - messages.len())).await;

@@ -1,5 +1,7 @@
 //! The publisher's confirmations and failures.
 
+use std::sync::Arc;
+
 use futures_util::{FutureExt, future::join_all};
 use outbox_core::{
     broker::{FailureKind, Publisher},
@@ -20,7 +22,7 @@ async fn stored(scene: &Scene) -> Vec<String> {
 }
 
 /// Repeats a publish as the relay does. No failure may blame the message.
-async fn publish_when_able(publisher: &impl Publisher, subject: &str, text: &str) {
+async fn publish_when_able(publisher: &Arc<dyn Publisher>, subject: &str, text: &str) {
     eventually(text, DEADLINE, async || {
         let published = publisher.publish(message(subject, "a", text)).await;
         published.inspect_err(|it| assert_ne!(it.kind(), FailureKind::Rejected, "{it}"))

@@ -1,12 +1,13 @@
 //! The adapter behaves as the traits say.
 
-use outbox::{RabbitMq, SeaOrm, StartAt, broker::QueuedBroker};
+use outbox::{Broker, RabbitMq, SeaOrm, StartAt};
 use outbox_core::{
     broker::{SourceBroker, SourceSpec},
     conformance::Setup,
-    store::OrderedStore,
 };
 use outbox_tests::{Database, shared_rabbitmq, unique};
+
+use crate::conformance::{checks, fixture::Fixture};
 
 async fn setup() -> Setup<RabbitMq> {
     let builder = RabbitMq::builder().exchange(unique("conf"));
@@ -28,15 +29,15 @@ async fn with_queue() -> Setup<RabbitMq> {
     setup
 }
 
-async fn queued() -> Setup<QueuedBroker<RabbitMq>> {
-    let db = Database::Postgres.fresh().await;
-    let store = SeaOrm::new(db.connection.clone());
-    store.migrate().await.expect("migrate");
-    // The database is there for as long as the process.
-    Box::leak(Box::new(db));
-    Setup::new(store.queued(with_queue().await.broker), "shop")
+async fn queued() -> Fixture {
+    Fixture::open(
+        Database::Postgres,
+        Some(Broker::new(with_queue().await.broker)),
+        "shop".to_owned(),
+    )
+    .await
 }
 
 outbox_core::broker_conformance!(with_queue, publishing);
 outbox_core::broker_conformance!(setup, source);
-outbox_core::broker_conformance!(queued, queued);
+checks!(queued, queued);

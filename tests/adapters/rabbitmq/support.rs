@@ -92,7 +92,7 @@ impl Service {
         }
     }
 
-    pub(super) fn runtime(&self) -> outbox::Runtime<outbox::broker::QueuedBroker<RabbitMq>> {
+    pub(super) fn runtime(&self) -> outbox::Runtime {
         self.bus.runtime().broker(self.broker.clone())
     }
 
@@ -207,7 +207,7 @@ pub(super) async fn send(broker: &RabbitMq, subject: &str, numbers: Range<usize>
 }
 
 /// The numbers of the next messages.
-pub(super) async fn receive(source: &mut impl Source, count: usize) -> Vec<usize> {
+pub(super) async fn receive(source: &mut Box<dyn Source>, count: usize) -> Vec<usize> {
     let mut numbers = Vec::new();
     while numbers.len() < count {
         let messages = timeout(SOON, source.receive(count - numbers.len())).await;

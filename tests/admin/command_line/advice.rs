@@ -2,7 +2,7 @@
 
 use outbox::{
     DeadKeyPolicy,
-    admin::{Action, Component, MessageState, Step, View},
+    admin::{Action, Advice, Component, MessageState, Step, View},
     cli::command_line,
     health::Problem,
 };
@@ -62,7 +62,7 @@ async fn each_advice_has_a_command_that_works() {
         Step::Apply(Action::Resume(relay())),
     ];
     steps.push(Step::Show(View::DeadLetters(Some("shipping".to_owned()))));
-    for step in problems.iter().map(|problem| problem.advice().step) {
+    for step in problems.iter().map(|problem| Advice::of(problem).step) {
         if !steps.contains(&step) {
             steps.push(step);
         }

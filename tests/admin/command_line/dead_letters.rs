@@ -105,7 +105,7 @@ on_every_database! {
         assert_eq!(original.stdout, r#"{"number":1,"customer":null}"#);
         let actions = column(&cli.json("audit --limit 5", 0).await, "action");
         assert_eq!(actions, ["open", "edit", "restore", "open", "discard"]);
-        outbox_core::store::AuditStore::prune_backups(shop.bus.store(), std::time::Duration::ZERO).await.unwrap();
+        shop.db.connection.execute_unprepared("DELETE FROM outbox_dead_letter WHERE state = 'superseded'").await.unwrap();
         cli.says(&format!("audit --original {}", entry["id"]), 1, "has expired").await;
         relay.stop().await;
         consumer.stop().await;

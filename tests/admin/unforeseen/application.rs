@@ -106,14 +106,6 @@ pub(super) async fn the_certificate_of_a_third_party_expires(broker: Broker) {
     scene.expect(&[&["certificate", "tls"], &["expired"]]).await;
 }
 
-pub(super) async fn the_handler_publishes_what_it_consumes(broker: Broker) {
-    let scene = Scene::open(broker).await;
-    scene.break_handler(Fault::Reorders);
-    order(&scene.producer, 1).await;
-    scene.await_shipped(100).await;
-    scene.watch(&[CONSUMER, &["loop"]], Course::Lags).await;
-}
-
 /// The handler takes its usual two seconds, so new orders wait for minutes.
 ///
 /// The backlog must shrink by a tenth per minute. With a faster handler and more events, a busy machine misses that rate.

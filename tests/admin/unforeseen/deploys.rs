@@ -60,10 +60,18 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
             order().await;
         }
     });
-    let cause: [&[&str]; 2] = [&["shop.orders.created"], &["no consumer"]];
-    scene.watch(&cause, Course::Lags).await;
+    let mut admin = scene.producer.admin();
+    if let Some((_, nats)) = &scene.nats {
+        admin = admin.broker(nats.clone());
+    }
+    let unread = async || admin.subjects_without_consumer().await.unwrap();
+    eventually("the new subject", DEADLINE, async || {
+        unread().await == ["shop.orders.created"]
+    })
+    .await;
 
     let _deployed = scene.start(scene.producer.runtime().consumer(handlers![pack]));
+    eventually("its consumer", DEADLINE, async || unread().await.is_empty()).await;
     scene.await_well().await;
 }
 

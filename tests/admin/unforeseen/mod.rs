@@ -40,7 +40,6 @@ on_both_brokers!(
     application::the_handler_becomes_too_slow,
     application::a_message_crashes_the_service_again_and_again,
     application::the_certificate_of_a_third_party_expires,
-    application::the_handler_publishes_what_it_consumes,
     application::a_backfill_floods_the_consumer,
     database::a_forgotten_session_locks_a_row,
     database::maintenance_locks_the_outbox,

@@ -3,7 +3,7 @@
 use outbox::{IntegrationEvent, admin::AdminError, handlers};
 
 use crate::consume::{
-    cell::{Cell, Mode, matrix},
+    cell::{Broker, Cell, Mode, matrix},
     service::{Mail, of_one_key, redos, send},
     world::World,
 };
@@ -91,19 +91,19 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
         Err(AdminError::UnknownName { .. })
     ));
     world.until_effects(2).await;
-    // RabbitMQ and Kafka do not deliver an acknowledged message again, so the messages become dead letters.
-    if world.source.is_some() {
-        world.until_dead().await;
-    }
+    world.until_dead().await;
     world.settle(&new).await;
     new.stop().await.unwrap();
     let letters = world.dead_letters().await;
-    let expected = match world.source {
-        None => 0..=0,
-        // Kafka keeps the records that the consumer had not read when it unsubscribed.
-        Some(_) if cell.broker.keeps_all_messages() => 1..=3,
-        Some(_) => 3..=3,
+    // NATS and Kafka keep the messages that the consumer had not read when it unsubscribed.
+    let expected = match cell.broker != Broker::Database && cell.broker.keeps_all_messages() {
+        true => 1..=3,
+        false => 3..=3,
     };
+    assert!(
+        letters.iter().all(|it| it.reason == "handler-removed"),
+        "{letters:?}"
+    );
     assert!(expected.contains(&letters.len()), "{letters:?}");
     assert_eq!(world.effects().await, [1, 5]);
     let consumers = world.consumers().await;
@@ -119,6 +119,10 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     // The deploy is rolled back.
     let old = world.start_consumer(cell.mode.larger_consumer()).await;
     world.publish(&redos([6])).await;
+    if world.source.is_none() {
+        // The backfill needs no operator, and the replays repeat no effect.
+        world.until_effects(6).await;
+    }
     for letter in &letters {
         world.replay(letter).await;
     }

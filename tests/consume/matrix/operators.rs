@@ -1,35 +1,39 @@
 //! Operators see messages before they die, and change exactly those that a plan has shown.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    sync::atomic::Ordering::SeqCst,
+    time::{Duration, SystemTime},
+};
 
 use outbox::{
     admin::{Action, Admin, MessageFilter, MessageRef, MessageState, RESTORABLE_FOR, Selection},
     health::Problem,
 };
-use outbox_core::store::AuditStore;
+use outbox_core::store::RuntimeStore;
 use outbox_tests::{Operate, eventually};
 
 use crate::{
     consume::{
-        cell::{Cell, matrix},
-        service::{RETRY_AFTER, Step, jobs},
-        world::{World, with_broker},
+        cell::{Cell, Mode, matrix},
+        service::{RETRY_AFTER, Step, jobs, of_one_key},
+        world::World,
     },
     support::shop::DEADLINE,
 };
 
 matrix!(
+    the_replays_of_a_key_keep_their_order,
     a_retrying_message_is_retried_or_dead_lettered_now,
     a_discard_has_only_the_planned_messages_and_can_be_undone
 );
 
 async fn a_retrying_message_is_retried_or_dead_lettered_now(cell: Cell) {
     let world = World::open(cell).await;
-    with_broker!(world, broker => Box::pin(end_delays(&world, &world.bus.admin().broker(broker))).await);
+    Box::pin(end_delays(&world, &world.admin())).await;
 }
 
 /// The clock stands still, so no retry becomes due.
-async fn end_delays(world: &World, admin: &Admin<impl outbox::Broker>) {
+async fn end_delays(world: &World, admin: &Admin) {
     world.publish(&jobs(3, |_| vec![Step::RetryAfter])).await;
     let running = world.start().await;
     let all = MessageFilter::default();
@@ -100,10 +104,10 @@ async fn end_delays(world: &World, admin: &Admin<impl outbox::Broker>) {
 
 async fn a_discard_has_only_the_planned_messages_and_can_be_undone(cell: Cell) {
     let world = World::open(cell).await;
-    with_broker!(world, broker => Box::pin(discard_and_restore(&world, &world.bus.admin().broker(broker))).await);
+    Box::pin(discard_and_restore(&world, &world.admin())).await;
 }
 
-async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) {
+async fn discard_and_restore(world: &World, admin: &Admin) {
     let (jobs, all) = (jobs(4, |_| vec![Step::Reject]), MessageFilter::default());
     let until_dead = async |count| {
         let are_dead =
@@ -166,12 +170,7 @@ async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) 
     world
         .advance(RESTORABLE_FOR - Duration::from_secs(60))
         .await;
-    world
-        .bus
-        .store()
-        .prune_backups(RESTORABLE_FOR)
-        .await
-        .unwrap();
+    world.bus.store().prune_history().await.unwrap();
     assert_eq!(
         admin
             .plan(Action::Restore(third.clone()))
@@ -183,17 +182,45 @@ async fn discard_and_restore(world: &World, admin: &Admin<impl outbox::Broker>) 
     );
     world.advance(Duration::from_secs(120)).await;
     assert!(!admin.act(Action::Restore(third)).await.unwrap());
-    world
-        .bus
-        .store()
-        .prune_backups(RESTORABLE_FOR)
-        .await
-        .unwrap();
+    world.bus.store().prune_history().await.unwrap();
     assert_eq!(
         world
-            .count("outbox_audit_message WHERE content IS NOT NULL OR LENGTH(payload) > 0")
+            .count("outbox_dead_letter WHERE state <> 'dead'")
             .await,
         0
     );
     world.finish(running, [1], &["rejected"]).await;
+}
+
+async fn the_replays_of_a_key_keep_their_order(cell: Cell) {
+    let world = World::open(cell).await;
+    let mut jobs = of_one_key(1..=6);
+    for job in &mut jobs {
+        job.steps = vec![Step::Reject];
+    }
+    let (running, other) = (world.start().await, world.start().await);
+    world.publish(&jobs).await;
+    world
+        .until("the dead letters", async || {
+            world.dead_letters().await.len() == 6 && world.is_settled().await
+        })
+        .await;
+
+    // The operator names the latest one first.
+    world.probe.repair();
+    let ids = world
+        .dead_letters()
+        .await
+        .into_iter()
+        .rev()
+        .map(|it| it.id.into())
+        .collect();
+    assert!(world.admin().replay(Selection::Ids(ids)).await.unwrap());
+    world.settle(&other).await;
+    other.stop().await.unwrap();
+    world.finish(running, 1..=6, &[]).await;
+    if cell.mode == Mode::Ordered {
+        assert_eq!(world.effects().await, [1, 2, 3, 4, 5, 6]);
+        assert_eq!(world.probe.most_at_once.load(SeqCst), 1);
+    }
 }

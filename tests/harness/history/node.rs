@@ -2,9 +2,6 @@
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
-use parking_lot::Mutex;
-
-use crate::sentences;
 use async_nats::jetstream::stream::Config;
 use outbox::{
     Backoff, Broker, Bus, Consumer, DeadKeyPolicy, JetStream, RelayOptions, SeaOrm, StreamSpec,
@@ -12,8 +9,9 @@ use outbox::{
 };
 use outbox_core::{
     failpoint,
-    store::{AdminStore, HeldFilter, HeldReason, HeldRow},
+    store::{HeldFilter, HeldReason, HeldRow},
 };
+use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 use sea_orm::DatabaseConnection;
 use tokio::time::{Instant, sleep};
@@ -25,7 +23,7 @@ use super::{
     service::Service,
     shop::{self, bill, book, confirm, follow, numbers, quote, ship},
 };
-use crate::connect;
+use crate::{connect, sentences};
 
 /// The environment variable with the plan's seed.
 pub const SEED: &str = "HISTORY_SEED";
@@ -86,12 +84,12 @@ pub async fn run_node(slot: i64, roles: &str) -> Result<(), Box<dyn Error>> {
             let broker = connected(async || {
                 let mut broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
                 if !has_defaults() {
-                    broker = broker.ack_timeout(Duration::from_secs(1));
+                    broker = broker.request_timeout(Duration::from_secs(1));
                 }
                 broker.connect(&nats).await
             })
             .await?;
-            run(slot, roles, &bus, &db, broker, Some(&nats)).await
+            run(slot, roles, &bus, &db, Broker::new(broker), Some(&nats)).await
         }
         Err(_) => run(slot, roles, &bus, &db, bus.broker(), None).await,
     }
@@ -112,12 +110,12 @@ fn has_defaults() -> bool {
     std::env::var_os(DEFAULTS).is_some()
 }
 
-async fn run<B: Broker>(
+async fn run(
     slot: i64,
     roles: &str,
     bus: &Bus,
     db: &DatabaseConnection,
-    broker: B,
+    broker: Broker,
     nats: Option<&str>,
 ) -> Result<(), Box<dyn Error>> {
     let mut runtime = bus.runtime().broker(broker.clone()).without_relay();
@@ -351,11 +349,7 @@ async fn until_done<T>(
 
 /// Repairs the shop once messages are dead and replays them, and lets the stream of the reports take
 /// them once they wait for that.
-async fn operate(
-    operator: &Operator<'_, impl Broker>,
-    nats: Option<&str>,
-    stop: &CancellationToken,
-) {
+async fn operate(operator: &Operator<'_>, nats: Option<&str>, stop: &CancellationToken) {
     let bus = operator.bus;
     while !stop.is_cancelled() {
         sleep(Duration::from_millis(400)).await;

@@ -50,14 +50,14 @@ impl Rejected {
 }
 
 /// The operator of one service.
-pub(super) struct Operator<'a, B> {
+pub(super) struct Operator<'a> {
     pub(super) service: Service,
     pub(super) bus: &'a Bus,
-    pub(super) broker: B,
+    pub(super) broker: Broker,
     pub(super) db: &'a DatabaseConnection,
 }
 
-impl<B: Broker> Operator<'_, B> {
+impl Operator<'_> {
     /// Lists the dead letters, acts, and returns the planned ones. Each other dead letter is recorded as a violation
     /// first, so that no replay hides it.
     pub(super) async fn act(&self, action: Action) -> Result<BTreeSet<Rejected>, BoxError> {

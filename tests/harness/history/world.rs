@@ -270,7 +270,7 @@ impl World {
             let operator = Operator {
                 service,
                 bus,
-                broker,
+                broker: outbox::Broker::new(broker),
                 db,
             };
             Box::pin(operator.act(action)).await

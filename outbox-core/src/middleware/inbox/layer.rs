@@ -40,8 +40,10 @@ pub struct InboxLayer<S: Store> {
 impl<S: InboxStore> InboxLayer<S> {
     /// An inbox in the database of `bus`. The runtime must be created from the same bus, or from a clone.
     #[must_use]
-    pub fn new(bus: &Bus<S>) -> Self {
-        Self { bus: bus.clone() }
+    pub fn new(bus: &impl AsRef<Bus<S>>) -> Self {
+        Self {
+            bus: bus.as_ref().clone(),
+        }
     }
 }
 

@@ -120,7 +120,9 @@ impl<S: InboxStore> Session<S> {
             format!("consumer `{consumer}` handles `{subject}`: RETURN")
         })
         .passed();
-        if self.store().loses_success(consumer, &delivery.keys()) {
+        if let Some(loses_success) = &self.bus.hooks().loses_success
+            && loses_success(consumer, &delivery.keys())
+        {
             let reason = "a test lets the handler run twice";
             return Err(
                 StoreError::new(StoreErrorKind::Busy, "commit a transaction", reason).into(),

@@ -71,9 +71,9 @@ pub(super) enum End {
 }
 
 /// The dependencies of an engine.
-pub(super) struct Parts<S, P> {
+pub(super) struct Parts<S> {
     pub(super) store: S,
-    pub(super) publisher: Arc<P>,
+    pub(super) publisher: Arc<dyn Publisher>,
     pub(super) signal: Arc<Signal>,
     pub(super) options: RelayOptions,
     pub(super) source_name: String,
@@ -102,8 +102,8 @@ struct Busy {
     prune: bool,
 }
 
-pub(super) struct Engine<S: RelayStore, P: Publisher> {
-    parts: Parts<S, P>,
+pub(super) struct Engine<S: RelayStore> {
+    parts: Parts<S>,
     lease: Lease,
     /// Until when the lease is certainly ours, by the local monotonic clock.
     lease_until: Instant,
@@ -121,7 +121,7 @@ pub(super) struct Engine<S: RelayStore, P: Publisher> {
     /// When kept events are pruned next.
     prune_at: Instant,
     /// Used only with `keep_confirmed`.
-    loss_check: Arc<LossCheck<P>>,
+    loss_check: Arc<LossCheck>,
     /// The streams with kept events that could not be checked, each with the reason.
     unchecked: Vec<(String, String)>,
     /// Ends the checks in tasks, which would delay a stop and keep the publisher alive.
@@ -143,8 +143,8 @@ pub(super) struct Engine<S: RelayStore, P: Publisher> {
     published: VecDeque<(u64, Instant)>,
 }
 
-impl<S: RelayStore, P: Publisher> Engine<S, P> {
-    pub(super) fn new(parts: Parts<S, P>, lease: Lease, acquired: Instant, mode: Mode) -> Self {
+impl<S: RelayStore> Engine<S> {
+    pub(super) fn new(parts: Parts<S>, lease: Lease, acquired: Instant, mode: Mode) -> Self {
         let now = Instant::now();
         let options = &parts.options;
         Self {
@@ -419,9 +419,8 @@ impl<S: RelayStore, P: Publisher> Engine<S, P> {
             self.parts.status.update(|status| {
                 status.last_published = Some(std::time::Instant::now());
                 status.broker_error = None;
-                let now = std::time::SystemTime::now();
-                for (subject, count) in self.scheduler.published.drain() {
-                    status.count_published(subject, count, now);
+                for subject in self.scheduler.subjects.drain() {
+                    status.add_subject(subject);
                 }
             });
         }

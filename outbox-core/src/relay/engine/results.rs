@@ -9,7 +9,6 @@ use super::{
     done::{Done, Found, PRUNE_ROWS, Read},
 };
 use crate::{
-    broker::Publisher,
     error::{StoreError, StoreErrorKind},
     policy::Backoff,
     relay::returning::Search,
@@ -29,7 +28,7 @@ const PRUNE_PAUSE: Duration = Duration::from_millis(100);
 /// How often a stream without new events is checked for a loss.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-impl<S: RelayStore, P: Publisher> Engine<S, P> {
+impl<S: RelayStore> Engine<S> {
     pub(super) fn done(&mut self, done: Done, now: Instant) -> Result<(), End> {
         match done {
             Done::Read {

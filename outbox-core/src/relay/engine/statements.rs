@@ -14,7 +14,6 @@ use super::{
     done::{Done, Found, PRUNE_ROWS, Pruned, Read, delete},
 };
 use crate::{
-    broker::Publisher,
     error::StoreError,
     relay::{returning::Search, skip::Extent},
     store::{HeldFrom, OutboxRow, ReadQuery, RelayStore},
@@ -26,7 +25,7 @@ const FENCED_ROWS: usize = 1000;
 const SETTLE_ROWS: usize = 500;
 const MINUTE: Duration = Duration::from_mins(1);
 
-impl<S: RelayStore, P: Publisher> Engine<S, P> {
+impl<S: RelayStore> Engine<S> {
     pub(super) fn start_statements(&mut self, now: Instant) {
         if self.scheduler.take_may_return() {
             self.returning.wanted(now);

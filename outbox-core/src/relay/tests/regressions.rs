@@ -9,8 +9,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
 use crate::{
-    Bus, Relay,
+    Relay,
     broker::{
         BrokerError, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker,
         WireMessage,
@@ -25,15 +32,11 @@ use crate::{
         status::SharedStatus,
     },
     store::{
-        Cancellation, ConfirmedStore, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease,
-        LeaseStore, OutboxRecord, OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef,
-        UnitOfWork, WatermarkProbe,
+        Cancellation, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease, OutboxRecord,
+        OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef, UnitOfWork,
+        WatermarkProbe,
     },
 };
-use bytes::Bytes;
-use tokio::{sync::watch, time::Instant};
-use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 fn row(seq: i64, key: Option<&str>, subject: &str, size: usize) -> OutboxRow {
     OutboxRow {
@@ -152,17 +155,10 @@ impl Fake {
         })
     }
 }
+#[async_trait]
 impl Store for Fake {
-    fn for_service(&self, _: &str) -> Self {
-        self.clone()
-    }
-
     type Tx = ();
     type Transaction = UnitOfWork<Self>;
-    type Broker = crate::NoBroker;
-    fn broker(&self) -> crate::NoBroker {
-        crate::NoBroker
-    }
     async fn insert(&self, _: &(), _: &str, _: &[OutboxRecord]) -> Result<(), StoreError> {
         Ok(())
     }
@@ -187,31 +183,11 @@ impl Store for Fake {
     fn classify(&self, _: &(dyn std::error::Error + 'static)) -> Option<StoreErrorKind> {
         None
     }
-    async fn migrate(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
     async fn check_schema(&self) -> Result<(), StoreError> {
         Ok(())
     }
 }
-impl LeaseStore for Fake {
-    async fn acquire(&self, _: &str, _: Uuid, _: Duration) -> Result<bool, StoreError> {
-        self.ask()?;
-        while self.0.frozen.load(Ordering::SeqCst) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        Ok(true)
-    }
-    async fn renew(&self, _: &Lease) -> Result<(), StoreError> {
-        self.ask()?;
-        Ok(())
-    }
-    async fn release(&self, _: &Lease) -> Result<(), StoreError> {
-        self.ask()?;
-        Ok(())
-    }
-}
-impl ConfirmedStore for Fake {}
+#[async_trait]
 impl RelayStore for Fake {
     async fn read(&self, _: &str, q: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError> {
         self.ask()?;
@@ -381,13 +357,29 @@ impl RelayStore for Fake {
             },
         }))
     }
+
+    async fn acquire(&self, _: &str, _: Uuid, _: Duration) -> Result<bool, StoreError> {
+        self.ask()?;
+        while self.0.frozen.load(Ordering::SeqCst) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(true)
+    }
+    async fn renew(&self, _: &Lease) -> Result<(), StoreError> {
+        self.ask()?;
+        Ok(())
+    }
+    async fn release(&self, _: &Lease) -> Result<(), StoreError> {
+        self.ask()?;
+        Ok(())
+    }
 }
 /// Events from here on are never confirmed.
 const SILENT: u128 = 1_000_000;
 /// The connection ends at events from here on.
 const FATAL: u128 = 2_000_000;
 /// Answers by subject: `good` is confirmed, `refused` refused, and all else unavailable until it is open.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Pub {
     open: Arc<AtomicBool>,
     delay: Duration,
@@ -398,17 +390,15 @@ struct Pub {
     /// When each event was confirmed.
     confirmed: Arc<Mutex<BTreeMap<u128, Instant>>>,
 }
+#[async_trait]
 impl Publisher for Pub {
-    fn publish(
-        &self,
-        m: WireMessage,
-    ) -> impl Future<Output = Result<PublishAck, PublishFailure>> + Send + 'static {
+    fn publish(&self, m: WireMessage) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
         let (open, delay) = (self.open.clone(), self.delay);
         let confirmed = Arc::clone(&self.confirmed);
         self.sent.lock().unwrap().extend(m.id);
         let ended = self.ended.clone();
         let mut link = ended.subscribe();
-        async move {
+        Box::pin(async move {
             let id = m.id.map_or(0, |id| id.as_u128());
             let silent = (SILENT..FATAL).contains(&id);
             let delay = if silent {
@@ -440,7 +430,7 @@ impl Publisher for Pub {
             } else {
                 Err(unavailable())
             }
-        }
+        })
     }
     fn connection(&self) -> Option<u64> {
         (!self.down).then(|| *self.ended.borrow())
@@ -448,10 +438,10 @@ impl Publisher for Pub {
 }
 #[derive(Clone)]
 struct FakeBroker;
+#[async_trait]
 impl PublishingBroker for FakeBroker {
-    type Publisher = Pub;
-    async fn publisher(&self) -> Result<Pub, BrokerError> {
-        Ok(Pub::default())
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
+        Ok(Arc::new(Pub::default()))
     }
 }
 fn engine(
@@ -459,7 +449,7 @@ fn engine(
     publisher: Pub,
     options: RelayOptions,
     status: SharedStatus,
-) -> Engine<Fake, Pub> {
+) -> Engine<Fake> {
     let lease = Lease {
         target: "t".into(),
         owner: Uuid::nil(),
@@ -753,7 +743,10 @@ async fn a_database_that_is_unavailable_is_asked_ever_less_often() {
     let lines = Arc::new(AtomicUsize::new(0));
     let _guard = tracing::subscriber::set_default(Warnings(Arc::clone(&lines)));
     let store = Fake::default();
-    let relay = Relay::new(Bus::<Fake>::new("shop", store.clone()), FakeBroker);
+    let relay = Relay::new(
+        crate::BusBuilder::new("shop".to_owned(), store.clone(), Default::default()).build(),
+        FakeBroker,
+    );
     let stop = CancellationToken::new();
     let running = tokio::spawn({
         let stop = stop.clone();
@@ -835,7 +828,7 @@ async fn a_database_that_does_not_answer_is_soon_a_problem() {
     let store = Fake::default();
     store.0.frozen.store(true, Ordering::SeqCst);
     let relay = Arc::new(Relay::new(
-        Bus::<Fake>::new("shop", store.clone()),
+        crate::BusBuilder::new("shop".to_owned(), store.clone(), Default::default()).build(),
         FakeBroker,
     ));
     let stop = CancellationToken::new();

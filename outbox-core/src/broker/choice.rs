@@ -1,0 +1,85 @@
+//! The broker of a service, as one type.
+
+use super::{
+    BrokerError, BrokerInfo, Publisher, PublishingBroker, SourceBroker, SubscribingBroker,
+};
+use async_trait::async_trait;
+use std::{fmt, sync::Arc};
+
+/// Any broker, for a program that chooses one from its configuration. Cheap to clone.
+///
+/// `bus.broker()` returns the broker in the database. [`Broker::new`] converts the others.
+#[derive(Clone)]
+pub enum Broker {
+    /// The queues in the service's database.
+    #[doc(hidden)]
+    Database(Arc<dyn PublishingBroker>),
+    /// It delivers to the handlers.
+    #[doc(hidden)]
+    Direct(Arc<dyn SubscribingBroker>),
+    /// Its messages are moved into the queues in the database.
+    #[doc(hidden)]
+    Source(Arc<dyn SourceBroker>),
+}
+
+impl Broker {
+    /// Converts `JetStream`, `RabbitMq`, `Kafka`, or your own adapter.
+    pub fn new(broker: impl IntoBroker) -> Self {
+        broker.into_broker()
+    }
+
+    fn publishing(&self) -> &dyn PublishingBroker {
+        match self {
+            Self::Database(broker) => broker.as_ref(),
+            Self::Direct(broker) => broker.as_ref(),
+            Self::Source(broker) => broker.as_ref(),
+        }
+    }
+}
+
+#[async_trait]
+impl PublishingBroker for Broker {
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
+        self.publishing().publisher().await
+    }
+
+    fn describe(&self) -> BrokerInfo {
+        BrokerInfo {
+            is_source: matches!(self, Self::Source(_)),
+            ..self.publishing().describe()
+        }
+    }
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Broker").field(&self.describe()).finish()
+    }
+}
+
+/// A value that can be the broker of a runtime: a [`Broker`], `JetStream`, or a [`SourceBroker`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a broker",
+    label = "not a broker",
+    note = "for NATS, enable the feature `nats` and write `.broker(JetStream::connect(\"nats://localhost:4222\").await?)`",
+    note = "the features `rabbitmq` and `kafka` have the brokers `RabbitMq` and `Kafka`",
+    note = "for the broker in the database, leave out `.broker(..)`"
+)]
+pub trait IntoBroker {
+    /// Converts the value. Does not ask a server.
+    fn into_broker(self) -> Broker;
+}
+
+#[diagnostic::do_not_recommend]
+impl IntoBroker for Broker {
+    fn into_broker(self) -> Self {
+        self
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: SourceBroker> IntoBroker for T {
+    fn into_broker(self) -> Broker {
+        Broker::Source(Arc::new(self))
+    }
+}

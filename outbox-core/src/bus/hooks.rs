@@ -1,0 +1,40 @@
+//! How a test changes the behaviour of a bus.
+
+use crate::store::MessageKey;
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
+use tokio::time::sleep;
+
+type LosesSuccess = Box<dyn Fn(&str, &[MessageKey]) -> bool + Send + Sync>;
+
+/// The default changes nothing.
+#[derive(Default)]
+pub struct TestHooks {
+    /// Reads the store's clock, if a test sets that clock.
+    pub clock: Option<Box<dyn Fn() -> SystemTime + Send + Sync>>,
+    /// Whether a consumer's successful call is rolled back, as after a crash before the commit.
+    pub loses_success: Option<LosesSuccess>,
+}
+
+impl TestHooks {
+    /// Resolves when a test moves its clock after this call.
+    pub(crate) fn clock_moved(&self) -> impl Future<Output = ()> {
+        let watched = self.clock.as_ref().map(|now| (now, now()));
+        async move {
+            let Some((now, before)) = watched else {
+                return std::future::pending().await;
+            };
+            while now() == before {
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+}
+
+impl fmt::Debug for TestHooks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TestHooks").finish_non_exhaustive()
+    }
+}

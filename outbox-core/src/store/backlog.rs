@@ -1,0 +1,53 @@
+//! The events that wait in an outbox, and its leader.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Serialize, Serializer};
+
+use super::held::HeldReason;
+use crate::serde_time;
+
+/// The events that wait in an outbox.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct Backlog {
+    /// Rows in the outbox, counted up to [`Backlog::COUNT_LIMIT`].
+    pub pending: u64,
+    /// The age of the oldest event that should have been published by now, by the database's clock.
+    #[serde(with = "serde_time")]
+    pub oldest_age: Option<Duration>,
+    /// The number of held events per reason, each counted up to the same limit.
+    #[serde(serialize_with = "as_map")]
+    pub held: Vec<(HeldReason, u64)>,
+    /// The leader of the outbox, in any process.
+    pub relay: Option<Leader>,
+}
+
+/// The relay that publishes the events of an outbox.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+pub struct Leader {
+    /// Its host and process, such as `web-1, process 17`.
+    pub process: String,
+    /// Since when it is the leader.
+    #[serde(with = "serde_time")]
+    pub since: SystemTime,
+    /// How many events it published in the last minute, as counted a few seconds ago.
+    pub per_minute: u32,
+}
+
+impl Backlog {
+    /// Counting stops at this number, so that it stays fast with a large backlog.
+    pub const COUNT_LIMIT: u64 = 10_000;
+
+    /// How many events are held for this reason.
+    #[must_use]
+    pub fn held(&self, reason: HeldReason) -> u64 {
+        let held = self.held.iter().find(|(held, _)| *held == reason);
+        held.map_or(0, |(_, count)| *count)
+    }
+}
+
+fn as_map<S: Serializer>(held: &[(HeldReason, u64)], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(held.iter().copied())
+}

@@ -1,0 +1,79 @@
+//! The store's part of delivery: the consumers' queues, and their dead letters.
+
+use super::{MessageKey, Store};
+use crate::{
+    broker::{
+        Broker, BrokerError, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
+        SubscribingBroker, Subscription,
+    },
+    error::StoreError,
+};
+use async_trait::async_trait;
+use std::{sync::Arc, time::Duration};
+
+/// Keeps the queues and the dead letters of a service's consumers.
+///
+/// A consumer's messages can wait in its broker, in its queue, and in both. So most methods take the broker.
+///
+/// # Errors
+///
+/// Each method returns an error if the database or the broker is unavailable, or refuses a request.
+#[async_trait]
+pub trait QueueStore: Store {
+    /// Returns a [direct](Broker::Direct) broker with this service as its owner. `None` for other brokers.
+    async fn direct_broker(
+        &self,
+        broker: &Broker,
+    ) -> Result<Option<Arc<dyn SubscribingBroker>>, BrokerError>;
+
+    /// Opens a consumer. [`SubscribingBroker::subscribe`] describes the errors.
+    async fn subscribe(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+    ) -> Result<Box<dyn Subscription>, BrokerError>;
+
+    /// Opens a consumer that runs on every instance, as [`SubscribingBroker::subscribe_instance`] does.
+    async fn subscribe_instance(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+        instance: &Instance,
+    ) -> Result<Box<dyn Subscription>, BrokerError>;
+
+    /// Delivers the dead letters of a consumer when their replay is due.
+    fn subscribe_replays(&self, spec: &ConsumerSpec) -> Box<dyn Subscription>;
+
+    /// Removes the subject of a removed handler, as [`SubscribingBroker::unsubscribe`] does.
+    async fn unsubscribe(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+        subject: &str,
+    ) -> Result<bool, BrokerError>;
+
+    /// The age of a consumer's oldest message that can be delivered again. Younger inbox rows are not pruned.
+    async fn oldest_unsettled(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+    ) -> Result<Option<Duration>, BrokerError>;
+
+    /// The backlogs of the service's consumers, including their replays.
+    async fn consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError>;
+
+    /// Stores a dead letter, and returns its number. All copies of a message have one dead letter.
+    ///
+    /// An undecodable message has no `key`. `replayed` is the number of the dead letter whose replay has failed.
+    /// If the broker's DLQ does not take its copy now, [`update_copies`](Self::update_copies) tries again.
+    async fn dead_letter(
+        &self,
+        broker: &Broker,
+        letter: &DeadLetter,
+        key: Option<MessageKey>,
+        replayed: Option<u64>,
+    ) -> Result<u64, StoreError>;
+
+    /// Publishes or deletes the copy of each dead letter that has changed, if the broker has a DLQ.
+    async fn update_copies(&self, broker: &Broker) -> Result<(), BrokerError>;
+}

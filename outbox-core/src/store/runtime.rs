@@ -1,0 +1,94 @@
+//! The store's part of a runtime: its registration, its schedules, and its maintenance.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use super::{
+    Backlog, Expiry, InboxStore, OutboxRecord, Process, ProcessDescription, ProcessStatus,
+    QueueStore, RelayStore, StoredSchedule,
+};
+use crate::error::StoreError;
+
+/// A store with all that a runtime needs.
+///
+/// Each change of a schedule takes the schedule as it was read. If another process has changed it since, nothing happens, and the
+/// result is `false`.
+///
+/// # Errors
+///
+/// Each method returns an error if the database is unavailable or refuses a statement.
+#[async_trait]
+pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
+    /// Records that a runtime of this service runs. Adds its entry if that is missing. The first problem of `status`
+    /// replaces the last error.
+    async fn heartbeat(
+        &self,
+        id: Uuid,
+        description: &ProcessDescription,
+        status: &ProcessStatus,
+    ) -> Result<(), StoreError>;
+
+    /// Records that a runtime has stopped.
+    async fn mark_stopped(&self, id: Uuid) -> Result<(), StoreError>;
+
+    /// The runtimes of all services, in the order of their starts, without their status.
+    async fn processes(&self) -> Result<Vec<Process>, StoreError>;
+
+    /// Deletes the entry of a runtime.
+    async fn delete_process(&self, id: Uuid) -> Result<(), StoreError>;
+
+    /// The schedules of this service.
+    async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError>;
+
+    /// Adds a schedule whose period is long ago and spent, unless there is one of this name.
+    async fn add_schedule(&self, name: &str) -> Result<bool, StoreError>;
+
+    /// Stores `definition` and `period`, and sets a timer for `period`, in one transaction. The timer of the earlier period stays.
+    async fn set_period(
+        &self,
+        old: &StoredSchedule,
+        definition: Uuid,
+        period: SystemTime,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<bool, StoreError>;
+
+    /// Cancels the timer of the period, and stores whether that was in time, in one transaction.
+    async fn withdraw_period(&self, old: &StoredSchedule) -> Result<bool, StoreError>;
+
+    /// Deletes a schedule that has no timer.
+    async fn delete_schedule(&self, old: &StoredSchedule) -> Result<bool, StoreError>;
+
+    /// The present, by the store's clock.
+    async fn current_time(&self) -> Result<SystemTime, StoreError>;
+
+    /// The consumers that have a checkpoint.
+    async fn expiries(&self) -> Result<Vec<Expiry>, StoreError>;
+
+    /// Replaces the checkpoint `old`, and adds `lost` to the count. Returns `false` if another process has replaced it
+    /// before, so that each loss is counted once.
+    async fn save_checkpoint(
+        &self,
+        consumer: &str,
+        old: Option<&str>,
+        new: &str,
+        lost: u64,
+    ) -> Result<bool, StoreError>;
+
+    /// Counts the events that wait for a target.
+    async fn backlog(&self, target: &str) -> Result<Backlog, StoreError>;
+
+    /// Counts the dead letters of the service's consumers, up to [`Backlog::COUNT_LIMIT`].
+    async fn dead_letter_count(&self) -> Result<u64, StoreError>;
+
+    /// The paused components, such as `consumer mails`, each with the operator and the reason.
+    async fn pauses(&self) -> Result<BTreeMap<String, String>, StoreError>;
+
+    /// Deletes the messages that the broker in the database has kept beyond their retention.
+    async fn prune_messages(&self) -> Result<(), StoreError>;
+
+    /// Deletes old entries of the audit log, and the discarded messages that can no longer be restored.
+    async fn prune_history(&self) -> Result<(), StoreError>;
+}

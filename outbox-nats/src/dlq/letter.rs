@@ -1,0 +1,97 @@
+//! A dead letter as a message: the original with a few headers more.
+
+use async_nats::HeaderMap;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use outbox_core::{
+    Headers,
+    broker::{DeadLetter, WireMessage},
+    wire::RAW_HEADERS,
+};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::place::Place;
+use crate::{text::one_line, wire};
+
+pub(crate) const CONSUMER: &str = "outbox-consumer";
+pub(crate) const STREAM: &str = "outbox-stream";
+pub(crate) const SEQUENCE: &str = "outbox-sequence";
+pub(crate) const STORED_AT: &str = "outbox-stored-at";
+pub(crate) const SUBJECT: &str = "outbox-subject";
+/// The subject in base64, if [`SUBJECT`] does not have it exactly.
+const RAW_SUBJECT: &str = "outbox-raw-subject";
+pub(crate) const MESSAGE_ID: &str = "outbox-message-id";
+pub(crate) const REASON: &str = "outbox-reason";
+pub(crate) const ERROR: &str = "outbox-error";
+pub(crate) const FIRST_ERROR: &str = "outbox-first-error";
+pub(crate) const ATTEMPTS: &str = "outbox-attempts";
+pub(crate) const DELIVERIES: &str = "outbox-deliveries";
+pub(crate) const REPLAYS: &str = "outbox-replays";
+pub(crate) const FIRST_FAILED_AT: &str = "outbox-first-failed-at";
+pub(crate) const DEAD_AT: &str = "outbox-dead-at";
+/// The sequence of the message that holds headers and body, if they are apart.
+pub(crate) const BODY: &str = "outbox-body";
+
+/// The longest error text, in bytes.
+const MAX_ERROR: usize = 1024;
+/// No server takes a longer subject by default.
+const MAX_SUBJECT: usize = 4096;
+
+/// The original's headers, without those that mean something to NATS or to us.
+pub(crate) fn originals(headers: &Headers) -> Headers {
+    headers
+        .iter()
+        .filter(|(name, _)| !wire::is_reserved(name) || *name == RAW_HEADERS)
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// The headers that identify the original.
+pub(crate) fn identity(place: &Place, message: &WireMessage) -> Headers {
+    let mut headers = Headers::new();
+    headers.append(CONSUMER, place.consumer.clone());
+    headers.append(STREAM, place.stream.clone());
+    headers.append(SEQUENCE, place.sequence.to_string());
+    headers.append(STORED_AT, time(place.stored_at));
+    let subject = one_line(&message.subject, MAX_SUBJECT);
+    if subject != message.subject && message.subject.len() <= MAX_SUBJECT {
+        headers.append(RAW_SUBJECT, STANDARD.encode(&message.subject));
+    }
+    headers.append(SUBJECT, subject);
+    if let Some(id) = message.id {
+        headers.append(MESSAGE_ID, id.to_string());
+    }
+    headers
+}
+
+/// The history of its failure.
+pub(crate) fn history(letter: &DeadLetter) -> Headers {
+    let mut headers = Headers::new();
+    headers.append(REASON, letter.reason.as_str());
+    headers.append(ERROR, one_line(&letter.error, MAX_ERROR));
+    if let Some(error) = &letter.first_error {
+        headers.append(FIRST_ERROR, one_line(error, MAX_ERROR));
+    }
+    headers.append(ATTEMPTS, letter.attempts.to_string());
+    headers.append(DELIVERIES, letter.deliveries.to_string());
+    headers.append(REPLAYS, letter.replays.to_string());
+    if let Some(at) = letter.first_failed_at {
+        headers.append(FIRST_FAILED_AT, time(at.into()));
+    }
+    headers.append(DEAD_AT, time(letter.dead_at.into()));
+    headers
+}
+
+/// Headers for sending, from several sets; what cannot be sent is left out with a warning.
+pub(crate) fn map<'a>(sets: impl IntoIterator<Item = &'a Headers>) -> HeaderMap {
+    let mut map = HeaderMap::new();
+    for (name, value) in sets.into_iter().flat_map(Headers::iter) {
+        if let Err(why) = wire::append(&mut map, name.to_owned().into(), value.to_owned().into()) {
+            tracing::warn!("a dead letter is stored without a header of its message: {why}");
+        }
+    }
+    map
+}
+
+fn time(at: OffsetDateTime) -> String {
+    at.format(&Rfc3339).unwrap_or_default()
+}

@@ -1,0 +1,72 @@
+//! Checks and records the owner of the dead-letter stream.
+
+use outbox_core::broker::BrokerError;
+
+use super::DeadLetters;
+use crate::{
+    api::{ApiError, Settings, code},
+    scope::Ownership,
+    topology::Topology,
+};
+
+impl DeadLetters {
+    /// Creates or compares the stream, and records its owner if it has none.
+    pub(crate) async fn ensure(&self) -> Result<(), BrokerError> {
+        self.check_if_permitted().await?;
+        self.spec.ensure(&self.api, self.topology).await?;
+        // Another installation may have created the stream at the same time.
+        match self.check_if_permitted().await? {
+            Some((Ownership::Unrecorded, settings)) => self.stamp(settings).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a stream of another owner, if its settings may be read. For consumers, whose durables are checked too.
+    pub(crate) async fn check_if_permitted(
+        &self,
+    ) -> Result<Option<(Ownership, Settings)>, BrokerError> {
+        if self.scope.owner.is_none() {
+            return Ok(None);
+        }
+        match self.api.stream(&self.stream).await {
+            Ok(info) => Ok(Some((
+                self.check(&info.config, self.requires_owner())?,
+                info.config,
+            ))),
+            Err(error) if error.is(code::STREAM_NOT_FOUND) || error.is_denied() => Ok(None),
+            Err(error) => Err(self.unknown_owner(&error)),
+        }
+    }
+
+    pub(crate) fn check(
+        &self,
+        settings: &Settings,
+        required: bool,
+    ) -> Result<Ownership, BrokerError> {
+        let what = format_args!("dead-letter stream `{}`", self.stream);
+        self.scope.check(&what, settings, None, required)
+    }
+
+    pub(super) fn requires_owner(&self) -> bool {
+        self.topology == Topology::Verify
+    }
+
+    /// The stream's settings; `None` if the stream does not exist.
+    pub(crate) async fn settings(&self) -> Result<Option<Settings>, BrokerError> {
+        match self.api.stream(&self.stream).await {
+            Ok(info) => Ok(Some(info.config)),
+            Err(error) if error.is(code::STREAM_NOT_FOUND) => Ok(None),
+            Err(error) => Err(self.unknown_owner(&error)),
+        }
+    }
+
+    pub(crate) async fn stamp(&self, mut settings: Settings) -> Result<(), BrokerError> {
+        self.scope.stamp(&mut settings, None);
+        let updated = self.api.update_stream(&self.stream, settings).await;
+        updated.map_err(|error| self.failed("record the owner", &error))
+    }
+
+    fn unknown_owner(&self, error: &ApiError) -> BrokerError {
+        self.failed("read the owner of the dead letters", error)
+    }
+}

@@ -1,0 +1,57 @@
+//! The subjects of the dead-letter stream.
+
+use std::fmt;
+
+use outbox_core::broker::StreamPosition;
+use time::OffsetDateTime;
+
+/// The identity of a dead letter: the consumer, and the stored message. The time is part of it because
+/// sequences are used again after a server lost the end of a stream, or a stream was made anew.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) consumer: String,
+    pub(crate) stream: String,
+    pub(crate) sequence: u64,
+    pub(crate) stored_at: OffsetDateTime,
+}
+
+impl Place {
+    pub(crate) fn new(consumer: &str, origin: &StreamPosition) -> Self {
+        Self {
+            consumer: consumer.to_owned(),
+            stream: origin.stream.clone(),
+            sequence: origin.sequence,
+            stored_at: origin.stored_at.into(),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nanos = self.stored_at.unix_timestamp_nanos();
+        write!(
+            f,
+            "{}.{}.{}.{nanos}",
+            self.consumer, self.stream, self.sequence
+        )
+    }
+}
+
+/// The subjects of one dead-letter stream.
+#[derive(Debug, Clone)]
+pub(crate) struct Subjects(pub(super) String);
+
+impl Subjects {
+    pub(crate) fn all(&self) -> String {
+        format!("{}.>", self.0)
+    }
+
+    pub(crate) fn letter(&self, place: &Place) -> String {
+        format!("{}.letter.{place}", self.0)
+    }
+
+    /// Where the body of a letter is that is too large for one message.
+    pub(crate) fn body(&self, place: &Place) -> String {
+        format!("{}.letter.{place}.body", self.0)
+    }
+}

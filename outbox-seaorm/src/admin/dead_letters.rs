@@ -1,0 +1,191 @@
+//! Lists and finds dead letters.
+
+use outbox_core::{
+    broker::{DeadLetterId, MessageQuery},
+    internal::one_line,
+    store::{HeldFilter, HeldReason, HeldRow},
+};
+use uuid::Uuid;
+
+use super::{
+    error::AdminError,
+    handle::Admin,
+    selection::{MessageFilter, MessageRef},
+    sql,
+    summary::{DeadLetterSummary, Stored, of_letter, of_row},
+};
+use crate::{dead_letter::read, outbox::held};
+
+/// The most payload bytes that one statement reads.
+const PAGE_BYTES: usize = 16 * 1024 * 1024;
+const PAGE: usize = 1000;
+
+impl Admin {
+    /// Lists dead letters: first those of the outbox, then those of the consumers, each from old to new. For the next page,
+    /// set [`after`](MessageFilter::after) to the last id. An unknown consumer is an error.
+    pub async fn dead_letters(
+        &self,
+        filter: &MessageFilter,
+    ) -> Result<Vec<DeadLetterSummary>, AdminError> {
+        let mut found = Vec::new();
+        self.scan(filter, filter.limit(), |letter| found.push(letter))
+            .await?;
+        Ok(found)
+    }
+
+    /// Whether later messages of its key wait for this dead letter.
+    pub async fn blocks_its_key(&self, id: DeadLetterId) -> Result<bool, AdminError> {
+        match id {
+            DeadLetterId::Outbox(id) => {
+                let row = held::row(self.store(), id).await?;
+                Ok(row.is_some_and(|row| {
+                    row.reason == HeldReason::Dead && row.blocks_key && row.row.key.is_some()
+                }))
+            }
+            DeadLetterId::Consumer(number) => Ok(read::blocks(self.store(), number).await?),
+        }
+    }
+
+    /// Calls `see` with the first `most` dead letters that match. Reads a page at a time, and drops the payloads.
+    pub(super) async fn scan(
+        &self,
+        filter: &MessageFilter,
+        most: usize,
+        mut see: impl FnMut(DeadLetterSummary),
+    ) -> Result<(), AdminError> {
+        let consumer = filter.consumer.as_deref();
+        if let Some(name) = consumer {
+            self.check_consumer(name).await?;
+        }
+        let mut after = match (filter.after, consumer) {
+            (Some(after @ DeadLetterId::Consumer(_)), _) | (Some(after), None) => after,
+            (_, Some(_)) => DeadLetterId::Consumer(0),
+            (None, None) => DeadLetterId::Outbox(0),
+        };
+        let mut left = most;
+        while left > 0 {
+            // A condition can reject most of a page, so a small limit must not make the pages small.
+            let size = left.clamp(32, PAGE);
+            let page: Vec<_> = match after {
+                DeadLetterId::Outbox(id) => {
+                    let rows = self.held_page(HeldReason::Dead, id, size).await?;
+                    rows.iter().map(of_row).collect()
+                }
+                DeadLetterId::Consumer(number) => {
+                    let letters = read::list(self.store(), consumer, number, size).await?;
+                    letters
+                        .iter()
+                        .map(|(number, it)| of_letter(*number, it))
+                        .collect()
+                }
+            };
+            after = match (page.last(), after) {
+                (Some(last), _) => last.id,
+                (None, DeadLetterId::Outbox(_)) => DeadLetterId::Consumer(0),
+                (None, DeadLetterId::Consumer(_)) => break,
+            };
+            let matching = page
+                .into_iter()
+                .filter(|letter| letter.matches(filter, letter.dead_at));
+            for letter in matching.take(left) {
+                left -= 1;
+                see(letter);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn held_page(
+        &self,
+        reason: HeldReason,
+        after: i64,
+        size: usize,
+    ) -> Result<Vec<HeldRow>, AdminError> {
+        let filter = HeldFilter {
+            reasons: vec![reason],
+            after_id: Some(after),
+            limit: size.min(PAGE) as u32,
+            max_bytes: PAGE_BYTES,
+        };
+        Ok(held::held(self.store(), &filter).await?)
+    }
+
+    /// The held rows with this id, with any reason.
+    pub(super) async fn find_held(&self, id: &MessageRef) -> Result<Vec<HeldRow>, AdminError> {
+        Ok(match id {
+            MessageRef::Stored(DeadLetterId::Outbox(id)) => {
+                Vec::from_iter(held::row(self.store(), *id).await?)
+            }
+            MessageRef::Message { consumer: None, id } => {
+                sql::trace::trace(self.store(), *id).await?.held
+            }
+            _ => Vec::new(),
+        })
+    }
+
+    /// The dead letters with this id. A message's own id can have several: one per consumer.
+    pub async fn dead_letters_of(
+        &self,
+        id: &MessageRef,
+    ) -> Result<Vec<DeadLetterSummary>, AdminError> {
+        let held = self.find_held(id).await?;
+        let dead = held.iter().filter(|row| row.reason == HeldReason::Dead);
+        let mut found: Vec<_> = dead.map(of_row).collect();
+        match id {
+            MessageRef::Stored(DeadLetterId::Outbox(_)) => {}
+            MessageRef::Stored(id) => found.extend(self.load(*id).await?.map(|it| it.summary())),
+            MessageRef::Message { id: message, .. } => {
+                found.extend(self.letters_with(&MessageQuery::Id(*message)).await?);
+                found.retain(|letter| letter.is_named(id));
+            }
+        }
+        Ok(found)
+    }
+
+    /// A dead letter, or a held event with any reason.
+    pub(super) async fn load(&self, id: DeadLetterId) -> Result<Option<Stored>, AdminError> {
+        Ok(match id {
+            DeadLetterId::Outbox(id) => held::row(self.store(), id).await?.map(Stored::Event),
+            DeadLetterId::Consumer(number) => {
+                let letter = read::get(self.store(), number).await?;
+                letter.map(|letter| Stored::Letter(number, letter))
+            }
+        })
+    }
+
+    /// The dead letters of consumers with this message or key.
+    pub(super) async fn letters_with(
+        &self,
+        query: &MessageQuery,
+    ) -> Result<Vec<DeadLetterSummary>, AdminError> {
+        let letters = read::with(self.store(), query).await?;
+        let summaries = letters.iter().map(|(number, it)| of_letter(*number, it));
+        let is_wanted = |id: Option<Uuid>, key: Option<&String>| match query {
+            MessageQuery::Id(wanted) => id == Some(*wanted),
+            MessageQuery::Key(wanted) => key == Some(&one_line(wanted, 200)),
+        };
+        Ok(summaries
+            .filter(|it| is_wanted(it.message_id, it.key.as_ref()))
+            .collect())
+    }
+}
+
+impl DeadLetterSummary {
+    /// `at` is the time for the filter's `since` and `until`.
+    pub(super) fn matches(&self, filter: &MessageFilter, at: std::time::SystemTime) -> bool {
+        let texts = [Some(self.error.as_str()), self.key.as_deref()];
+        filter.admits(
+            self.consumer.as_deref(),
+            self.event_type.as_deref(),
+            texts,
+            at,
+        ) && filter
+            .cause
+            .as_ref()
+            .is_none_or(|cause| self.cause() == *cause)
+    }
+
+    pub(super) fn is_named(&self, id: &MessageRef) -> bool {
+        id.names(&self.id.into(), self.message_id, self.consumer.as_deref())
+    }
+}

@@ -1,0 +1,100 @@
+//! Replaces the payload of a dead letter.
+
+use outbox_core::{error::StoreError, internal::one_line, media_type};
+use serde_json::Value;
+
+use super::{error::AdminError, handle::Admin, plan::PlannedMessage, sql, summary::Stored};
+use crate::{
+    db::system_transaction::SystemTransaction,
+    dead_letter::{replay::schedule, resolve},
+};
+
+impl Admin {
+    /// Replaces the payload and starts the replay, in one transaction.
+    pub(super) async fn edit(
+        &self,
+        message: &PlannedMessage,
+        old: &Stored,
+        payload: &[u8],
+        entry: i64,
+    ) -> Result<bool, StoreError> {
+        let (store, Some(replay)) = (self.store(), self.replay_statement(message, entry, None))
+        else {
+            return Ok(false);
+        };
+        let tx = SystemTransaction::begin(store, "edit a dead letter").await?;
+        if tx.execute(replay).await? == 0 {
+            tx.rollback().await;
+            return Ok(false);
+        }
+        let statements = match old {
+            Stored::Event(row) => sql::changes::edit(store, row.id, payload, entry),
+            Stored::Letter(number, _) => resolve::edit(store, *number, payload, entry),
+        };
+        for statement in statements {
+            tx.execute(statement).await?;
+        }
+        tx.commit().await?;
+        if let Some(consumer) = &message.consumer {
+            schedule::notify(store, consumer);
+        }
+        Ok(true)
+    }
+}
+
+/// Refuses an edit that cannot work. Returns warnings about fields that the new payload lacks or has with another type.
+pub(super) fn check_edit(old: &Stored, new: &[u8]) -> Result<Vec<String>, AdminError> {
+    if let Some(other) = old
+        .content_type()
+        .filter(|it| !media_type::is_same(it, media_type::JSON) && !it.starts_with("text/"))
+    {
+        return Ok(vec![format!(
+            "The content type stays `{other}`. outbox cannot check that the new payload has this format."
+        )]);
+    }
+    let Ok(old) = serde_json::from_slice::<Value>(old.payload()) else {
+        return Ok(Vec::new());
+    };
+    let new = serde_json::from_slice::<Value>(new).map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        AdminError::Refused(format!(
+            "the new payload is not JSON: see line {line}, column {column}"
+        ))
+    })?;
+    let mut warnings = Vec::new();
+    compare("$", &old, &new, &mut warnings);
+    Ok(warnings)
+}
+
+fn compare(path: &str, old: &Value, new: &Value, warnings: &mut Vec<String>) {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => {
+            for (name, old) in old {
+                let path = format!("{path}.{}", one_line(name, 80));
+                match new.get(name) {
+                    Some(new) => compare(&path, old, new, warnings),
+                    None => warnings.push(format!("The new payload has no `{path}`.")),
+                }
+            }
+        }
+        _ if kind(old) != kind(new) => {
+            warnings.push(format!(
+                "`{path}` was {}, and is {} now.",
+                kind(old),
+                kind(new)
+            ));
+        }
+        _ => {}
+    }
+}
+
+const fn kind(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "a boolean",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a string",
+        Value::Array(_) => "an array",
+        Value::Object(_) => "an object",
+    }
+}

@@ -1,0 +1,401 @@
+//! Messages that are neither handled nor dead: retrying, running, blocked and scheduled ones.
+
+use std::{collections::HashMap, fmt, time::SystemTime};
+
+use outbox_core::{
+    broker::DeadLetterId,
+    internal::one_line,
+    serde_time,
+    store::{HeldReason, HeldRow, Process, QueueStore},
+    wire,
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{
+    error::AdminError,
+    handle::Admin,
+    selection::{MessageFilter, MessageRef},
+    sql::{self, retrying::RetryingMessage},
+};
+use crate::{
+    outbox::held,
+    queue::blocked::{self, BlockedMessage},
+};
+
+/// The most messages of consumers that are searched for those that match.
+pub(super) const SEARCHED: u32 = 100_000;
+
+/// Why a message is not handled yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MessageState {
+    /// Its handler has failed, or the broker has refused it. It is tried again.
+    Retrying,
+    /// Its handler has been running for more than five seconds.
+    Running,
+    /// It waits for an earlier message of its key, or for its stream.
+    Blocked,
+    /// It was published with a delay.
+    Scheduled,
+}
+
+impl fmt::Display for MessageState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Retrying => "retrying",
+            Self::Running => "running",
+            Self::Blocked => "blocked",
+            Self::Scheduled => "scheduled",
+        })
+    }
+}
+
+/// A message of a consumer, or an event of the outbox, that is neither handled nor dead. All texts are on one line, and
+/// have no control characters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct PendingMessage {
+    /// Its id for actions.
+    pub id: MessageRef,
+    /// Its state.
+    pub state: MessageState,
+    /// Its consumer. `None` for an event of the outbox.
+    pub consumer: Option<String>,
+    /// The target of an event of the outbox.
+    pub target: Option<String>,
+    /// The message's own id.
+    pub message_id: Uuid,
+    /// The event's stable name.
+    pub event_type: String,
+    /// The ordering key.
+    pub key: Option<String>,
+    /// The name of a scheduled event. That of a recurring event is `schedule:` and the name of its schedule.
+    pub name: Option<String>,
+    /// Since when it has this state.
+    #[serde(with = "serde_time")]
+    pub since: SystemTime,
+    /// Counted failures.
+    pub attempts: u32,
+    /// The failures after which its handler makes it a dead letter. `None` for an event of the outbox.
+    pub max_attempts: Option<u32>,
+    /// The last error.
+    pub error: Option<String>,
+    /// When a retrying or scheduled message is due. `None` while its attempt runs.
+    #[serde(with = "serde_time")]
+    pub next_attempt_at: Option<SystemTime>,
+    /// The message that a blocked one waits for. `None` if it waits for its stream, or for the relay.
+    pub blocked_by: Option<Blocker>,
+    /// The host and process of a running message.
+    pub process: Option<String>,
+    #[serde(skip)]
+    pub(super) attempt_id: Option<Uuid>,
+}
+
+/// The first message of an ordering key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Blocker {
+    /// Its id.
+    pub id: MessageRef,
+    /// Whether it is a dead letter. The key then waits until an operator replays, discards or releases it.
+    pub is_dead: bool,
+}
+
+impl PendingMessage {
+    fn new(
+        state: MessageState,
+        consumer: &str,
+        id: Uuid,
+        event_type: &str,
+        key: Option<&str>,
+        since: SystemTime,
+    ) -> Self {
+        Self {
+            id: MessageRef::Message {
+                consumer: Some(consumer.to_owned()),
+                id,
+            },
+            state,
+            consumer: Some(consumer.to_owned()),
+            target: None,
+            message_id: id,
+            event_type: one_line(event_type, 200),
+            key: key.map(|key| one_line(key, 200)),
+            name: None,
+            since,
+            attempts: 0,
+            max_attempts: None,
+            error: None,
+            next_attempt_at: None,
+            blocked_by: None,
+            process: None,
+            attempt_id: None,
+        }
+    }
+
+    /// `None` for a dead row.
+    pub(super) fn of_held(held: &HeldRow) -> Option<Self> {
+        let state = match held.reason {
+            HeldReason::Retrying => MessageState::Retrying,
+            HeldReason::Blocked => MessageState::Blocked,
+            HeldReason::Scheduled => MessageState::Scheduled,
+            _ => return None,
+        };
+        let row = &held.row;
+        Some(Self {
+            id: DeadLetterId::Outbox(held.id).into(),
+            consumer: None,
+            target: Some(held.target.clone()),
+            name: held.name.as_deref().map(|name| one_line(name, 255)),
+            attempts: held.attempts,
+            error: held
+                .last_error
+                .as_deref()
+                .map(|error| one_line(error, 1000)),
+            next_attempt_at: SystemTime::now()
+                .checked_add(held.due_in)
+                .filter(|_| state != MessageState::Blocked),
+            ..Self::new(
+                state,
+                "",
+                row.id,
+                &row.event_type,
+                row.key.as_deref(),
+                held.held_at,
+            )
+        })
+    }
+
+    fn of_retrying(it: &RetryingMessage) -> Self {
+        let now = SystemTime::now();
+        let since = now.checked_sub(it.failing_for).unwrap_or(now);
+        Self {
+            attempts: it.attempts,
+            error: it.error.as_deref().map(|error| one_line(error, 1000)),
+            next_attempt_at: it.due_in.and_then(|time| now.checked_add(time)),
+            attempt_id: Some(it.attempt_id),
+            ..Self::new(
+                MessageState::Retrying,
+                &it.consumer,
+                it.message_id,
+                &it.event_type,
+                it.key.as_deref(),
+                since,
+            )
+        }
+    }
+
+    fn of_blocked(it: &BlockedMessage) -> Option<Self> {
+        let message = wire::incoming(&it.message, it.stored_at).ok()?;
+        let first = wire::incoming(&it.first, it.stored_at)
+            .ok()
+            .map(|first| MessageRef::Message {
+                consumer: Some(it.consumer.clone()),
+                id: first.id,
+            });
+        let dead = it
+            .dead_letter
+            .map(|number| DeadLetterId::Consumer(number).into());
+        let is_dead = dead.is_some();
+        Some(Self {
+            blocked_by: dead.or(first).map(|id| Blocker { id, is_dead }),
+            ..Self::new(
+                MessageState::Blocked,
+                &it.consumer,
+                message.id,
+                &message.event_type,
+                message.key.as_deref(),
+                it.stored_at,
+            )
+        })
+    }
+
+    fn matches(&self, filter: &MessageFilter) -> bool {
+        // Only scheduled events have a name, and they have no error.
+        let error_or_name = self.error.as_ref().or(self.name.as_ref());
+        let texts = [error_or_name.map(String::as_str), self.key.as_deref()];
+        filter.cause.is_none()
+            && filter.admits(
+                self.consumer.as_deref(),
+                Some(&self.event_type),
+                texts,
+                self.since,
+            )
+    }
+}
+
+impl Admin {
+    /// Lists the messages in a state: first those of consumers, then the events of the outbox. Of the retrying messages, those
+    /// that have failed last come first. An unknown consumer is an error.
+    pub async fn messages(
+        &self,
+        state: MessageState,
+        filter: &MessageFilter,
+    ) -> Result<Vec<PendingMessage>, AdminError> {
+        self.find_messages(state, filter, filter.limit()).await
+    }
+
+    pub(super) async fn find_messages(
+        &self,
+        state: MessageState,
+        filter: &MessageFilter,
+        most: usize,
+    ) -> Result<Vec<PendingMessage>, AdminError> {
+        let consumer = filter.consumer.as_deref();
+        if let Some(name) = consumer {
+            self.check_consumer(name).await?;
+        }
+        let is_narrow = filter.event_type.is_some()
+            || filter.text.is_some()
+            || filter.since.or(filter.until).is_some();
+        let searched = u32::try_from(most)
+            .ok()
+            .filter(|_| !is_narrow)
+            .unwrap_or(SEARCHED);
+        let mut found = match filter.after {
+            None => self.of_consumers(state, consumer, searched).await?,
+            Some(_) => Vec::new(),
+        };
+        found.retain(|message| message.matches(filter));
+        let reason = match state {
+            MessageState::Retrying => Some(HeldReason::Retrying),
+            MessageState::Blocked => Some(HeldReason::Blocked),
+            MessageState::Scheduled => Some(HeldReason::Scheduled),
+            MessageState::Running => None,
+        };
+        let mut after = match filter.after {
+            Some(DeadLetterId::Outbox(id)) => id,
+            _ => 0,
+        };
+        while let Some(reason) = reason.filter(|_| consumer.is_none() && found.len() < most) {
+            let rows = self
+                .held_page(reason, after, (most - found.len()).max(32))
+                .await?;
+            let Some(last) = rows.last() else { break };
+            after = last.id;
+            let page = self.with_blockers(&rows).await?.into_iter();
+            found.extend(page.filter(|message| message.matches(filter)));
+        }
+        found.truncate(most);
+        Ok(found)
+    }
+
+    /// Describes the held rows that are not dead.
+    pub(super) async fn with_blockers(
+        &self,
+        rows: &[HeldRow],
+    ) -> Result<Vec<PendingMessage>, AdminError> {
+        let (mut messages, mut firsts) = (Vec::new(), HashMap::new());
+        for row in rows {
+            let Some(mut message) = PendingMessage::of_held(row) else {
+                continue;
+            };
+            if let (HeldReason::Blocked, Some(key)) = (row.reason, &row.row.key) {
+                let first = match firsts.get(&(&row.target, key)) {
+                    Some(first) => *first,
+                    None => held::first(self.store(), &row.target, key).await?,
+                };
+                firsts.insert((&row.target, key), first);
+                message.blocked_by =
+                    first
+                        .filter(|(id, _)| *id != row.id)
+                        .map(|(id, reason)| Blocker {
+                            id: DeadLetterId::Outbox(id).into(),
+                            is_dead: reason == HeldReason::Dead,
+                        });
+            }
+            messages.push(message);
+        }
+        Ok(messages)
+    }
+
+    pub(super) async fn of_consumers(
+        &self,
+        state: MessageState,
+        consumer: Option<&str>,
+        most: u32,
+    ) -> Result<Vec<PendingMessage>, AdminError> {
+        let processes = self.own_processes().await?;
+        let mut messages = match state {
+            MessageState::Scheduled => Vec::new(),
+            MessageState::Running => running(&processes),
+            MessageState::Blocked => {
+                let blocked = blocked::list(self.store(), consumer, most).await?;
+                blocked
+                    .iter()
+                    .filter_map(PendingMessage::of_blocked)
+                    .collect()
+            }
+            MessageState::Retrying => {
+                let mut retrying = sql::retrying::list(self.store(), consumer, most).await?;
+                if !retrying.is_empty() && self.compare_broker(&processes).is_ok() {
+                    let progress = self
+                        .store()
+                        .consumers(&self.broker)
+                        .await
+                        .unwrap_or_default();
+                    drop_stale(&mut retrying, &progress);
+                }
+                retrying.iter().map(PendingMessage::of_retrying).collect()
+            }
+        };
+        for message in &mut messages {
+            let name = message.consumer.as_deref().unwrap_or_default();
+            let described = processes
+                .iter()
+                .rev()
+                .find_map(|process| process.consumer(name));
+            let mut handlers = described.into_iter().flat_map(|it| &it.handlers);
+            // The attempt log has no subjects, so this is the first handler that can have got the message.
+            let handler = handlers.find(|it| {
+                it.event_type
+                    .as_ref()
+                    .is_none_or(|own| *own == message.event_type)
+            });
+            message.max_attempts = handler.map(|handler| handler.max_attempts);
+        }
+        Ok(messages)
+    }
+}
+
+/// The attempt log keeps the row of a message that has expired or was purged, until the row is pruned.
+pub(super) fn drop_stale(
+    retrying: &mut Vec<RetryingMessage>,
+    progress: &[outbox_core::broker::ConsumerProgress],
+) {
+    retrying.retain(|message| {
+        let mut own = progress
+            .iter()
+            .filter(|it| it.name == message.consumer)
+            .peekable();
+        own.peek().is_none() || own.any(|it| it.pending + it.ack_pending > 0)
+    });
+}
+
+fn running(processes: &[Process]) -> Vec<PendingMessage> {
+    let live = processes.iter().filter(|process| process.is_live());
+    let calls = live.flat_map(|process| {
+        process
+            .status
+            .running
+            .iter()
+            .map(move |call| (process, call))
+    });
+    let mut messages: Vec<_> = calls
+        .map(|(process, call)| PendingMessage {
+            attempts: call.attempt.saturating_sub(1),
+            process: Some(one_line(&process.description.host, 255)),
+            ..PendingMessage::new(
+                MessageState::Running,
+                &call.consumer,
+                call.message_id,
+                &call.event_type,
+                call.key.as_deref(),
+                call.since,
+            )
+        })
+        .collect();
+    messages.sort_by_key(|message| message.since);
+    messages
+}

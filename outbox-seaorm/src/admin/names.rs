@@ -1,0 +1,72 @@
+//! Refuses unknown names, and suggests similar ones.
+
+use std::collections::BTreeSet;
+
+use outbox_core::{
+    internal::one_line,
+    store::{Component, QueueStore, Store},
+};
+
+use super::{error::AdminError, handle::Admin};
+use crate::dead_letter::read;
+
+/// The least Jaro similarity of a suggestion. clap uses the same.
+const SIMILAR: f64 = 0.7;
+
+impl Admin {
+    pub(super) async fn check_component(&self, component: &Component) -> Result<(), AdminError> {
+        match component {
+            Component::Consumer(name) => self.check_consumer(name).await,
+            Component::Relay(name) => check_name("target", name, self.store().targets()),
+        }
+    }
+
+    /// A consumer is known if a process has described it, or if the broker has it or its dead letters.
+    pub(super) async fn check_consumer(&self, name: &str) -> Result<(), AdminError> {
+        let processes = self.own_processes().await?.into_iter();
+        let described = processes.flat_map(|process| {
+            let description = process.description;
+            description
+                .consumers
+                .into_iter()
+                .chain(description.instance_consumers)
+        });
+        let mut known: Vec<_> = described.map(|consumer| consumer.name).collect();
+        if known.iter().any(|known| known == name) {
+            return Ok(());
+        }
+        let consumers = self
+            .store()
+            .consumers(&self.broker)
+            .await
+            .unwrap_or_default();
+        known.extend(consumers.into_iter().map(|consumer| consumer.name));
+        if outbox_core::internal::check_name(name).is_ok() {
+            let letters = read::list(self.store(), Some(name), 0, 1);
+            let letters = letters.await.unwrap_or_default().into_iter();
+            known.extend(letters.map(|(_, letter)| letter.consumer));
+        }
+        check_name("consumer", name, known)
+    }
+}
+
+pub(super) fn check_name(
+    kind: &'static str,
+    name: &str,
+    known: impl IntoIterator<Item = String>,
+) -> Result<(), AdminError> {
+    let known: BTreeSet<_> = known.into_iter().collect();
+    if known.contains(name) {
+        return Ok(());
+    }
+    let scores = known.iter().map(|known| (strsim::jaro(name, known), known));
+    let best = scores.max_by(|a, b| a.0.total_cmp(&b.0));
+    Err(AdminError::UnknownName {
+        kind,
+        name: one_line(name, 80),
+        suggestion: best
+            .filter(|best| best.0 > SIMILAR)
+            .map(|best| best.1.clone()),
+        known: known.into_iter().collect(),
+    })
+}

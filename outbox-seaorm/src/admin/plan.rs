@@ -1,0 +1,188 @@
+//! The plan of an action: the changes that it will make.
+
+use std::time::SystemTime;
+
+use outbox_core::internal::counted;
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::{
+    action::Action, causes::DeadLetterCause, messages::PendingMessage, selection::MessageRef,
+    summary::DeadLetterSummary,
+};
+
+/// Exactly what an [`Action`] will change. Created with [`Admin::plan`](super::Admin::plan). A dry run shows the plan.
+#[derive(Debug, Clone, Serialize)]
+#[must_use = "a plan changes nothing until it is applied"]
+pub struct Plan {
+    pub(super) service: String,
+    #[serde(serialize_with = "by_name")]
+    pub(super) action: Action,
+    pub(super) subject: String,
+    pub(super) messages: Vec<PlannedMessage>,
+    pub(super) causes: Vec<DeadLetterCause>,
+    pub(super) missing: Vec<MessageRef>,
+    pub(super) warnings: Vec<String>,
+    /// The expired messages to acknowledge.
+    #[serde(skip)]
+    pub(super) lost: u64,
+}
+
+fn by_name<S: serde::Serializer>(action: &Action, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(action.name())
+}
+
+impl Plan {
+    /// The action, with its selection narrowed to the plan: messages that match later are not selected. Store it with the
+    /// [`digest`](Self::digest) to make the same plan again, for example after an operator has confirmed a form.
+    #[must_use]
+    pub const fn action(&self) -> &Action {
+        &self.action
+    }
+
+    /// A hash of the service, the action and the messages. Two plans with the same digest make the same changes.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        let messages: Vec<_> = self
+            .messages
+            .iter()
+            .map(|it| (&it.id, it.message_id))
+            .collect();
+        let all = serde_json::to_vec(&(&self.service, &self.action, self.lost, messages));
+        Uuid::new_v5(&Uuid::NAMESPACE_OID, &all.unwrap_or_default())
+            .simple()
+            .to_string()
+    }
+
+    /// The plan as an imperative, such as `Discard 2 dead letters` or `Pause consumer shipping`.
+    #[must_use]
+    pub fn question(&self) -> String {
+        let object = self
+            .action
+            .noun()
+            .map(|noun| counted(self.messages.len() as u64, noun));
+        format!(
+            "{} {}",
+            self.action.words().1,
+            object.as_ref().unwrap_or(&self.subject)
+        )
+    }
+
+    /// The messages that will be changed.
+    #[must_use]
+    pub fn messages(&self) -> &[PlannedMessage] {
+        &self.messages
+    }
+
+    /// The causes of those that are, or were, dead letters.
+    #[must_use]
+    pub fn causes(&self) -> &[DeadLetterCause] {
+        &self.causes
+    }
+
+    /// The ids of the selection that name no message to which the action applies.
+    #[must_use]
+    pub fn missing(&self) -> &[MessageRef] {
+        &self.missing
+    }
+
+    /// Sentences for the operator: what will be lost, and why the action may not help.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Whether the action changes messages, and has none.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.action.noun().is_some() && self.messages.is_empty()
+    }
+
+    /// Whether a tool should ask first: the plan has several messages, or cannot be undone.
+    #[must_use]
+    pub const fn needs_confirmation(&self) -> bool {
+        let is_final = matches!(self.action, Action::Erase(_) | Action::RemoveConsumer(_));
+        let is_doubtful = matches!(self.action, Action::Edit(..)) && !self.warnings.is_empty();
+        !self.is_empty() && (self.messages.len() > 1 || is_final || is_doubtful)
+    }
+}
+
+/// A message in a [`Plan`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct PlannedMessage {
+    /// Its id, as listings show it.
+    pub id: MessageRef,
+    /// The message's own id, if it could be read.
+    pub message_id: Option<Uuid>,
+    /// Its consumer. `None` for an event of the outbox.
+    pub consumer: Option<String>,
+    /// The event's stable name, if it could be read.
+    pub event_type: Option<String>,
+    /// The ordering key.
+    pub key: Option<String>,
+    #[serde(skip)]
+    pub(super) attempt_id: Option<Uuid>,
+    #[serde(skip)]
+    pub(super) place: Place,
+}
+
+/// Where a planned message is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Place {
+    /// The time changes if a replay fails.
+    Dead(SystemTime),
+    Discarded,
+    /// With the target of an event of the outbox.
+    Pending(Option<String>),
+}
+
+impl PlannedMessage {
+    pub(super) fn of_dead(letter: DeadLetterSummary, place: Place) -> Self {
+        Self {
+            id: letter.id.into(),
+            message_id: letter.message_id,
+            consumer: letter.consumer,
+            event_type: letter.event_type,
+            key: letter.key,
+            attempt_id: letter.attempt_id,
+            place,
+        }
+    }
+
+    pub(super) fn of_pending(message: PendingMessage) -> Self {
+        Self {
+            id: message.id,
+            message_id: Some(message.message_id),
+            consumer: message.consumer,
+            event_type: Some(message.event_type),
+            key: message.key,
+            attempt_id: message.attempt_id,
+            place: Place::Pending(message.target),
+        }
+    }
+
+    /// All ids that select this message.
+    pub(super) fn names(&self) -> impl Iterator<Item = MessageRef> {
+        let own = self.message_id.into_iter().flat_map(|id| {
+            [None, self.consumer.clone()].map(|consumer| MessageRef::Message { consumer, id })
+        });
+        own.chain([self.id.clone()])
+    }
+}
+
+/// The result of an applied [`Plan`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// A sentence, such as `2 dead letters discarded` or `consumer shipping is paused`.
+    pub summary: String,
+    /// The number of the entry in the audit log. `None` if there was nothing to do.
+    pub entry: Option<i64>,
+    /// The messages that were changed.
+    pub changed: Vec<MessageRef>,
+    /// The messages that were gone or in another state, including those that the plan did not find.
+    pub skipped: Vec<MessageRef>,
+    /// The replay that runs in the background.
+    pub replay: Option<i64>,
+}

@@ -1,0 +1,207 @@
+//! Which messages a listing or an action concerns.
+
+use std::{fmt, str::FromStr, time::SystemTime};
+
+use outbox_core::{broker::DeadLetterId, serde_time};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// Any id that the command or the dashboard shows for a message.
+///
+/// ```
+/// use outbox_seaorm::admin::MessageRef;
+///
+/// let uuid = "01a2539e-1b9b-719f-b4ee-1e406ea84ca8";
+/// for text in ["outbox:17", "consumer:42", uuid, &format!("shipping:{uuid}")] {
+///     assert_eq!(text.parse::<MessageRef>().unwrap().to_string(), text);
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+#[non_exhaustive]
+pub enum MessageRef {
+    /// A dead letter or a held event. After a discard, the id names the discarded message.
+    Stored(DeadLetterId),
+    /// A message by its own id.
+    Message {
+        /// Only the message of this consumer. `None` means that of each consumer, and the event in the outbox.
+        consumer: Option<String>,
+        /// The message's id.
+        id: Uuid,
+    },
+}
+
+impl MessageRef {
+    /// Whether this is one of the ids of a message.
+    pub(super) fn names(&self, own: &Self, message: Option<Uuid>, consumer: Option<&str>) -> bool {
+        match self {
+            Self::Stored(_) => self == own,
+            Self::Message { consumer: only, id } => {
+                message == Some(*id) && only.as_deref().is_none_or(|only| consumer == Some(only))
+            }
+        }
+    }
+}
+
+impl From<DeadLetterId> for MessageRef {
+    fn from(id: DeadLetterId) -> Self {
+        Self::Stored(id)
+    }
+}
+
+impl From<Uuid> for MessageRef {
+    fn from(id: Uuid) -> Self {
+        Self::Message { consumer: None, id }
+    }
+}
+
+impl fmt::Display for MessageRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stored(id) => id.fmt(f),
+            Self::Message { consumer: None, id } => id.fmt(f),
+            Self::Message {
+                consumer: Some(consumer),
+                id,
+            } => write!(f, "{consumer}:{id}"),
+        }
+    }
+}
+
+/// The text is not the id of a message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{0:?} is not the id of a message; ids look like `outbox:17`, `consumer:42`, a UUID, or `shipping:UUID`"
+)]
+pub struct InvalidMessageRef(String);
+
+impl FromStr for MessageRef {
+    type Err = InvalidMessageRef;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(id) = text.parse() {
+            return Ok(Self::Stored(id));
+        }
+        let (consumer, id) = match text.split_once(':') {
+            Some((consumer, id)) => (Some(consumer.to_owned()), id),
+            None => (None, text),
+        };
+        let is_name = consumer
+            .as_deref()
+            .is_none_or(|name| outbox_core::internal::check_name(name).is_ok());
+        match id.parse() {
+            Ok(id) if is_name => Ok(Self::Message { consumer, id }),
+            _ => Err(InvalidMessageRef(text.chars().take(110).collect())),
+        }
+    }
+}
+
+impl From<MessageRef> for String {
+    fn from(id: MessageRef) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for MessageRef {
+    type Error = InvalidMessageRef;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+/// Conditions for messages. The default matches all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(
+    clippy::exhaustive_structs,
+    reason = "callers build it with `..Default::default()`"
+)]
+pub struct MessageFilter {
+    /// Only messages of this consumer, and no events of the outbox.
+    pub consumer: Option<String>,
+    /// Only dead letters with this [cause](super::DeadLetterCause::id).
+    pub cause: Option<String>,
+    /// Only events with this stable name.
+    pub event_type: Option<String>,
+    /// Only messages whose error, ordering key or timer name contains this text.
+    pub text: Option<String>,
+    /// Only messages that have got their state at or after this time.
+    #[serde(with = "serde_time")]
+    pub since: Option<SystemTime>,
+    /// Only messages that have got their state at or before this time.
+    #[serde(with = "serde_time")]
+    pub until: Option<SystemTime>,
+    /// For paging through dead letters and scheduled events: only those after this id.
+    pub after: Option<DeadLetterId>,
+    /// The most messages that a listing returns. 0 means 100. Plans and causes have no limit.
+    pub limit: u32,
+}
+
+impl MessageFilter {
+    pub(super) const fn limit(&self) -> usize {
+        match self.limit {
+            0 => 100,
+            limit => limit as usize,
+        }
+    }
+
+    /// All conditions except the cause and the page. `texts` are the error and the key.
+    pub(super) fn admits(
+        &self,
+        consumer: Option<&str>,
+        event_type: Option<&str>,
+        texts: [Option<&str>; 2],
+        at: SystemTime,
+    ) -> bool {
+        let is = |wanted: &Option<String>, value| wanted.is_none() || wanted.as_deref() == value;
+        let has = |wanted: &str| texts.iter().flatten().any(|text| text.contains(wanted));
+        is(&self.consumer, consumer)
+            && is(&self.event_type, event_type)
+            && self.text.as_deref().is_none_or(has)
+            && self.since.is_none_or(|since| at >= since)
+            && self.until.is_none_or(|until| at <= until)
+    }
+
+    /// Such as ` of shipping with cause 1234abcd`, to follow a noun.
+    pub(super) fn conditions(&self) -> String {
+        let conditions = [
+            (" of ", &self.consumer),
+            (" with cause ", &self.cause),
+            (" of type ", &self.event_type),
+            (" that contain ", &self.text),
+        ];
+        let words =
+            |(words, value): (&str, &Option<String>)| Some(format!("{words}{}", value.as_ref()?));
+        conditions.into_iter().filter_map(words).collect()
+    }
+}
+
+/// The messages of an [`Action`](super::Action).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Selection {
+    /// The messages with these ids.
+    Ids(Vec<MessageRef>),
+    /// All messages that match.
+    Matching(MessageFilter),
+}
+
+impl From<MessageFilter> for Selection {
+    fn from(filter: MessageFilter) -> Self {
+        Self::Matching(filter)
+    }
+}
+
+impl From<MessageRef> for Selection {
+    fn from(id: MessageRef) -> Self {
+        Self::Ids(vec![id])
+    }
+}
+
+impl From<DeadLetterId> for Selection {
+    fn from(id: DeadLetterId) -> Self {
+        MessageRef::from(id).into()
+    }
+}

@@ -1,0 +1,113 @@
+//! The messages in the attempt log that wait for a retry.
+
+use std::time::Duration;
+
+use outbox_core::{error::StoreError, store::OperatorRequest};
+use sea_orm::Value;
+use uuid::Uuid;
+
+use crate::SeaOrm;
+
+const LIST: &str = "list the messages that wait for a retry";
+const REQUEST: &str = "request the next delivery of a message";
+
+pub(crate) async fn list(
+    store: &SeaOrm,
+    consumer: Option<&str>,
+    limit: u32,
+) -> Result<Vec<RetryingMessage>, StoreError> {
+    let prefix = store.service.qualify("");
+    let (condition, name) = match consumer {
+        Some(name) => ("consumer = ?".to_owned(), store.service.qualify(name)),
+        None => (format!("SUBSTR(consumer, 1, {}) = ?", prefix.len()), prefix),
+    };
+    let sql = format!(
+        "SELECT consumer, message_id, event_id, event_type, ordering_key, attempts, COALESCE(waits, 0) AS waits, last_error, \
+         {} AS failing_for, -{} AS due_in FROM {} WHERE event_id IS NOT NULL AND {condition} ORDER BY changed_at DESC LIMIT ?",
+        store.age("COALESCE(first_failed_at, changed_at)"),
+        store.age("next_attempt_at"),
+        store.tables().attempt
+    );
+    let statement = store.sql(&sql, vec![name.into(), i64::from(limit).into()]);
+    store
+        .fetch(LIST, statement, |row| {
+            let consumer: String = row.get("consumer")?;
+            Ok(RetryingMessage {
+                consumer: store
+                    .service
+                    .unqualify(&consumer)
+                    .unwrap_or(&consumer)
+                    .to_owned(),
+                attempt_id: row.get("message_id")?,
+                message_id: row.get("event_id")?,
+                event_type: row.get("event_type")?,
+                key: row.get("ordering_key")?,
+                attempts: row.get("attempts")?,
+                waits: row.get("waits")?,
+                error: row.get("last_error")?,
+                failing_for: row.get("failing_for")?,
+                due_in: row.get("due_in")?,
+            })
+        })
+        .await
+}
+
+pub(crate) async fn request(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    request: OperatorRequest,
+) -> Result<Option<Option<String>>, StoreError> {
+    let (table, this) = (&store.tables().attempt, "message_id = ? AND consumer = ?");
+    let request = match request {
+        OperatorRequest::Retry => "retry",
+        OperatorRequest::DeadLetter => "dead-letter",
+    };
+    let values: Vec<Value> = vec![id.into(), store.service.qualify(consumer).into()];
+    let select = store.sql(
+        &format!("SELECT receipt FROM {table} WHERE {this}"),
+        values.clone(),
+    );
+    let sql = format!(
+        "UPDATE {table} SET request = '{request}', next_attempt_at = CASE WHEN next_attempt_at IS NOT NULL THEN {} END WHERE {this}",
+        store.now()
+    );
+    if store
+        .execute(REQUEST, store.sql(&sql, values))
+        .await?
+        .rows_affected()
+        == 0
+    {
+        return Ok(None);
+    }
+    // The row can be gone because the request has had its effect.
+    let receipt = store
+        .fetch_one(REQUEST, select, |row| row.get("receipt"))
+        .await?;
+    Ok(Some(receipt.flatten()))
+}
+
+/// A message in the attempt log that has failed, and is neither handled nor dead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RetryingMessage {
+    /// Its consumer.
+    pub(crate) consumer: String,
+    /// Its [key](MessageKey::id_in_source) in the attempt log.
+    pub(crate) attempt_id: Uuid,
+    /// Its id.
+    pub(crate) message_id: Uuid,
+    /// The event's stable name.
+    pub(crate) event_type: String,
+    /// The ordering key.
+    pub(crate) key: Option<String>,
+    /// Counted failures.
+    pub(crate) attempts: u32,
+    /// Failures that do not count, because the handler waits for something.
+    pub(crate) waits: u32,
+    /// The last error.
+    pub(crate) error: Option<String>,
+    /// How long ago it first failed.
+    pub(crate) failing_for: Duration,
+    /// The time until its redelivery. `None` while an attempt runs.
+    pub(crate) due_in: Option<Duration>,
+}

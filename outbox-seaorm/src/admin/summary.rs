@@ -1,0 +1,212 @@
+//! Dead letters as operators see them.
+
+use std::{fmt, time::SystemTime};
+
+use bytes::Bytes;
+use outbox_core::{
+    Headers,
+    broker::{DeadLetter, DeadLetterId, StreamPosition},
+    internal::one_line,
+    media_type, serde_time,
+    store::{HeldRow, in_source},
+    wire,
+};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// A dead letter without its headers and payload. All texts are on one line, and have no control characters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeadLetterSummary {
+    /// Its id.
+    pub id: DeadLetterId,
+    /// The consumer that could not handle it. `None` for an event of the outbox.
+    pub consumer: Option<String>,
+    /// The target that it could not be published to. `None` for a message of a consumer.
+    pub target: Option<String>,
+    /// The message's id, if it could be read.
+    pub message_id: Option<Uuid>,
+    #[serde(skip)]
+    pub(super) attempt_id: Option<Uuid>,
+    /// The event's stable name, if it could be read.
+    pub event_type: Option<String>,
+    /// The subject.
+    pub subject: String,
+    /// The ordering key.
+    pub key: Option<String>,
+    /// Why it became a dead letter, such as `out-of-attempts`.
+    pub reason: String,
+    /// The last error.
+    pub error: String,
+    /// The first error, if it differs from the last one.
+    pub first_error: Option<String>,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// How often it was delivered to the consumer. `None` for an event of the outbox.
+    pub deliveries: Option<u64>,
+    /// How often it was replayed.
+    pub replays: u32,
+    /// When it failed for the first time, if known.
+    #[serde(with = "serde_time")]
+    pub first_failed_at: Option<SystemTime>,
+    /// When it became a dead letter.
+    #[serde(with = "serde_time")]
+    pub dead_at: SystemTime,
+    /// Where the original message is stored. `None` for an event of the outbox.
+    pub origin: Option<StreamPosition>,
+    /// The payload's size in bytes.
+    pub size: usize,
+    /// The id of the publisher's trace: 32 hexadecimal digits. `None` for an event of the outbox, or without a trace.
+    pub trace_id: Option<String>,
+}
+
+/// The headers and the payload of a message. Both can contain personal data.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageContent {
+    /// The headers.
+    pub headers: Headers,
+    /// The payload.
+    pub payload: Bytes,
+}
+
+impl MessageContent {
+    /// The media type of the payload, if a header names it.
+    #[must_use]
+    pub fn content_type(&self) -> Option<String> {
+        content_type(&self.headers)
+    }
+
+    /// The payload as text. `None` if it is not UTF-8, or if its content type is a binary format such as Protobuf.
+    #[must_use]
+    pub fn text(&self) -> Option<&str> {
+        let is_text = self
+            .content_type()
+            .is_none_or(|it| media_type::is_text(&it));
+        str::from_utf8(&self.payload).ok().filter(|_| is_text)
+    }
+}
+
+fn content_type(headers: &Headers) -> Option<String> {
+    wire::content_type(headers).map(|it| one_line(&it, 80))
+}
+
+impl fmt::Debug for MessageContent {
+    /// Shows neither header values nor the payload.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MessageContent")
+            .field("headers", &self.headers)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A dead letter or a held event, with all that is stored of it.
+pub(crate) enum Stored {
+    Event(HeldRow),
+    Letter(u64, DeadLetter),
+}
+
+impl Stored {
+    pub(super) fn summary(&self) -> DeadLetterSummary {
+        match self {
+            Self::Event(row) => of_row(row),
+            Self::Letter(number, letter) => of_letter(*number, letter),
+        }
+    }
+
+    pub(super) const fn payload(&self) -> &Bytes {
+        match self {
+            Self::Event(held) => &held.row.payload,
+            Self::Letter(_, letter) => &letter.message.payload,
+        }
+    }
+
+    pub(super) fn content_type(&self) -> Option<String> {
+        match self {
+            Self::Event(held) => content_type(&wire::outgoing(&held.row, "").ok()?.headers),
+            Self::Letter(_, letter) => content_type(&letter.message.headers),
+        }
+    }
+
+    /// `source` is the source of the service's events.
+    pub(super) fn content(self, source: &str) -> MessageContent {
+        let payload = self.payload().clone();
+        let headers = match self {
+            Self::Letter(_, letter) => letter.message.headers,
+            Self::Event(HeldRow { row, .. }) => match wire::outgoing(&row, source) {
+                Ok(message) => message.headers,
+                // The headers can be the reason why the event cannot be published.
+                Err(_) => [("as stored".to_owned(), one_line(&row.headers, 1000))]
+                    .into_iter()
+                    .collect(),
+            },
+        };
+        MessageContent { headers, payload }
+    }
+}
+
+pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
+    DeadLetterSummary {
+        id: DeadLetterId::Outbox(held.id),
+        consumer: None,
+        target: Some(held.target.clone()),
+        message_id: Some(held.row.id),
+        attempt_id: None,
+        event_type: Some(one_line(&held.row.event_type, 200)),
+        subject: one_line(&held.row.subject, 200),
+        key: held.row.key.as_deref().map(|key| one_line(key, 200)),
+        reason: "not-published".to_owned(),
+        error: one_line(held.last_error.as_deref().unwrap_or("unknown"), 1000),
+        first_error: held
+            .first_error
+            .as_deref()
+            .filter(|first| Some(*first) != held.last_error.as_deref())
+            .map(|error| one_line(error, 1000)),
+        attempts: held.attempts,
+        deliveries: None,
+        replays: 0,
+        first_failed_at: Some(held.held_at),
+        dead_at: held.changed_at,
+        origin: None,
+        size: held.row.payload.len(),
+        trace_id: None,
+    }
+}
+
+pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
+    let envelope = wire::incoming(&letter.message, letter.origin.stored_at).ok();
+    DeadLetterSummary {
+        id: DeadLetterId::Consumer(number),
+        consumer: Some(one_line(&letter.consumer, 200)),
+        target: None,
+        message_id: envelope.as_ref().map(|envelope| envelope.id),
+        attempt_id: envelope
+            .as_ref()
+            .map(|envelope| in_source(&envelope.source, envelope.id)),
+        event_type: envelope
+            .as_ref()
+            .map(|envelope| one_line(&envelope.event_type, 200))
+            .filter(|event_type| !event_type.is_empty()),
+        subject: one_line(&letter.message.subject, 200),
+        trace_id: envelope
+            .as_ref()
+            .and_then(|envelope| envelope.trace.trace_id())
+            .map(str::to_owned),
+        key: envelope
+            .and_then(|envelope| envelope.key)
+            .map(|key| one_line(&key, 200)),
+        reason: letter.reason.to_string(),
+        error: one_line(&letter.error, 1000),
+        first_error: letter
+            .first_error
+            .as_deref()
+            .map(|error| one_line(error, 1000)),
+        attempts: letter.attempts,
+        deliveries: Some(letter.deliveries),
+        replays: letter.replays,
+        first_failed_at: letter.first_failed_at,
+        dead_at: letter.dead_at,
+        origin: Some(letter.origin.clone()),
+        size: letter.message.payload.len(),
+    }
+}

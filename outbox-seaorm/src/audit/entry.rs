@@ -1,0 +1,89 @@
+//! The audit log: what operators have changed, and with which result.
+
+use std::time::SystemTime;
+
+use outbox_core::serde_time;
+use serde::Serialize;
+use uuid::Uuid;
+
+/// An action of an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct AuditEntry {
+    /// Its number. Later entries have higher ones.
+    pub id: i64,
+    /// When it began, by the database's clock.
+    #[serde(with = "serde_time")]
+    pub at: SystemTime,
+    /// The operator's name.
+    pub operator: String,
+    /// The action's name, such as `pause` or `discard`. `open` means that the operator has read a payload.
+    pub action: String,
+    /// Its object, such as `consumer shipping`.
+    pub subject: String,
+    /// The operator's reason.
+    pub reason: String,
+    /// Whether the action has ended.
+    pub state: AuditState,
+    /// The result or the error, such as `2 dead letters discarded`. Empty until the action has ended.
+    pub result: String,
+}
+
+impl AuditEntry {
+    /// Such as `ann: a broken deploy`.
+    pub(crate) fn operator_and_reason(&self) -> String {
+        match self.reason.as_str() {
+            "" => self.operator.clone(),
+            reason => format!("{}: {reason}", self.operator),
+        }
+    }
+}
+
+/// Whether an action has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AuditState {
+    /// The action runs, or its process has ended before the action did.
+    Started,
+    /// The action has ended.
+    Done,
+    /// An error has ended the action. The result says how many messages were changed before.
+    Failed,
+}
+
+/// The place of a message in the audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct AuditKey {
+    /// The number of the entry.
+    pub(crate) entry: i64,
+    /// The message's position in the entry's plan, from 1.
+    pub(crate) position: i64,
+}
+
+/// A message that an action concerns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AuditedMessage {
+    /// Its place.
+    pub(crate) key: AuditKey,
+    /// The id that the operator has seen, such as `consumer:42`.
+    pub(crate) reference: String,
+    /// The message's id, if it could be read.
+    pub(crate) message_id: Option<Uuid>,
+    /// The key of the message in the attempt log.
+    pub(crate) attempt_id: Option<Uuid>,
+    /// Its consumer. `None` for an event of the outbox.
+    pub(crate) consumer: Option<String>,
+    /// Whether the action has changed it.
+    pub(crate) state: ChangeState,
+}
+
+/// Whether an action has changed one of its messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChangeState {
+    /// Not yet, or it is not known.
+    Planned,
+    /// It was changed.
+    Changed,
+    /// It was gone, or in another state.
+    Skipped,
+}

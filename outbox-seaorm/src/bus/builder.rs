@@ -1,0 +1,130 @@
+//! The settings of a bus.
+
+use std::sync::Arc;
+
+use outbox_core::{TraceContext, internal::TestHooks};
+
+use crate::{Bus, SeaOrm, db::clock::Clock};
+
+impl Bus {
+    /// Creates the bus of a service, with default settings.
+    ///
+    /// `service` is the source of the events, and the owner of the consumers and dead letters. Use the same name in all
+    /// processes of the service, and do not change it: under another name, its consumers are new.
+    ///
+    /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With another name, `migrate`, `publish` and the start of a
+    /// runtime return an error.
+    #[must_use]
+    pub fn new(service: impl Into<String>, store: impl Into<SeaOrm>) -> Self {
+        Self::builder(service, store).build()
+    }
+
+    /// Creates a builder, to change the settings of the bus. [`new`](Self::new) describes `service`.
+    pub fn builder(service: impl Into<String>, store: impl Into<SeaOrm>) -> BusBuilder {
+        BusBuilder::new(service.into(), &store.into())
+    }
+}
+
+/// Builds a [`Bus`] with other settings. Created with [`Bus::builder`].
+#[derive(Debug)]
+#[must_use = "a builder does nothing until it is built"]
+pub struct BusBuilder(outbox_core::BusBuilder<SeaOrm>);
+
+impl BusBuilder {
+    fn new(service: String, store: &SeaOrm) -> Self {
+        let mut hooks = TestHooks::default();
+        if let Clock::Manual(clock) = store.clock.clone() {
+            hooks.clock = Some(Box::new(move || clock.now()));
+        }
+        #[cfg(feature = "testing")]
+        {
+            let inner = Arc::clone(&store.inner);
+            hooks.loses_success = Some(Box::new(move |consumer, keys| {
+                inner.faults.loses_success(consumer, keys)
+            }));
+        }
+        let store = store.for_service(&service);
+        Self(outbox_core::BusBuilder::new(service, store, hooks))
+    }
+
+    /// The CloudEvents `source` of published events. Default: the service's name.
+    pub fn source(self, source: impl Into<String>) -> Self {
+        Self(self.0.source(source))
+    }
+
+    /// The version of the service, which operators see for each [process](outbox_core::store::Process). Default: none.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self(self.0.version(version))
+    }
+
+    /// The environment, such as `production`. The command and the dashboard show it beside the service's name. Default: the
+    /// broker's namespace, if it has one.
+    pub fn environment(self, environment: impl Into<String>) -> Self {
+        Self(self.0.environment(environment))
+    }
+
+    /// The target whose outbox this bus writes to. Default: `default`.
+    pub fn target(self, target: impl Into<Arc<str>>) -> Self {
+        Self(self.0.target(target))
+    }
+
+    /// Sends the events whose subject matches `subject` to these targets. `publish` writes one row for each target, in the
+    /// same transaction and with the same message id.
+    ///
+    /// `subject` can contain the wildcards of NATS: `*` for one token, `>` for the rest. If several routes match, the first one
+    /// counts. Without a route, an event goes to the [target](Self::target) of the bus. So a route has to list that target,
+    /// too, if its events are to go there.
+    ///
+    /// ```
+    /// # use {outbox_seaorm::{Bus, SeaOrm}};
+    /// # fn example(store: SeaOrm) -> Bus {
+    /// Bus::builder("shop", store).route("shop.orders.>", ["default", "analytics"]).build()
+    /// # }
+    /// ```
+    pub fn route<T: Into<Arc<str>>>(
+        self,
+        subject: impl Into<String>,
+        targets: impl IntoIterator<Item = T>,
+    ) -> Self {
+        Self(self.0.route(subject, targets))
+    }
+
+    /// The largest message (headers and payload) in bytes. Default: 1 MiB less 16 KiB. Raise it together with the
+    /// broker's own limit.
+    pub fn max_message_bytes(self, bytes: usize) -> Self {
+        Self(self.0.max_message_bytes(bytes))
+    }
+
+    /// Whether `publish` deserialises each payload before it writes the event. If a consumer could not read it, because of a NaN or of
+    /// serde attributes that do not match, `publish` returns an error. Default: yes.
+    ///
+    /// Turn it off for events that only other languages read, and whose type cannot read its own output.
+    pub fn verify_payloads(self, verify: bool) -> Self {
+        Self(self.0.verify_payloads(verify))
+    }
+
+    /// The function that returns the trace context for published events, for example that of the current OpenTelemetry
+    /// span. Default: no trace context, and in handlers that of the handled message.
+    pub fn trace_context(self, source: impl Fn() -> TraceContext + Send + Sync + 'static) -> Self {
+        Self(self.0.trace_context(source))
+    }
+
+    /// Copies this header from a handled message to each event that its handler publishes. Default: no header is copied.
+    ///
+    /// Names are compared without case, and the event gets the spelling of `name`. A header of
+    /// [`PublishOptions`](outbox_core::PublishOptions::header) with this name replaces the copy.
+    ///
+    /// If the header differs between the messages of a batch, `publish` returns an error, unless you call it on the
+    /// context of [one message](outbox_core::Context::for_message).
+    ///
+    /// `Content-Type` and names that begin with `Nats-`, `ce-` or `outbox-` are reserved. With such a name, `migrate`, `publish`
+    /// and the start of a runtime return an error.
+    pub fn forward_header(self, name: impl Into<String>) -> Self {
+        Self(self.0.forward_header(name))
+    }
+
+    /// Builds the bus.
+    pub fn build(self) -> Bus {
+        Bus(self.0.build())
+    }
+}

@@ -1,0 +1,213 @@
+//! The bus of a service.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use outbox_core::{
+    Broker, Cancellation, IntegrationEvent, OpenTx, PublishOptions, Publishing, TimerRef,
+    error::StoreError,
+};
+use uuid::Uuid;
+
+use crate::{SeaOrm, Transaction};
+
+/// Publishes events through the outbox, and starts relay and consumers.
+///
+/// Cheap to clone. All clones share the store and notify the same relay.
+///
+/// ```no_run
+/// # use {outbox_core::{IntegrationEvent, error::BoxError}, outbox_seaorm::{Bus, SeaOrm}};
+/// # use serde::{Deserialize, Serialize};
+/// # #[derive(Serialize, Deserialize, IntegrationEvent)]
+/// # #[event(subject = "shop.orders.placed")]
+/// # struct OrderPlaced { order_id: u64 }
+/// # async fn example(bus: Bus, order_id: u64) -> Result<(), BoxError> {
+/// bus.transaction(async |tx| -> Result<(), BoxError> {
+///     // With SeaORM: order.insert(tx).await?;
+///     bus.publish(tx, &OrderPlaced { order_id }).await?; // one INSERT in the same transaction
+///     Ok(())
+/// })
+/// .await?;
+/// # Ok(()) }
+/// ```
+///
+/// # What is guaranteed
+///
+/// An event of a transaction or savepoint that rolled back is never published. An event of a committed transaction is
+/// published at least once. The consumers' inbox drops duplicates.
+#[derive(Debug, Clone)]
+pub struct Bus(pub(crate) outbox_core::Bus<SeaOrm>);
+
+impl Bus {
+    /// Creates or updates the tables of the outbox and the inbox. Does nothing if they are up to date.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]: the database cannot be reached, or refuses a statement.
+    pub async fn migrate(&self) -> Result<(), StoreError> {
+        self.0.check_service()?;
+        self.store().migrate().await
+    }
+
+    /// Returns a bus that writes to the outbox of another target, and has no routes. Each target has its own relay.
+    #[must_use]
+    pub fn with_target(&self, name: impl Into<Arc<str>>) -> Self {
+        Self(self.0.with_target(name))
+    }
+
+    /// The target whose outbox this bus writes to, unless a [route](crate::BusBuilder::route) names others.
+    #[must_use]
+    pub fn target(&self) -> &str {
+        self.0.target()
+    }
+
+    /// The name of the service.
+    #[must_use]
+    pub fn service(&self) -> &str {
+        self.0.service()
+    }
+
+    /// The store. It sees only what belongs to this service.
+    #[must_use]
+    pub fn store(&self) -> &SeaOrm {
+        self.0.store()
+    }
+
+    /// Checks that the tables exist in the version that this build needs, and that the database's settings are suitable.
+    /// A runtime does this when it starts.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] with what to run or to change.
+    pub async fn check_schema(&self) -> Result<(), StoreError> {
+        self.0.check_schema().await
+    }
+
+    /// Publishes `event` in the transaction `tx`, with one INSERT. The relay sends the event after `tx` has committed.
+    ///
+    /// Returns the message's id.
+    ///
+    /// In a handler, and in the functions that it calls, this works like [`Context::publish`](outbox_core::Context::publish).
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`](outbox_core::error::PublishError) if the event is not valid, or if the INSERT failed. In both cases nothing was written. After a
+    /// failed INSERT on PostgreSQL, the transaction can only be rolled back. If [routes](crate::BusBuilder::route) name several
+    /// targets, roll back after each error of the database.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the event is either written to `tx` or not, and `tx` stays usable. There are two exceptions,
+    /// in which you drop the transaction as well:
+    ///
+    /// - The event goes to several targets. It may have been written for some of them.
+    /// - On MySQL, if the INSERT was cancelled while it was being prepared, the next statement or the commit can wait for its
+    ///   time-out.
+    pub fn publish<'a, E: IntegrationEvent>(
+        &'a self,
+        tx: &'a impl OpenTx<SeaOrm>,
+        event: &E,
+    ) -> Publishing<'a> {
+        self.0.publish(tx, event)
+    }
+
+    /// Publishes `event` with options: an id, headers, a delay, a name, a correlation id.
+    ///
+    /// If you publish an id twice, two rows are written. The consumers' inbox drops the second message.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back after
+    /// an error of the database, and drop the transaction if you drop the future.
+    pub fn publish_with<'a, E: IntegrationEvent>(
+        &'a self,
+        tx: &'a impl OpenTx<SeaOrm>,
+        event: &E,
+        options: PublishOptions,
+    ) -> Publishing<'a> {
+        self.0.publish_with(tx, event, options)
+    }
+
+    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the messages.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish`](Self::publish). If one event is not valid, none is written.
+    pub fn publish_all<'a, 'e, E: IntegrationEvent>(
+        &'a self,
+        tx: &'a impl OpenTx<SeaOrm>,
+        events: impl IntoIterator<Item = &'e E>,
+    ) -> Publishing<'a, Vec<Uuid>> {
+        self.0.publish_all(tx, events)
+    }
+
+    /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
+    ///
+    /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx` rolls
+    /// back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is due. An
+    /// event with several targets is cancelled for all of them, or for none.
+    ///
+    /// This waits for other transactions that cancel or replace the same event.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if a statement failed. Roll `tx` back then.
+    ///
+    /// # Cancel safety
+    ///
+    /// This takes several statements. If you drop the future, drop the transaction as well.
+    pub fn cancel<'a>(
+        &'a self,
+        tx: &'a impl OpenTx<SeaOrm>,
+        timer: impl Into<TimerRef>,
+    ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
+        self.0.cancel(tx, timer)
+    }
+
+    /// Begins a transaction for your own statements and for [`publish`](Self::publish).
+    ///
+    /// Its `commit()` returns an error if the database has already ended the transaction, for example after an error
+    /// that the program ignored. After the commit it notifies the relay, so that events are published at once.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database cannot begin a transaction.
+    pub async fn begin(&self) -> Result<Transaction, StoreError> {
+        self.0.begin().await
+    }
+
+    /// Runs `work` in a transaction. Commits if `work` returns `Ok`, rolls back if it returns an error or panics.
+    ///
+    /// `work` is not retried: a deadlock is returned as an error.
+    ///
+    /// # Errors
+    ///
+    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`. `E` can be SeaORM's `DbErr`.
+    pub async fn transaction<T, E, F>(&self, work: F) -> Result<T, E>
+    where
+        F: AsyncFnOnce(&Transaction) -> Result<T, E>,
+        E: From<StoreError>,
+    {
+        self.0.transaction(work).await
+    }
+
+    /// Notifies the relays that events were committed.
+    ///
+    /// Transactions of [`begin`](Self::begin) do this automatically. Call it after the commit of any other transaction,
+    /// so that the relay does not wait for its next poll.
+    pub fn notify_relay(&self) {
+        self.0.notify_relay()
+    }
+
+    /// The broker in the service's own database. A runtime uses it unless you name another one.
+    #[must_use]
+    pub fn broker(&self) -> Broker {
+        self.store().broker()
+    }
+}
+
+impl AsRef<outbox_core::Bus<SeaOrm>> for Bus {
+    fn as_ref(&self) -> &outbox_core::Bus<SeaOrm> {
+        &self.0
+    }
+}

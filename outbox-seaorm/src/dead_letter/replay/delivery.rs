@@ -1,0 +1,100 @@
+//! Settles the delivery of a replayed dead letter.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use outbox_core::broker::{BrokerError, DeliveryHandle, Replayed};
+
+use super::schedule;
+use crate::{
+    SeaOrm,
+    db::{clock::duration_micros, rows::signed},
+    dead_letter::resolve,
+    queue::broker_error,
+    state::in_flight::InFlight,
+};
+
+/// The beginning of a receipt. The consumer, the letter's number and the count of its replays follow.
+const RECEIPT: &str = "replay";
+
+#[derive(Debug)]
+pub(super) struct ReplayDelivery {
+    pub(super) store: SeaOrm,
+    pub(super) consumer: String,
+    pub(super) replay: Replayed,
+    pub(super) ack_wait: Duration,
+    pub(super) _in_flight: InFlight,
+}
+
+impl ReplayDelivery {
+    /// Lets this process look for the next letter of the key.
+    fn wake(&self) {
+        self.store
+            .inner
+            .subscriptions
+            .wake(&[&schedule::channel(&self.store, &self.consumer)]);
+    }
+}
+
+#[async_trait]
+impl DeliveryHandle for ReplayDelivery {
+    fn receipt(&self) -> Option<String> {
+        let Replayed { number, count } = self.replay;
+        Some(format!("{RECEIPT} {} {number} {count}", self.consumer))
+    }
+
+    async fn ack(&self) -> Result<(), BrokerError> {
+        resolve::handled(&self.store, &self.consumer, self.replay)
+            .await
+            .map_err(broker_error)?;
+        self.wake();
+        Ok(())
+    }
+
+    async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
+        postpone(&self.store, self.replay, delay).await?;
+        schedule::notify(&self.store, &self.consumer);
+        Ok(())
+    }
+
+    async fn in_progress(&self) -> Result<(), BrokerError> {
+        postpone(&self.store, self.replay, self.ack_wait).await
+    }
+
+    /// The row is already dead again.
+    async fn terminate(&self, _: &str) -> Result<(), BrokerError> {
+        self.wake();
+        Ok(())
+    }
+}
+
+/// Makes the letter of a receipt due. `false` if it is not the receipt of a replay.
+pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, BrokerError> {
+    let words: Vec<_> = receipt.split(' ').collect();
+    let [RECEIPT, consumer, number, count] = words[..] else {
+        return Ok(false);
+    };
+    let (Ok(number), Ok(count)) = (number.parse(), count.parse()) else {
+        return Ok(false);
+    };
+    postpone(store, Replayed { number, count }, Duration::ZERO).await?;
+    schedule::notify(store, consumer);
+    Ok(true)
+}
+
+async fn postpone(store: &SeaOrm, replay: Replayed, delay: Duration) -> Result<(), BrokerError> {
+    let sql = format!(
+        "UPDATE {} SET replay_at = {} WHERE number = ? AND replays = ? AND paced_by = 0",
+        store.tables().dead_letter,
+        store.later()
+    );
+    let values = vec![
+        duration_micros(delay).into(),
+        signed(replay.number),
+        signed(replay.count.into()),
+    ];
+    let done = store
+        .execute("change when a replay is due", store.sql(&sql, values))
+        .await;
+    done.map(drop).map_err(broker_error)
+}

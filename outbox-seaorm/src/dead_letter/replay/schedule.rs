@@ -1,0 +1,107 @@
+//! Starts and withdraws the replays of dead letters.
+
+use std::time::{Duration, SystemTime};
+
+use outbox_core::{
+    broker::{BrokerInfo, ConsumerProgress},
+    error::StoreError,
+    store::Backlog,
+};
+use sea_orm::Statement;
+
+use crate::{
+    SeaOrm,
+    db::{
+        clock::{duration_micros, time_micros},
+        rows::signed,
+    },
+    dead_letter::copies,
+};
+
+/// The assignments that make a replaying row a dead letter again.
+pub(crate) const WITHDRAW: &str = "state = 'dead', paced_by = NULL, replays = replays - 1";
+
+/// The statement that replays a letter, if it has been dead since `dead_at`.
+///
+/// With a `pace`, the letter waits for the rate of the replay with that entry, and at least for that time.
+pub(crate) fn statement(
+    store: &SeaOrm,
+    number: u64,
+    dead_at: SystemTime,
+    pace: Option<(i64, Duration)>,
+) -> Statement {
+    let copy = match pace {
+        Some(_) => String::new(),
+        None => format!(", {}", copies::outdate(store)),
+    };
+    let sql = format!(
+        "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, paced_by = ?, replay_at = {}{copy} \
+         WHERE number = ? AND state = 'dead' AND {} = ?",
+        store.tables().dead_letter,
+        store.later(),
+        store.micros("dead_at")
+    );
+    let (entry, delay) = pace.unwrap_or_default();
+    store.sql(
+        &sql,
+        vec![
+            entry.into(),
+            duration_micros(delay).into(),
+            signed(number),
+            time_micros(dead_at).into(),
+        ],
+    )
+}
+
+/// The name under which a consumer is notified of replays. No queue can have this name.
+pub(super) fn channel(store: &SeaOrm, consumer: &str) -> String {
+    format!("{}/replays", store.service.qualify(consumer))
+}
+
+/// Tells the processes of a consumer that it has replays.
+pub(crate) fn notify(store: &SeaOrm, consumer: &str) {
+    store.notify_queues(&[&channel(store, consumer)]);
+}
+
+/// Makes the replays of a removed consumer dead letters again.
+pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
+    let sql = format!(
+        "UPDATE {} SET {WITHDRAW}, {} WHERE consumer = ? AND state = 'replaying'",
+        store.tables().dead_letter,
+        copies::outdate(store)
+    );
+    let statement = store.sql(&sql, vec![store.service.qualify(consumer).into()]);
+    store
+        .execute("withdraw the replays of a consumer", statement)
+        .await
+        .map(drop)
+}
+
+/// Counts the replays that wait for each consumer, up to a limit.
+pub(crate) async fn backlogs(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
+    let sql = format!(
+        "SELECT consumer, COUNT(CASE WHEN replay_deliveries = 0 THEN 1 END) AS pending, \
+         COUNT(CASE WHEN replay_deliveries > 0 THEN 1 END) AS delivered FROM (\
+           SELECT consumer, replay_deliveries FROM {} WHERE {} AND state = 'replaying' LIMIT {}\
+         ) AS r GROUP BY consumer",
+        store.tables().dead_letter,
+        store.service.owns("service"),
+        Backlog::COUNT_LIMIT
+    );
+    store
+        .fetch("count the replays", store.sql(&sql, vec![]), |row| {
+            let consumer: String = row.get("consumer")?;
+            Ok(ConsumerProgress {
+                name: store
+                    .service
+                    .unqualify(&consumer)
+                    .unwrap_or(&consumer)
+                    .to_owned(),
+                stream: BrokerInfo::database().kind,
+                pending: row.get("pending")?,
+                ack_pending: row.get("delivered")?,
+                ..ConsumerProgress::default()
+            })
+        })
+        .await
+}

@@ -1,0 +1,144 @@
+//! The subscription of a consumer to its replays.
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use outbox_core::{
+    broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, Subscription},
+    error::StoreError,
+    periods::Periods,
+};
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep_until},
+};
+
+use super::{claim, pace, schedule};
+use crate::{
+    SeaOrm,
+    db::clock::Clock,
+    queue::{broker_error, delivery::subscription::POLL_WITH_HINTS},
+    state::ready::Ready,
+};
+
+/// The claimed letters, and the time of the next look.
+type Fetched = Result<(Vec<Delivered>, Instant), StoreError>;
+
+#[derive(Debug)]
+pub(crate) struct ReplaySubscription {
+    store: SeaOrm,
+    spec: ConsumerSpec,
+    /// Runs in a task, so that a dropped pull loses no claim.
+    fetching: Option<JoinHandle<Fetched>>,
+    next_look: Instant,
+    /// The query that the consumers share must begin after this time.
+    changed_at: Instant,
+    /// Changes when a notification names this consumer.
+    wakes: watch::Receiver<()>,
+    /// Changes when a test has moved its clock.
+    changes: watch::Receiver<Option<Instant>>,
+    _registration: Arc<Ready>,
+}
+
+impl ReplaySubscription {
+    pub(crate) fn new(store: &SeaOrm, spec: &ConsumerSpec) -> Self {
+        let subscriptions = &store.inner.subscriptions;
+        let ready = subscriptions.add(
+            &schedule::channel(store, &spec.name).into(),
+            spec.ack_wait,
+            false,
+        );
+        Self {
+            store: store.clone(),
+            spec: spec.clone(),
+            fetching: None,
+            next_look: Instant::now(),
+            changed_at: Instant::now(),
+            wakes: ready.wakes.subscribe(),
+            changes: subscriptions.changes(),
+            _registration: ready,
+        }
+    }
+
+    async fn fetched(&mut self) -> Result<Vec<Delivered>, BrokerError> {
+        let Some(task) = &mut self.fetching else {
+            return Ok(Vec::new());
+        };
+        let joined = task.await;
+        self.fetching = None;
+        let fetched =
+            joined.map_err(|_| BrokerError::unavailable("fetching replays ended unexpectedly"))?;
+        let (letters, next_look) = fetched.map_err(broker_error)?;
+        (self.next_look, self.changed_at) = (next_look, Instant::now());
+        Ok(letters)
+    }
+}
+
+#[async_trait]
+impl Subscription for ReplaySubscription {
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+        let has_test_clock = matches!(self.store.clock, Clock::Manual(_));
+        loop {
+            let letters = self.fetched().await?;
+            if !letters.is_empty() {
+                return Ok(letters);
+            }
+            tokio::select! {
+                _ = self.wakes.changed() => self.changed_at = Instant::now(),
+                _ = self.changes.changed(), if has_test_clock => self.changed_at = Instant::now(),
+                () = sleep_until(self.next_look) => {}
+            }
+            self.fetching = Some(tokio::spawn(fetch(
+                self.store.clone(),
+                self.spec.clone(),
+                demand,
+                self.changed_at,
+            )));
+        }
+    }
+
+    async fn close(&mut self) -> Vec<Delivered> {
+        self.fetched().await.unwrap_or_default()
+    }
+
+    /// [`schedule::backlogs`] counts the replays of all consumers.
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
+        Box::pin(async { Ok(ConsumerBacklog::default()) })
+    }
+}
+
+async fn fetch(store: SeaOrm, spec: ConsumerSpec, demand: usize, after: Instant) -> Fetched {
+    let poll = match store.inner.notifier.arrive() {
+        true => POLL_WITH_HINTS,
+        false => Periods::current().replay_poll,
+    };
+    let sql = format!(
+        "SELECT state AS name FROM {} WHERE {} AND state = 'replaying' ORDER BY service, state, number LIMIT 1",
+        store.tables().dead_letter,
+        store.service.owns("service")
+    );
+    let (any, at) = store
+        .fetch_shared("look for replays", &sql, ("replaying", after), |_| Ok(()))
+        .await?;
+    if any.is_none() {
+        return Ok((Vec::new(), at + poll));
+    }
+    let consumer = store.service.qualify(&spec.name);
+    let (is_due, next) = claim::look(&store, &consumer).await?;
+    if is_due {
+        let letters = claim::claim(&store, &spec, demand).await?;
+        if !letters.is_empty() {
+            return Ok((letters, Instant::now()));
+        }
+    }
+    let step = pace::release(&store, &consumer).await?;
+    // The due letters wait for their keys, or another process was first.
+    let blocked = is_due.then_some(pace::STEP * 10);
+    let pause = [next, step, blocked]
+        .into_iter()
+        .flatten()
+        .fold(poll, Duration::min);
+    Ok((Vec::new(), Instant::now() + pause))
+}

@@ -1,0 +1,262 @@
+//! Changes the state of a dead letter, together with its inbox row and the key that it blocks.
+//!
+//! Each function is one transaction, and returns `false` if the letter is gone or in another state.
+
+use outbox_core::{
+    broker::{DeadLetter, Replayed},
+    error::StoreError,
+    store::MessageKey,
+    wire,
+};
+use sea_orm::{Statement, Value};
+use uuid::Uuid;
+
+use super::copies;
+use crate::{
+    SeaOrm,
+    db::{clock::time_micros, rows::signed, system_transaction::SystemTransaction},
+    inbox::discard,
+    queue::{consumer_queue::Queue, head, message::CONTENT},
+};
+
+const CHANGE: &str = "change a dead letter";
+
+/// A transaction that has locked a letter and the queue of its consumer.
+struct Locked<'a> {
+    tx: SystemTransaction<'a>,
+    queue: Queue,
+    number: u64,
+    /// The number of its message in the queue, and the chain that this message blocks.
+    blocks: Option<(i64, i64)>,
+    /// Whether the DLQ can have a copy.
+    has_copy: bool,
+}
+
+impl<'a> Locked<'a> {
+    /// `None` unless the letter meets `condition`.
+    ///
+    /// The `inbox` statements run first. They can wait for a handler, and the queue must not be locked meanwhile.
+    async fn begin(
+        store: &'a SeaOrm,
+        consumer: &str,
+        number: u64,
+        condition: &str,
+        inbox: Vec<Statement>,
+    ) -> Result<Option<Self>, StoreError> {
+        let queue = Queue::named(store, store.service.qualify(consumer));
+        let tx = SystemTransaction::begin(store, CHANGE).await?;
+        for statement in inbox {
+            tx.execute(statement).await?;
+        }
+        head::lock(&tx, &queue.name).await?;
+        let sql = format!(
+            "SELECT blocking_seq, chain, CASE WHEN state = 'dead' OR copy_outdated_at IS NOT NULL THEN has_copy ELSE 0 END AS copied \
+             FROM {} WHERE number = ? AND {condition}{}",
+            store.tables().dead_letter,
+            store.dialect().for_update()
+        );
+        let found = tx.fetch(store.sql(&sql, vec![signed(number)]), |row| {
+            Ok((
+                row.get::<Option<i64>>("blocking_seq")?
+                    .zip(row.get("chain")?),
+                row.get("copied")?,
+            ))
+        });
+        let Some((blocks, has_copy)) = found.await?.pop() else {
+            tx.rollback().await;
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            tx,
+            queue,
+            number,
+            blocks,
+            has_copy,
+        }))
+    }
+
+    /// Lets the later messages of the key continue, and commits with `change`, which is a statement up to its condition.
+    async fn commit(self, change: &str, mut values: Vec<Value>) -> Result<bool, StoreError> {
+        let Self { tx, queue, .. } = self;
+        if let Some((seq, chain)) = self.blocks {
+            let next = queue.remove(&tx, &[seq], vec![chain]).await?;
+            if !next.is_empty() {
+                tx.execute(queue.release(&next)).await?;
+            }
+        }
+        values.push(signed(self.number));
+        tx.execute(tx.db.sql(&format!("{change} WHERE number = ?"), values))
+            .await?;
+        tx.commit().await?;
+        if self.blocks.is_some() {
+            queue.notify();
+        }
+        Ok(true)
+    }
+
+    async fn set(self, changes: &str, values: Vec<Value>) -> Result<bool, StoreError> {
+        let store = &self.queue.store;
+        let change = format!(
+            "UPDATE {} SET {changes}, blocking_seq = NULL, paced_by = NULL, {}",
+            store.tables().dead_letter,
+            copies::outdate(store)
+        );
+        self.commit(&change, values).await
+    }
+
+    async fn delete(self) -> Result<bool, StoreError> {
+        let db = self.tx.db;
+        if !self.has_copy {
+            return self
+                .commit(&format!("DELETE FROM {}", db.tables().dead_letter), vec![])
+                .await;
+        }
+        let changes = format!(
+            "state = 'deleted', discarded_at = {}, subject = '', headers = '', error = '', first_error = NULL, payload = ?",
+            db.now()
+        );
+        self.set(&changes, vec![Vec::<u8>::new().into()]).await
+    }
+}
+
+fn key(letter: &DeadLetter) -> Option<MessageKey> {
+    let message = wire::incoming(&letter.message, letter.origin.stored_at).ok()?;
+    Some(MessageKey::of(&message))
+}
+
+/// The statements after which a copy of the message has no effect.
+fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
+    key(letter)
+        .into_iter()
+        .flat_map(|key| discard::statements(store, &letter.consumer, key))
+        .collect()
+}
+
+/// Discards a letter for the action with this `entry` in the audit log.
+pub(crate) async fn discard(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+    entry: i64,
+) -> Result<bool, StoreError> {
+    let changes = format!(
+        "state = 'discarded', entry = ?, discarded_at = {}",
+        store.now()
+    );
+    match Locked::begin(
+        store,
+        &letter.consumer,
+        number,
+        "state = 'dead'",
+        suppress(store, letter),
+    )
+    .await?
+    {
+        Some(locked) => locked.set(&changes, vec![entry.into()]).await,
+        None => Ok(false),
+    }
+}
+
+/// Undoes [`discard`].
+pub(crate) async fn restore(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+) -> Result<bool, StoreError> {
+    let undo = key(letter)
+        .into_iter()
+        .flat_map(|key| discard::undo(store, &letter.consumer, key))
+        .collect();
+    match Locked::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
+        Some(locked) => locked.set("state = 'dead'", vec![]).await,
+        None => Ok(false),
+    }
+}
+
+/// Deletes a dead or discarded letter, and the payloads that it had before edits.
+pub(crate) async fn erase(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+) -> Result<bool, StoreError> {
+    let Some(locked) = Locked::begin(
+        store,
+        &letter.consumer,
+        number,
+        "state IN ('dead', 'discarded')",
+        suppress(store, letter),
+    )
+    .await?
+    else {
+        return Ok(false);
+    };
+    let sql = format!(
+        "DELETE FROM {} WHERE consumer = ? AND state = 'superseded' AND origin_seq = ? AND stored_at = {}",
+        store.tables().dead_letter,
+        store.time_parameter()
+    );
+    let values = vec![
+        locked.queue.name.as_ref().into(),
+        signed(letter.origin.sequence),
+        time_micros(letter.origin.stored_at).into(),
+    ];
+    locked.tx.execute(store.sql(&sql, values)).await?;
+    locked.delete().await
+}
+
+/// Lets later messages of its key pass a letter, which stays.
+pub(crate) async fn release(
+    store: &SeaOrm,
+    number: u64,
+    consumer: &str,
+) -> Result<bool, StoreError> {
+    let change = format!(
+        "UPDATE {} SET blocking_seq = NULL",
+        store.tables().dead_letter
+    );
+    match Locked::begin(
+        store,
+        consumer,
+        number,
+        "state = 'dead' AND blocking_seq IS NOT NULL",
+        vec![],
+    )
+    .await?
+    {
+        Some(locked) => locked.commit(&change, vec![]).await,
+        None => Ok(false),
+    }
+}
+
+/// Deletes a letter whose replay was handled.
+pub(super) async fn handled(
+    store: &SeaOrm,
+    consumer: &str,
+    replay: Replayed,
+) -> Result<bool, StoreError> {
+    let condition = format!("paced_by = 0 AND replays = {}", replay.count);
+    match Locked::begin(store, consumer, replay.number, &condition, vec![]).await? {
+        Some(locked) => locked.delete().await,
+        None => Ok(false),
+    }
+}
+
+/// The statements that replace a letter's payload, and keep the old one in another row.
+pub(crate) fn edit(store: &SeaOrm, number: u64, payload: &[u8], entry: i64) -> [Statement; 2] {
+    let table = &store.tables().dead_letter;
+    let kept = format!(
+        "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
+    );
+    let keep = format!(
+        "INSERT INTO {table} (fingerprint, entry, state, discarded_at, {kept}) SELECT ?, ?, 'superseded', {}, {kept} FROM {table} WHERE number = ?",
+        store.now()
+    );
+    let replace = format!("UPDATE {table} SET payload = ? WHERE number = ?");
+    [
+        store.sql(
+            &keep,
+            vec![Uuid::new_v4().into(), entry.into(), signed(number)],
+        ),
+        store.sql(&replace, vec![payload.to_vec().into(), signed(number)]),
+    ]
+}

@@ -1,0 +1,155 @@
+//! The consumers of a [`SourceBroker`], such as RabbitMQ or Kafka.
+//!
+//! ```text
+//! broker ──► source, in one process at a time ──► bounded queue in the database ──► handlers, in all processes
+//! ```
+//!
+//! - The queue's row has the subjects of all builds. The source reads them from there, because an old build can have the lease.
+//! - Positions are numbers of the queue, so they cannot identify a message. A plain message needs an id from its broker or its handler.
+
+mod arrivals;
+mod bound;
+mod reader;
+mod watch;
+
+use std::sync::Arc;
+
+use outbox_core::{
+    broker::{
+        Broker, BrokerError, ConsumerSpec, PublishingBroker, SourceBacklog, SourceBroker,
+        SourceSpec, StartAt,
+    },
+    store::InboxStore,
+};
+
+use self::reader::Reader;
+use super::{
+    answer::answer,
+    subscription::{QueuedSubscription, Upstream},
+    transfer::Transfer,
+};
+use crate::{
+    SeaOrm,
+    queue::{self, broker_error},
+};
+
+fn source_spec(store: &SeaOrm, consumer: &str, subjects: Vec<String>) -> SourceSpec {
+    SourceSpec {
+        name: store.service.qualify(consumer),
+        subjects,
+        ..SourceSpec::default()
+    }
+}
+
+pub(super) async fn subscribe(
+    store: &SeaOrm,
+    broker: &Arc<dyn SourceBroker>,
+    spec: &ConsumerSpec,
+) -> Result<QueuedSubscription, BrokerError> {
+    let mut source = SourceSpec {
+        ordered: spec.order.is_some(),
+        ..source_spec(store, &spec.name, spec.subjects.clone())
+    };
+    broker.validate(&source)?;
+    if let Some(owner) = store.owner().await.map_err(broker_error)? {
+        answer(broker, broker.claim(&source, owner.installation)).await?;
+    }
+    let info = Broker::Source(Arc::clone(broker)).describe();
+    let lease = queue::transfer_lease(&source.name, &info);
+    let problems = store
+        .inner
+        .source_problems
+        .lock()
+        .entry(lease.clone())
+        .or_default()
+        .clone();
+    // The row of the lease shows that a transfer has filled the queue from this broker before.
+    if !queue::exists(store, &spec.name).await? {
+        source.start = spec.start;
+    } else if queue::times_caught_up(store, &lease)
+        .await
+        .map_err(broker_error)?
+        .is_some()
+    {
+        let handled = store.handled(&spec.name).await.map_err(broker_error)?;
+        let level = queue::level(store, &source.name, tokio::time::Instant::now())
+            .await
+            .map_err(broker_error)?;
+        // No message of a new subject was handled.
+        let is_known = level.is_some_and(|it| {
+            it.subjects
+                .iter()
+                .any(|known| source.subjects.contains(known))
+        });
+        source.idle_for = handled.map(|(_, latest)| latest).filter(|_| is_known);
+        let backlog = answer(broker, broker.backlog(&source)).await?;
+        source.exists = !backlog.is_missing;
+        if backlog.is_missing {
+            problems.report_loss(&broker.describe().to_string(), &source.name);
+        }
+    }
+    // First, so that a refused consumer adds no subject to the queue of a running one.
+    answer(broker, broker.declare(&source)).await?;
+    (source.start, source.idle_for) = (StartAt::Beginning, None);
+
+    let reader = Reader::new(
+        store.clone(),
+        Arc::clone(broker),
+        source.clone(),
+        problems.clone(),
+    );
+    Ok(QueuedSubscription {
+        queue: queue::subscribe(store, spec).await?,
+        transfer: Some(Transfer::new(store, spec, &info, reader)),
+        upstream: Upstream::Source(Arc::clone(broker), source),
+        problems,
+    })
+}
+
+/// Lets the broker stop keeping the subjects that `spec` lacks, if `subject` is one of them.
+pub(super) async fn unbind(
+    store: &SeaOrm,
+    broker: &Arc<dyn SourceBroker>,
+    spec: &ConsumerSpec,
+    subject: &str,
+) -> Result<(), BrokerError> {
+    let mut removed = source_spec(store, &spec.name, Vec::new());
+    let level = queue::level(store, &removed.name, tokio::time::Instant::now()).await;
+    let subjects = level
+        .map_err(broker_error)?
+        .into_iter()
+        .flat_map(|it| it.subjects);
+    removed.subjects = subjects.filter(|it| !spec.subjects.contains(it)).collect();
+    let is_needed = |filter: &String| outbox_core::subject::matches(filter, subject);
+    // Before the queue forgets the subjects, so that a failure is repeated.
+    if removed.subjects.iter().any(is_needed) && !spec.subjects.iter().any(is_needed) {
+        answer(broker, broker.unbind(&removed)).await?;
+    }
+    Ok(())
+}
+
+/// Counts the messages that wait for a consumer in the broker.
+pub(super) async fn backlog(
+    store: &SeaOrm,
+    broker: &Arc<dyn SourceBroker>,
+    consumer: &str,
+    subjects: &[String],
+) -> Result<SourceBacklog, BrokerError> {
+    answer(
+        broker,
+        broker.backlog(&source_spec(store, consumer, subjects.to_vec())),
+    )
+    .await
+}
+
+pub(crate) async fn remove(
+    store: &SeaOrm,
+    broker: &Arc<dyn SourceBroker>,
+    consumer: &str,
+) -> Result<(), BrokerError> {
+    // Without a queue here, the consumer in the broker can belong to another database.
+    if !queue::exists(store, consumer).await? {
+        return Ok(());
+    }
+    answer(broker, broker.remove(&store.service.qualify(consumer))).await
+}

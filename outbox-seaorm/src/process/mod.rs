@@ -1,0 +1,117 @@
+//! The statements of a runtime: its registration, and its maintenance.
+
+pub(crate) mod expiry;
+pub(crate) mod registry;
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use async_trait::async_trait;
+use outbox_core::{
+    error::StoreError,
+    store::{
+        Backlog, Expiry, OutboxRecord, Process, ProcessDescription, ProcessStatus, RuntimeStore,
+        StoredSchedule,
+    },
+};
+use uuid::Uuid;
+
+use crate::{
+    SeaOrm,
+    dead_letter::{read, retention},
+    outbox::{backlog, schedules},
+    queue,
+};
+
+#[async_trait]
+impl RuntimeStore for SeaOrm {
+    async fn heartbeat(
+        &self,
+        id: Uuid,
+        description: &ProcessDescription,
+        status: &ProcessStatus,
+    ) -> Result<(), StoreError> {
+        registry::heartbeat(self, id, description, status).await
+    }
+
+    async fn mark_stopped(&self, id: Uuid) -> Result<(), StoreError> {
+        registry::mark_stopped(self, id).await
+    }
+
+    async fn processes(&self) -> Result<Vec<Process>, StoreError> {
+        registry::list(self, false).await
+    }
+
+    async fn delete_process(&self, id: Uuid) -> Result<(), StoreError> {
+        registry::delete_process(self, id).await
+    }
+
+    async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError> {
+        schedules::schedules(self).await
+    }
+
+    async fn add_schedule(&self, name: &str) -> Result<bool, StoreError> {
+        schedules::add_schedule(self, name).await
+    }
+
+    async fn set_period(
+        &self,
+        old: &StoredSchedule,
+        definition: Uuid,
+        period: SystemTime,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<bool, StoreError> {
+        schedules::set_period(self, old, definition, period, targets, record).await
+    }
+
+    async fn withdraw_period(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
+        schedules::withdraw_period(self, old).await
+    }
+
+    async fn delete_schedule(&self, old: &StoredSchedule) -> Result<bool, StoreError> {
+        schedules::delete_schedule(self, old).await
+    }
+
+    async fn current_time(&self) -> Result<SystemTime, StoreError> {
+        schedules::current_time(self).await
+    }
+
+    async fn expiries(&self) -> Result<Vec<Expiry>, StoreError> {
+        expiry::expiries(self).await
+    }
+
+    async fn save_checkpoint(
+        &self,
+        consumer: &str,
+        old: Option<&str>,
+        new: &str,
+        lost: u64,
+    ) -> Result<bool, StoreError> {
+        expiry::save_checkpoint(self, consumer, old, new, lost).await
+    }
+
+    async fn backlog(&self, target: &str) -> Result<Backlog, StoreError> {
+        backlog::backlog(self, target).await
+    }
+
+    async fn dead_letter_count(&self) -> Result<u64, StoreError> {
+        read::count(self).await
+    }
+
+    async fn pauses(&self) -> Result<BTreeMap<String, String>, StoreError> {
+        let entries = self.pause_entries().await?;
+        Ok(entries
+            .iter()
+            .map(|it| (it.subject.clone(), it.operator_and_reason()))
+            .collect())
+    }
+
+    async fn prune_messages(&self) -> Result<(), StoreError> {
+        queue::delete_old(self).await
+    }
+
+    async fn prune_history(&self) -> Result<(), StoreError> {
+        retention::prune(self).await?;
+        self.prune_audit_log().await
+    }
+}

@@ -1,0 +1,123 @@
+//! The table of runtimes. Its times are always those of the database, since a test clock jumps over heartbeats.
+
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    store::{Process, ProcessDescription, ProcessStatus},
+};
+use sea_orm::{DbErr, Value};
+use uuid::Uuid;
+
+use crate::{
+    Clock, SeaOrm,
+    db::{Upsert, text::clip},
+};
+
+const WRITE: &str = "record a runtime";
+const READ: &str = "list the runtimes";
+
+pub(super) async fn heartbeat(
+    store: &SeaOrm,
+    id: Uuid,
+    description: &ProcessDescription,
+    status: &ProcessStatus,
+) -> Result<(), StoreError> {
+    let (table, now) = (
+        &store.tables().process,
+        store.dialect().now(&Clock::Database),
+    );
+    let error = status.problems.first().map(ToString::to_string);
+    let update = format!(
+        "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
+    );
+    let insert = format!(
+        "INSERT INTO {table} (last_error, status, id, service, description, pool_id, max_connections, started_at, heartbeat_at) \
+         VALUES (?, ?, ?, ?, ?, ?, ?, {now}, {now})"
+    );
+    let mut values: Vec<Value> = vec![clip(error.as_deref()).into(), json(status)?, id.into()];
+    let update = store.sql(&update, values.clone());
+    values.extend([store.service.name().into(), json(description)?]);
+    let pools = &store.connections;
+    let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().1));
+    values.extend([pools.id.into(), at_server.into()]);
+    let insert = store.sql(&insert, values);
+    store
+        .upsert(WRITE, &Upsert { update, insert })
+        .await
+        .map(drop)
+}
+
+pub(super) async fn mark_stopped(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
+    let (table, now) = (
+        &store.tables().process,
+        store.dialect().now(&Clock::Database),
+    );
+    let sql = format!("UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now} WHERE id = ?");
+    store
+        .execute(WRITE, store.sql(&sql, vec![id.into()]))
+        .await
+        .map(drop)
+}
+
+pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
+    let (table, own) = (&store.tables().process, store.service.owns("service"));
+    let sql = format!("DELETE FROM {table} WHERE id = ? AND {own}");
+    store
+        .execute(WRITE, store.sql(&sql, vec![id.into()]))
+        .await
+        .map(drop)
+}
+
+pub(crate) async fn list(store: &SeaOrm, with_status: bool) -> Result<Vec<Process>, StoreError> {
+    let status = match with_status {
+        true => format!(
+            "CASE WHEN {} THEN status END",
+            store.service.owns("service")
+        ),
+        false => "NULLIF('', '')".to_owned(),
+    };
+    let sql = format!(
+        "SELECT id, service, description, {status} AS status, last_error, {} AS started, {} - {} AS heartbeat_age, \
+             CASE WHEN stopped_at IS NULL THEN 0 ELSE 1 END AS stopped FROM {} ORDER BY started_at, id",
+        store.micros("started_at"),
+        store
+            .dialect()
+            .micros(&store.dialect().now(&Clock::Database)),
+        store.micros("heartbeat_at"),
+        store.tables().process
+    );
+    let processes = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+        let description = serde_json::from_str(&row.get::<String>("description")?);
+        Ok(Process {
+            id: row.get("id")?,
+            service: row.get("service")?,
+            description: description.map_err(|error| DbErr::Type(error.to_string()))?,
+            started_at: row.get("started")?,
+            heartbeat_age: row.get("heartbeat_age")?,
+            stopped: row.get("stopped")?,
+            last_error: row.get("last_error")?,
+            status: row
+                .get::<Option<String>>("status")?
+                .and_then(|json| serde_json::from_str(&json).ok())
+                .unwrap_or_default(),
+        })
+    });
+    processes.await
+}
+
+pub(crate) async fn set_description(
+    store: &SeaOrm,
+    id: Uuid,
+    description: &ProcessDescription,
+) -> Result<(), StoreError> {
+    let sql = format!(
+        "UPDATE {} SET description = ? WHERE id = ?",
+        store.tables().process
+    );
+    let statement = store.sql(&sql, vec![json(description)?, id.into()]);
+    store.execute(WRITE, statement).await.map(drop)
+}
+
+fn json(value: &impl serde::Serialize) -> Result<Value, StoreError> {
+    let json = serde_json::to_string(value).map(Value::from);
+    json.map_err(|error| StoreError::new(StoreErrorKind::Other, WRITE, error))
+}

@@ -1,0 +1,317 @@
+//! The subscription of a consumer to its queue.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use outbox_core::{
+    broker::{BrokerError, ConsumerBacklog, Delivered, Subscription, WireMessage},
+    error::StoreError,
+};
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    fetch,
+    ordering::chain,
+    repair,
+    settle::{QueueDelivery, Settling},
+};
+use crate::{
+    notify::Listener,
+    queue::{consumer_queue::Queue, error::broker_error, progress},
+    state::{ready::Ready, stored::Taken},
+};
+
+/// How often a queue is looked into, in case a notification was lost.
+pub(crate) const POLL_WITH_HINTS: Duration = Duration::from_secs(15);
+/// The longest and the shortest time between two looks without notifications.
+const POLL: Duration = Duration::from_secs(1);
+const POLL_SOON: Duration = Duration::from_millis(100);
+/// How often messages that are not pulled are looked for.
+const RETURN: Duration = Duration::from_secs(1);
+/// The pause after another process was quicker.
+const PAUSE: Duration = Duration::from_millis(20);
+/// After so many fetches that had room only for redeliveries, one fetch takes only new messages.
+const MAX_STARVED: u8 = 2;
+
+/// The messages of one queue.
+#[derive(Debug)]
+pub(crate) struct QueueSubscription {
+    queue: Queue,
+    settling: Settling,
+    ready: Arc<Ready>,
+    /// More messages wait in the queue.
+    more: bool,
+    /// How many fetches in a row had room only for redeliveries.
+    starved: u8,
+    /// Runs in its own task. Inside `pull`, a dropped pull would lose the fetched messages and close the connection.
+    fetching: Option<JoinHandle<Result<Looked, StoreError>>>,
+    /// The running fetch may bring more than was asked for. The rest is kept for later pulls.
+    ahead: bool,
+    /// Changes when the queues may have new messages.
+    changes: watch::Receiver<Option<Instant>>,
+    /// Changes when a notification names this queue.
+    wakes: watch::Receiver<()>,
+    /// When the queue was last seen drained. While this is set, it shares its polls with the other queues.
+    drained_at: Option<Instant>,
+    /// Gives messages back that are not pulled, for example since all handlers are busy.
+    _returning: AbortOnDropHandle<()>,
+    _repairing: AbortOnDropHandle<()>,
+    /// Receives the notifications of other processes.
+    _listener: Option<Arc<Listener>>,
+    next_look: Instant,
+}
+
+/// The result of a look into the queue.
+#[derive(Debug)]
+struct Looked {
+    more: bool,
+    starved: bool,
+    drained_at: Option<Instant>,
+    next_look: Instant,
+}
+
+impl Looked {
+    const fn nothing(drained_at: Option<Instant>, next_look: Instant) -> Self {
+        Self {
+            more: false,
+            starved: false,
+            drained_at,
+            next_look,
+        }
+    }
+}
+
+impl QueueSubscription {
+    pub(crate) fn new(queue: Queue) -> Self {
+        let store = queue.store.clone();
+        let ready =
+            store
+                .inner
+                .subscriptions
+                .add(&queue.name, queue.ack_wait, queue.order.is_some());
+        Self {
+            settling: queue.settling(),
+            _returning: AbortOnDropHandle::new(tokio::spawn({
+                let (queue, ready) = (queue.clone(), Arc::clone(&ready));
+                async move {
+                    loop {
+                        sleep(RETURN).await;
+                        queue.return_soon(ready.remove_unused());
+                    }
+                }
+            })),
+            _repairing: AbortOnDropHandle::new(tokio::spawn(repair::run(queue.clone()))),
+            wakes: ready.wakes.subscribe(),
+            drained_at: None,
+            ready,
+            queue,
+            more: false,
+            starved: 0,
+            fetching: None,
+            ahead: false,
+            changes: store.inner.subscriptions.changes(),
+            _listener: store.listener(),
+            next_look: Instant::now(),
+        }
+    }
+
+    /// Messages that are there, up to `demand`. None if none arrives before `end`.
+    async fn next(
+        &mut self,
+        demand: usize,
+        end: Option<Instant>,
+    ) -> Result<Vec<Delivered>, BrokerError> {
+        self.ready.ask(demand);
+        loop {
+            if self.fetching.as_ref().is_some_and(JoinHandle::is_finished) {
+                let looked = finished(&mut self.fetching).await;
+                self.looked(looked).map_err(broker_error)?;
+            }
+            self.queue.return_soon(self.ready.remove_unused());
+            let in_time = end.is_none_or(|end| Instant::now() < end);
+            if self.fetching.is_none() && in_time && self.needs_more() {
+                self.start_fetching(demand);
+            }
+            let fetching = self.fetching.is_some();
+            // Otherwise the messages that are being fetched would lie here until the next pull.
+            if !fetching || self.ahead {
+                let messages = self.ready.take(demand);
+                if !messages.is_empty() {
+                    return Ok(self.deliver(messages));
+                }
+            }
+            let until = end.map_or(self.next_look, |end| end.min(self.next_look));
+            tokio::select! {
+                looked = finished(&mut self.fetching) => self.looked(looked).map_err(broker_error)?,
+                () = self.ready.changed() => {}
+                _ = self.changes.changed(), if !fetching => self.next_look = Instant::now(),
+                _ = self.wakes.changed(), if !fetching => (self.next_look, self.drained_at) = (Instant::now(), None),
+                () = sleep_until(until), if !fetching => {
+                    if end.is_some_and(|end| Instant::now() >= end) {
+                        return Ok(self.deliver(self.ready.close()));
+                    }
+                }
+            }
+        }
+    }
+
+    fn deliver(&self, messages: Vec<Taken>) -> Vec<Delivered> {
+        #[cfg(feature = "testing")]
+        let messages = self.reordered(messages);
+        let chain = |message: &WireMessage| {
+            let ordered = self.queue.order.is_some();
+            ordered.then(|| chain(&self.queue.name, message)).flatten()
+        };
+        let deliver = |(seq, deliveries, stored, in_flight): Taken| Delivered {
+            handle: Box::new(QueueDelivery::new(
+                self.queue.clone(),
+                self.settling.clone(),
+                seq,
+                chain(&stored.message),
+                in_flight,
+            )),
+            message: stored.message,
+            origin: stored.origin,
+            deliveries,
+            replay: None,
+        };
+        messages.into_iter().map(deliver).collect()
+    }
+
+    /// Returns each message to the queue at its first delivery, so that later ones overtake it. In an ordered queue, it blocks its key meanwhile.
+    #[cfg(feature = "testing")]
+    fn reordered(&self, mut messages: Vec<Taken>) -> Vec<Taken> {
+        let faults = &self.queue.store.inner.faults;
+        if faults.reorder.load(std::sync::atomic::Ordering::Relaxed) {
+            for (seq, .., in_flight) in
+                messages.extract_if(.., |(_, deliveries, ..)| *deliveries == 1)
+            {
+                let (queue, delay) = (self.queue.clone(), faults.reorder_delay());
+                tokio::spawn(async move {
+                    let _in_flight = in_flight;
+                    queue.give_back(&[seq], delay).await
+                });
+            }
+        }
+        messages
+    }
+
+    fn needs_more(&self) -> bool {
+        if self.ready.is_empty() {
+            Instant::now() >= self.next_look
+        } else {
+            self.more && self.ready.runs_out() && self.ready.ahead() > 0
+        }
+    }
+
+    fn start_fetching(&mut self, demand: usize) {
+        // First this, then the look: a change in between is not missed.
+        let changed_at = *self.changes.borrow_and_update();
+        let is_named = self.wakes.borrow_and_update().has_changed();
+        let drained_at = self.drained_at.filter(|_| !is_named);
+        let (queue, ready) = (self.queue.clone(), Arc::clone(&self.ready));
+        let (began, ahead) = (Instant::now(), ready.ahead());
+        self.ahead = ahead > 0;
+        let poll = if queue.store.inner.notifier.arrive() {
+            POLL_WITH_HINTS.min(queue.ack_wait)
+        } else {
+            // More often after messages have come, since more may follow.
+            POLL.min((ready.idle() / 4).max(POLL_SOON))
+        };
+        let new_only = self.starved >= MAX_STARVED;
+        self.fetching = Some(tokio::spawn(async move {
+            if let Some(at) = drained_at
+                && let Some(at) =
+                    fetch::drained_at(&queue, changed_at.unwrap_or(at).max(at)).await?
+            {
+                return Ok(Looked::nothing(Some(at), at + poll));
+            }
+            let fetched = fetch::fetch(&queue, demand, ahead, new_only).await?;
+            let pause = match fetched {
+                _ if !fetched.messages.is_empty() => Duration::ZERO,
+                // Another process was quicker, or a page of the backfill had no message for this queue.
+                _ if fetched.more => PAUSE,
+                _ => fetched.due_in.map_or(poll, |due| due.min(poll)).max(PAUSE),
+            };
+            queue.return_soon(ready.add(fetched.messages, fetched.claimed, ahead > 0));
+            Ok(Looked {
+                more: fetched.more,
+                starved: fetched.starved && !new_only,
+                drained_at: fetched.is_drained.then_some(began),
+                next_look: began + pause,
+            })
+        }));
+    }
+
+    fn looked(&mut self, looked: Option<Result<Looked, StoreError>>) -> Result<(), StoreError> {
+        let failed = Looked::nothing(None, Instant::now() + PAUSE);
+        let looked = looked.transpose()?.unwrap_or(failed);
+        (self.more, self.next_look) = (looked.more, looked.next_look);
+        self.drained_at = looked.drained_at;
+        self.starved = if looked.starved {
+            self.starved.saturating_add(1)
+        } else {
+            0
+        };
+        Ok(())
+    }
+}
+
+/// The result of a running fetch. Never returns if none runs; `None` if the driver panicked, or the runtime ends.
+async fn finished(
+    fetching: &mut Option<JoinHandle<Result<Looked, StoreError>>>,
+) -> Option<Result<Looked, StoreError>> {
+    let Some(running) = fetching else {
+        return pending().await;
+    };
+    let looked = running.await;
+    *fetching = None;
+    looked.ok()
+}
+
+#[async_trait]
+impl Subscription for QueueSubscription {
+    async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+        self.next(demand, None).await
+    }
+
+    async fn pull_within(
+        &mut self,
+        demand: usize,
+        within: Duration,
+    ) -> Result<Vec<Delivered>, BrokerError> {
+        self.next(demand, Some(Instant::now() + within)).await
+    }
+
+    async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+        if self.fetching.is_none() && self.ready.is_empty() {
+            self.ready.ask(demand);
+            self.drained_at = None;
+            self.start_fetching(demand);
+        }
+        self.next(demand, Some(Instant::now())).await
+    }
+
+    async fn close(&mut self) -> Vec<Delivered> {
+        if self.fetching.is_some() {
+            let _ = timeout(Duration::from_secs(1), finished(&mut self.fetching)).await;
+        }
+        self.deliver(self.ready.close())
+    }
+
+    fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
+        let (queue, now) = (self.queue.clone(), Instant::now());
+        Box::pin(async move {
+            Ok(progress::track(&queue, now)
+                .await
+                .map_err(broker_error)?
+                .pending)
+        })
+    }
+}

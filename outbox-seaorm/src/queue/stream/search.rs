@@ -1,0 +1,93 @@
+//! Looking for messages by their ordering key.
+
+use outbox_core::{
+    broker::{FoundMessage, MessageQuery},
+    error::StoreError,
+    wire,
+};
+
+use crate::{SeaOrm, queue::message};
+
+const FIND: &str = "look for messages with a key";
+/// Keys have no column and no index.
+const LATEST: usize = 10_000;
+
+/// A message by its id is found with the rest of its [trace](crate::admin).
+pub(crate) async fn find(
+    store: &SeaOrm,
+    wanted: &MessageQuery,
+) -> Result<Vec<FoundMessage>, StoreError> {
+    let MessageQuery::Key(key) = wanted else {
+        return Ok(Vec::new());
+    };
+    let tables = store.tables();
+    let no_payload =
+        |columns: String| columns.replace("payload", "SUBSTR(payload, 1, 0) AS payload");
+    // Messages that wait can be older than the latest ones of the stream.
+    let waiting = format!(
+        "SELECT {}, q.consumer FROM {} AS q JOIN {} AS m ON m.queue = q.name WHERE {} ORDER BY stored_at DESC LIMIT {LATEST}",
+        no_payload(message::columns(store)),
+        tables.queue,
+        tables.queue_message,
+        store.service.owns("q.service")
+    );
+    let retained = format!(
+        "SELECT {}, NULL AS consumer FROM {} ORDER BY seq DESC LIMIT {LATEST}",
+        no_payload(message::stream_columns(store)),
+        tables.stream_message
+    );
+    let mut rows = Vec::new();
+    for sql in [waiting, retained] {
+        let found = store.fetch(FIND, store.sql(&sql, vec![]), |row| {
+            Ok((message::read(row)?, row.get::<Option<String>>("consumer")?))
+        });
+        rows.extend(found.await?);
+    }
+    let mut found: Vec<FoundMessage> = Vec::new();
+    for (stored, consumer) in rows {
+        let Ok(envelope) = wire::incoming(&stored.message, stored.origin.stored_at) else {
+            continue;
+        };
+        if envelope.key.as_deref() != Some(key) {
+            continue;
+        }
+        let same =
+            |known: &&mut FoundMessage| known.id == envelope.id && known.source == envelope.source;
+        match found.iter_mut().find(same) {
+            // The relay can have stored it twice.
+            Some(known) => {
+                let new = consumer.filter(|name| !known.waits_for.contains(name));
+                known.waits_for.extend(new);
+            }
+            None => found.push(FoundMessage {
+                id: envelope.id,
+                source: envelope.source.clone(),
+                event_type: envelope.event_type.clone(),
+                key: envelope.key.clone(),
+                origin: stored.origin,
+                waits_for: consumer.into_iter().collect(),
+            }),
+        }
+    }
+    Ok(found)
+}
+
+/// All messages within the retention, in their order.
+#[cfg(feature = "testing")]
+pub(crate) async fn all(
+    store: &SeaOrm,
+) -> Result<Vec<outbox_core::broker::WireMessage>, StoreError> {
+    let (columns, table) = (
+        message::stream_columns(store),
+        &store.tables().stream_message,
+    );
+    let statement = store.sql(
+        &format!("SELECT {columns} FROM {table} ORDER BY seq"),
+        vec![],
+    );
+    store
+        .fetch("read what was published", statement, |row| {
+            Ok(message::read(row)?.message)
+        })
+        .await
+}
