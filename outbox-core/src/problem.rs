@@ -232,7 +232,6 @@ impl Problem {
     /// One sentence without the error. Names are between backticks.
     #[must_use]
     pub fn summary(&self) -> String {
-        let messages = |count: &u64| counted(*count, "message");
         match self {
             Self::NotRunning { error: Some(_) } => "the runtime could not start".to_owned(),
             Self::NotRunning { error: None } => "the runtime is not running".to_owned(),
@@ -265,6 +264,53 @@ impl Problem {
             Self::Broker { .. } => "the broker is unavailable".to_owned(),
             Self::Unknown { what, .. } => format!("the state of {what} is unknown"),
             Self::BrokerConflict { .. } => "two services disagree about a broker".to_owned(),
+            Self::ProcessesCrashing { count } => {
+                format!("{count} processes have crashed or were killed in the last ten minutes")
+            }
+            Self::RelayError { target, .. } => {
+                format!("the relay of target `{target}` cannot publish")
+            }
+            Self::NoRelay { target, .. } => {
+                format!(
+                    "no relay is the leader for target `{target}`, so its events are not published"
+                )
+            }
+            Self::ScheduleStalled { schedule, .. } => {
+                format!("schedule `{schedule}` does not continue")
+            }
+            Self::SubjectUnavailable { subject, .. } => {
+                format!("`{subject}` is unavailable and its events wait")
+            }
+            Self::EventsRefused { subject, .. } => {
+                format!("the broker refuses events, such as one for `{subject}`")
+            }
+            Self::Paused { component, by, .. } => format!("{component} is paused by {by}"),
+            Self::DeadEvents { count, .. } => {
+                format!("{} could not be published", counted(*count, "event"))
+            }
+            Self::OutboxLag { target, .. } => {
+                format!("events wait longer than a minute to be published to target `{target}`")
+            }
+            Self::Settings { .. } => "a setting is wrong".to_owned(),
+            Self::MessagesExpiring { .. }
+            | Self::MessagesExpired { .. }
+            | Self::MessagesSkipped { .. }
+            | Self::ConsumerFailing { .. }
+            | Self::ProcessesFailing { .. }
+            | Self::MessageIsolated { .. }
+            | Self::ConsumerError { .. }
+            | Self::KeysBlocked { .. }
+            | Self::ConsumerInactive { .. }
+            | Self::HandlerSlow { .. }
+            | Self::MessagesRetrying { .. }
+            | Self::DeadMessages { .. }
+            | Self::ConsumerLag { .. } => self.consumer_summary(),
+        }
+    }
+
+    fn consumer_summary(&self) -> String {
+        let messages = |count: &u64| counted(*count, "message");
+        match self {
             Self::MessagesExpiring {
                 consumer,
                 count,
@@ -304,23 +350,6 @@ impl Problem {
             } => format!(
                 "message {message_id} may have crashed a process, so all other handlers wait while consumer `{consumer}` runs it"
             ),
-            Self::ProcessesCrashing { count } => {
-                format!("{count} processes have crashed or were killed in the last ten minutes")
-            }
-            Self::RelayError { target, .. } => {
-                format!("the relay of target `{target}` cannot publish")
-            }
-            Self::NoRelay { target, .. } => {
-                format!(
-                    "no relay is the leader for target `{target}`, so its events are not published"
-                )
-            }
-            Self::ScheduleStalled { schedule, .. } => {
-                format!("schedule `{schedule}` does not continue")
-            }
-            Self::SubjectUnavailable { subject, .. } => {
-                format!("`{subject}` is unavailable and its events wait")
-            }
             Self::ConsumerError { consumer, .. } => format!("consumer `{consumer}` cannot work"),
             Self::KeysBlocked {
                 consumer,
@@ -344,9 +373,6 @@ impl Problem {
                     .as_ref()
                     .map_or("an unknown number of messages".to_owned(), messages)
             ),
-            Self::EventsRefused { subject, .. } => {
-                format!("the broker refuses events, such as one for `{subject}`")
-            }
             Self::HandlerSlow {
                 consumer,
                 message_id,
@@ -361,14 +387,7 @@ impl Problem {
             } => {
                 format!("consumer `{consumer}` retries {}", messages(count))
             }
-            Self::Paused { component, by, .. } => format!("{component} is paused by {by}"),
             Self::DeadMessages { count, .. } => format!("{} could not be handled", messages(count)),
-            Self::DeadEvents { count, .. } => {
-                format!("{} could not be published", counted(*count, "event"))
-            }
-            Self::OutboxLag { target, .. } => {
-                format!("events wait longer than a minute to be published to target `{target}`")
-            }
             Self::ConsumerLag {
                 consumer,
                 count,
@@ -385,7 +404,7 @@ impl Problem {
                     messages(count)
                 )
             }
-            Self::Settings { .. } => "a setting is wrong".to_owned(),
+            _ => self.code(),
         }
     }
 

@@ -2,21 +2,14 @@
 
 use std::time::Duration;
 
-use outbox::{
-    Broker, Bus, SeaOrm,
-    admin::{Action, Component, Overview},
-    store::{Clock, ManualClock},
-};
-use outbox_tests::{
-    Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database,
-    test_on,
-};
+use outbox::{Bus, SeaOrm, admin::{Action, Component, Overview}, broker::IntoBroker, store::{Clock, ManualClock}};
+use outbox_tests::{Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
-use crate::support::shop::{
-    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay,
-    shipping,
-};
+use crate::support::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay, shipping};
+
+
+
 
 fn codes(overview: &Overview) -> Vec<String> {
     overview

@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use outbox::{Runtime, admin::MessageFilter};
-use outbox_core::{
-    broker::{SubscribingBroker, Subscription},
-    store::QueueStore,
-};
+use outbox_core::store::QueueStore;
 use outbox_tests::{Operate, TestDatabase, eventually, on_every_database};
 
-use crate::{
-    nats::spec,
-    support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping},
-};
+use crate::{nats::spec, support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping}};
+
+
+
 
 /// A process that relays and ships.
 fn process(shop: &Shop, script: &Script) -> Runtime {

@@ -2,12 +2,14 @@
 
 use async_nats::HeaderMap;
 use outbox::{Bytes, IntegrationEvent, PublishOptions, relay::Relay};
-use outbox_core::broker::{Publisher, PublishingBroker, WireMessage};
+use outbox_core::broker::{PublishingBroker, WireMessage};
 use outbox_tests::Database;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::world::World;
+
+
 
 impl World {
     /// Makes the broker keep a subject for a consumer that has not started yet. [`World::open`] does so for the jobs of `worker`.

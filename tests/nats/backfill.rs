@@ -3,13 +3,14 @@
 use std::time::{Duration, SystemTime};
 
 use outbox::{JetStream, StreamSpec, nats::Topology};
-use outbox_core::broker::{
-    ConsumerSpec, DeliveryHandle, Inspect, StartAt, SubscribingBroker, Subscription,
-};
+use outbox_core::broker::{ConsumerSpec, Inspect, StartAt, SubscribingBroker, Subscription};
 use outbox_tests::NatsServer;
 use serde_json::json;
 
 use super::{SOON, owner, publish, publisher, pull, servers, shop, spec, text};
+
+
+
 
 /// A new process of the service.
 async fn connect(server: &NatsServer) -> JetStream {

@@ -1,17 +1,17 @@
 //! Connecting: what is wrong is said at once, and by its name.
 
-use std::{
-    error::Error,
-    time::{Duration, Instant},
-};
+use std::{error::Error, time::{Duration, Instant}};
 
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
-use outbox_core::broker::{BrokerError, BrokerErrorKind, Inspect, Publisher, PublishingBroker};
+use outbox_core::broker::{BrokerError, BrokerErrorKind, Inspect, PublishingBroker};
 use outbox_tests::{Log, NatsConfig, NatsServer, WorkDir, chain, eventually, free_port};
 use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{RECOVERY, SOON, message, shop};
+
+
+
 
 async fn refused(url: &str) -> BrokerError {
     let start = Instant::now();

@@ -3,19 +3,14 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, RetentionPolicy, StorageType};
-use outbox::{
-    Bus, JetStream, SeaOrm, StreamSpec,
-    admin::{Action, DeadLetterId, MessageFilter},
-};
-use outbox_core::broker::{
-    BrokerErrorKind, DeadLetter, DeadReason, Delivered, DeliveryHandle, Publisher,
-    SubscribingBroker, Subscription,
-};
-use outbox_tests::{
-    Database, NatsConfig, NatsServer, Proxy, StoredMessage, count_messages, eventually, read_stream,
-};
+use outbox::{JetStream, StreamSpec};
+use outbox_core::broker::{BrokerErrorKind, DeadLetter, DeadReason, Delivered, SubscribingBroker, Subscription};
+use outbox_tests::{NatsConfig, NatsServer, StoredMessage, read_stream};
 
-use super::{SOON, message, owner, publisher, pull, shop, spec};
+use super::{SOON, message, publisher, pull, shop, spec};
+
+
+
 
 const MAX_PAYLOAD: usize = 65_536;
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::{
-    ConsumerSpec, DeadLetter, DeadReason, Delivered, DeliveryHandle, SubscribingBroker,
-    Subscription,
-};
+use outbox_core::broker::{ConsumerSpec, DeadLetter, DeadReason, Delivered, SubscribingBroker};
 use outbox_tests::{NatsServer, publish_raw, read_stream};
 
 use super::{SOON, publish, publisher, shop, spec, text};
+
+
+
 
 fn give_up(delivered: &Delivered) -> DeadLetter {
     DeadLetter {

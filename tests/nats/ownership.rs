@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use outbox::{JetStream, nats::Topology};
-use outbox_core::broker::{DeliveryHandle, Inspect, SubscribingBroker, Subscription};
+use outbox_core::broker::{Inspect, SubscribingBroker};
 use outbox_tests::{NatsServer, count_messages, eventually};
 
-use super::{
-    SOON, assert_refused, dead_letter, owner, publish, publisher, pull, servers, shop, spec, text,
-};
+use super::{SOON, assert_refused, dead_letter, owner, publish, publisher, pull, servers, shop, spec, text};
+
+
+
 
 const STEP: &str = "outbox take-over --service shop";
 

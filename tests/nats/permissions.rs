@@ -1,25 +1,17 @@
 //! Missing permissions are named at once, and few are needed.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::{Duration, Instant},
-};
+use std::{sync::{Arc, Mutex}, time::{Duration, Instant}};
 
-use outbox::{
-    Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
-    admin::Action, handler, handlers, nats::Topology,
-};
-use outbox_core::broker::{
-    BrokerErrorKind, DeliveryHandle, FailureKind, Inspect, Owner, Publisher, SubscribingBroker,
-    Subscription,
-};
+use outbox::{Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec, admin::Action, handler, handlers, nats::Topology};
+use outbox_core::broker::{BrokerErrorKind, FailureKind, Inspect, Owner, SubscribingBroker};
 use outbox_tests::{Database, NatsConfig, NatsServer, Operate, chain, create_stream, eventually};
 use sea_orm::TransactionTrait;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text,
-};
+use super::{RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text};
+
+
+
 
 const ALL: &str = r#"{ publish: ">", subscribe: ">" }"#;
 

@@ -1,10 +1,12 @@
 //! Recurring statements do not read rows that they do not need.
 
 use outbox::SeaOrm;
-use outbox_core::store::{RelayStore, Store};
+use outbox_core::store::{RelayStore, RuntimeStore};
 use outbox_tests::Database;
 
 use super::support::*;
+
+
 
 const ROWS_READ: &str = "SELECT SUM(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class \
     WHERE relnamespace = 'public'::regnamespace";

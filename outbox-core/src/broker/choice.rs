@@ -1,10 +1,12 @@
 //! The broker of a service, as one type.
 
+use std::{fmt, sync::Arc};
+
+use async_trait::async_trait;
+
 use super::{
     BrokerError, BrokerInfo, Publisher, PublishingBroker, SourceBroker, SubscribingBroker,
 };
-use async_trait::async_trait;
-use std::{fmt, sync::Arc};
 
 /// Any broker, for a program that chooses one from its configuration. Cheap to clone.
 ///

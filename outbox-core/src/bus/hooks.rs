@@ -1,11 +1,13 @@
 //! How a test changes the behaviour of a bus.
 
-use crate::store::MessageKey;
 use std::{
     fmt,
     time::{Duration, SystemTime},
 };
+
 use tokio::time::sleep;
+
+use crate::store::MessageKey;
 
 type LosesSuccess = Box<dyn Fn(&str, &[MessageKey]) -> bool + Send + Sync>;
 

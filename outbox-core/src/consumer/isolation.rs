@@ -1,6 +1,8 @@
 //! Isolation: a message that may have crashed its process runs while no other handler of the runtime does.
 //!
 //! Only a crash during such a run counts towards `max_crashes`.
+//!
+//! A start without an end in the attempt log means a crash. A first delivery with `tx` records no start, which saves a commit.
 
 use std::{sync::Arc, time::Duration};
 

@@ -9,6 +9,9 @@
 //! * `poll`: when to read; `skip`: what reads may pass over;
 //! * `loss_check`: notices that a stream has lost confirmed messages.
 //! * `resend`: what the broker has lost after it had confirmed it.
+//!
+//! Each read also gets the lowest held number of each key that it finds. Later rows of that key are held, too. A read and a move
+//! never run at the same time, so this number is still correct when the rows are sent.
 
 mod circuits;
 mod engine;

@@ -195,6 +195,7 @@ impl<S: RuntimeStore> Runtime<S> {
     }
 
     /// The runtime's health, for health endpoints.
+    #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
     }

@@ -33,6 +33,7 @@ pub struct Running {
 
 impl<S: RuntimeStore> Runtime<S> {
     /// Starts relay and consumers.
+    #[must_use = "futures do nothing unless you `.await` them"]
     pub fn start(self) -> BoxFuture<'static, Result<Running, RuntimeError>> {
         Running::start(self).boxed()
     }

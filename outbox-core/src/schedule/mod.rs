@@ -1,4 +1,7 @@
 //! Recurring events. The next period of a schedule is a delayed event with a name.
+//!
+//! Each runtime with the schedule tries to replace its row. The one that succeeds sets the next timer in the same transaction.
+//! The relay knows nothing of schedules, because it can belong to another service or release.
 
 #[cfg(feature = "cron")]
 mod cron;

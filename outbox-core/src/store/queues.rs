@@ -1,5 +1,9 @@
 //! The store's part of delivery: the consumers' queues, and their dead letters.
 
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+
 use super::{MessageKey, Store};
 use crate::{
     broker::{
@@ -8,8 +12,6 @@ use crate::{
     },
     error::StoreError,
 };
-use async_trait::async_trait;
-use std::{sync::Arc, time::Duration};
 
 /// Keeps the queues and the dead letters of a service's consumers.
 ///

@@ -46,7 +46,7 @@ impl Durable {
             start,
             ..
         } = self;
-        if self.keeps_only_unsettled(stream) {
+        if Self::keeps_only_unsettled(stream) {
             if self.instance.is_some() {
                 let message = format!(
                     "consumer `{}` runs on every instance, and stream `{on}` is a work queue, in which each message goes to \
@@ -135,7 +135,7 @@ impl Durable {
             return Ok(None);
         }
         let stream = api.stream(&self.stream).await.ok();
-        if self.keeps_only_unsettled(stream.as_ref()) {
+        if Self::keeps_only_unsettled(stream.as_ref()) {
             return Ok(Some(Start::All));
         }
         let latest = match (position.of(info), history) {
@@ -225,7 +225,7 @@ impl Durable {
     }
 
     /// Whether the stream deletes messages when they are settled. A new durable then starts with all that it holds.
-    fn keeps_only_unsettled(&self, stream: Option<&StreamInfo>) -> bool {
+    fn keeps_only_unsettled(stream: Option<&StreamInfo>) -> bool {
         let retention = stream.and_then(|stream| stream.config.get("retention"));
         retention.and_then(Value::as_str) == Some("workqueue")
     }

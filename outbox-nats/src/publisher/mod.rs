@@ -1,4 +1,6 @@
 //! Publishing, with a confirmation for each message.
+//!
+//! The batches of NATS are not used, because one duplicate refuses a whole atomic batch.
 
 mod failure;
 mod lost;

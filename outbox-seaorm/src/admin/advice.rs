@@ -59,8 +59,6 @@ impl Advice {
     #[rustfmt::skip]
     fn remedy(problem: &Problem) -> (&'static str, Step) {
         use {MessageState as M, Step::{Apply, Show}};
-        let of = |consumer: &String| Component::Consumer(consumer.clone());
-        let messages = |state, consumer: &String| Show(View::Messages(state, Some(consumer.clone())));
         match problem {
             Problem::NotRunning { .. } =>
                 ("Correct what the error names, and start the process again.", Show(View::Processes)),
@@ -89,6 +87,53 @@ impl Advice {
                 ("Correct what the error names, so that this tool sees what the service's processes use.", Show(View::Processes)),
             Problem::BrokerConflict { .. } =>
                 ("Stop one of the two services. Events can go to the wrong broker until then.", Show(View::Processes)),
+            Problem::ProcessesCrashing { .. } =>
+                ("Read the logs of these processes. Check their memory limits, and that they get time to stop.", Show(View::Processes)),
+            Problem::RelayError { .. } =>
+                ("Correct what the error names. The relay then publishes the backlog.", Show(View::Processes)),
+            Problem::NoRelay { .. } => (
+                "Start a process with a relay for this target. If one runs, check that it can write to the database.",
+                Show(View::Processes),
+            ),
+            Problem::ScheduleStalled { .. } => (
+                "Correct what the error names, or start a process with this schedule. Its periods are skipped until then.",
+                Show(View::Processes),
+            ),
+            Problem::SubjectUnavailable { .. } => (
+                "Correct what the error names. A stream, queue or topic must take this subject, and have room. The relay then publishes the events.",
+                Show(View::Messages(M::Blocked, None)),
+            ),
+            Problem::EventsRefused { .. } => (
+                "Correct what the error names. After their last attempt, these events become dead letters.",
+                Show(View::Messages(M::Retrying, None)),
+            ),
+            Problem::Paused { component, error: Some(_), .. } => (
+                "Remove the cause of the error, and resume the consumer. Then replay its dead letters.",
+                Apply(Action::Resume(component.clone())),
+            ),
+            Problem::Paused { component, .. } =>
+                ("Ask this operator whether the reason is gone. Then resume it.", Apply(Action::Resume(component.clone()))),
+            Problem::DeadMessages { .. } | Problem::DeadEvents { .. } => (
+                "Look at the causes of the dead letters. Remove a cause, then replay its dead letters.",
+                Show(View::DeadLetters(None)),
+            ),
+            Problem::OutboxLag { .. } => (
+                "The relay reports no error. Check that the database can write, and whether events come faster than they are published.",
+                Show(View::Processes),
+            ),
+            Problem::Settings { .. } =>
+                ("Change the setting as the error says, and deploy the service.", Show(View::Processes)),
+            _ => Self::consumer_remedy(problem),
+        }
+    }
+
+    /// The same for the problems of a consumer.
+    #[rustfmt::skip]
+    fn consumer_remedy(problem: &Problem) -> (&'static str, Step) {
+        use {MessageState as M, Step::{Apply, Show}};
+        let of = |consumer: &String| Component::Consumer(consumer.clone());
+        let messages = |state, consumer: &String| Show(View::Messages(state, Some(consumer.clone())));
+        match problem {
             Problem::MessagesExpiring { consumer, paused: true, .. } =>
                 ("Resume the consumer before then, or raise the stream's `max_age`.", Apply(Action::Resume(of(consumer)))),
             Problem::MessagesExpiring { consumer, .. } =>
@@ -110,22 +155,6 @@ impl Advice {
                 "Wait for this attempt. If the process crashes again, look for too much memory, `abort` and stack overflows.",
                 Show(View::Message((*message_id).into())),
             ),
-            Problem::ProcessesCrashing { .. } =>
-                ("Read the logs of these processes. Check their memory limits, and that they get time to stop.", Show(View::Processes)),
-            Problem::RelayError { .. } =>
-                ("Correct what the error names. The relay then publishes the backlog.", Show(View::Processes)),
-            Problem::NoRelay { .. } => (
-                "Start a process with a relay for this target. If one runs, check that it can write to the database.",
-                Show(View::Processes),
-            ),
-            Problem::ScheduleStalled { .. } => (
-                "Correct what the error names, or start a process with this schedule. Its periods are skipped until then.",
-                Show(View::Processes),
-            ),
-            Problem::SubjectUnavailable { .. } => (
-                "Correct what the error names. A stream, queue or topic must take this subject, and have room. The relay then publishes the events.",
-                Show(View::Messages(M::Blocked, None)),
-            ),
             Problem::MessagesSkipped { .. } => (
                 "Remove the cause of the error. The skipped messages do not come again, so restart the process if its state needs them.",
                 Show(View::Processes),
@@ -146,10 +175,6 @@ impl Advice {
                 "Start a process with this consumer. Only if the consumer was removed from the code, remove it here, too.",
                 Apply(Action::RemoveConsumer(consumer.clone())),
             ),
-            Problem::EventsRefused { .. } => (
-                "Correct what the error names. After their last attempt, these events become dead letters.",
-                Show(View::Messages(M::Retrying, None)),
-            ),
             Problem::HandlerSlow { consumer, .. } => (
                 "Check what the handler waits for: another service, or a lock. After its time-out, the message is retried.",
                 messages(M::Running, consumer),
@@ -157,20 +182,6 @@ impl Advice {
             Problem::MessagesRetrying { consumer, .. } => (
                 "Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.",
                 messages(M::Retrying, consumer),
-            ),
-            Problem::Paused { component, error: Some(_), .. } => (
-                "Remove the cause of the error, and resume the consumer. Then replay its dead letters.",
-                Apply(Action::Resume(component.clone())),
-            ),
-            Problem::Paused { component, .. } =>
-                ("Ask this operator whether the reason is gone. Then resume it.", Apply(Action::Resume(component.clone()))),
-            Problem::DeadMessages { .. } | Problem::DeadEvents { .. } => (
-                "Look at the causes of the dead letters. Remove a cause, then replay its dead letters.",
-                Show(View::DeadLetters(None)),
-            ),
-            Problem::OutboxLag { .. } => (
-                "The relay reports no error. Check that the database can write, and whether events come faster than they are published.",
-                Show(View::Processes),
             ),
             Problem::ConsumerLag { consumer, trend: Some(Trend::Shrinking), .. } => (
                 "Wait until the backlog is handled. To shorten that, raise the consumer's concurrency, or start more processes.",
@@ -181,8 +192,6 @@ impl Advice {
                  concurrency, or start more processes.",
                 Show(View::Consumer(consumer.clone())),
             ),
-            Problem::Settings { .. } =>
-                ("Change the setting as the error says, and deploy the service.", Show(View::Processes)),
             _ => ("Read the logs of the processes.", Show(View::Processes)),
         }
     }

@@ -34,6 +34,7 @@ impl Admin {
     ///
     /// After an error or a cancellation, some messages can be changed. The others are unchanged, and the plan can be applied
     /// again.
+    #[must_use = "futures do nothing unless you `.await` them"]
     pub fn apply<'a>(
         &'a self,
         plan: &'a Plan,

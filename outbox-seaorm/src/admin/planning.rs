@@ -55,6 +55,7 @@ impl Admin {
     /// [`AdminError::UnknownName`] for a consumer, target or cause that the service does not have.
     /// [`AdminError::Refused`] if the action does not fit the state: for example, a live process runs the consumer that is to
     /// be removed, or the new payload of a JSON message is not JSON. The type describes the other errors.
+    #[must_use = "futures do nothing unless you `.await` them"]
     pub fn plan(&self, action: Action) -> BoxFuture<'_, Result<Plan, AdminError>> {
         Box::pin(self.make_plan(action))
     }

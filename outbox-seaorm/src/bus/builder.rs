@@ -124,6 +124,7 @@ impl BusBuilder {
     }
 
     /// Builds the bus.
+    #[must_use]
     pub fn build(self) -> Bus {
         Bus(self.0.build())
     }

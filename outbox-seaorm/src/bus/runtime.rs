@@ -128,6 +128,7 @@ impl Runtime {
     }
 
     /// The runtime's health, for health endpoints. You can use it before the start and after the stop, too.
+    #[must_use]
     pub fn health(&self) -> Health {
         self.0.health()
     }
@@ -148,6 +149,7 @@ impl Runtime {
     /// # Cancel safety
     ///
     /// If the future is dropped, nothing runs.
+    #[must_use = "futures do nothing unless you `.await` them"]
     pub fn start(self) -> BoxFuture<'static, Result<Running, RuntimeError>> {
         self.0.start()
     }

@@ -1,4 +1,6 @@
 //! Notifications by LISTEN and NOTIFY.
+//!
+//! Only a direct connection listens. Behind a pooler, the session's next client would get the notifications.
 
 use std::{error::Error, sync::atomic::Ordering, time::Duration};
 

@@ -2,6 +2,9 @@
 //!
 //! The lock on a held row decides between a cancellation and the relay. Names are locked before held rows, and only by primary
 //! keys that exist.
+//!
+//! The names have a table, and no unique index: a search in such an index locks gaps on MySQL, which would stop the relay.
+//! The relay skips locked timers, so it never waits for the application.
 
 use std::collections::BTreeSet;
 
@@ -187,7 +190,7 @@ impl<'a> Timers<'a> {
     ) -> Result<Cancellation, StoreError> {
         let (store, held) = (self.store, &self.store.tables().held);
         let lock = format!(
-            "SELECT message_id, copies, timer_name, service FROM {held} WHERE id = ?{}",
+            "SELECT message_id, copies, timer_name, service, reason FROM {held} WHERE id = ?{}",
             store.dialect().for_update()
         );
         let mut locked = Vec::new();
@@ -195,7 +198,8 @@ impl<'a> Timers<'a> {
             let found = self.fetch(store.sql(&lock, vec![(*id).into()]), |row| {
                 // After a TRUNCATE of the held table, a name can lead to the row of another event.
                 let is_own = row.get::<Option<String>>("timer_name")? == *name
-                    && row.get::<Option<String>>("service")?.as_deref() == store.service.name();
+                    && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
+                    && row.get::<String>("reason")? != "discarded";
                 let copy = (
                     *id,
                     row.get::<Uuid>("message_id")?,

@@ -47,6 +47,7 @@ impl SeaOrm {
     ///
     /// A table of the application, of another schema on the `search_path`, or of a build before version 1 has one of
     /// outbox's names. The database refused a statement, or a table was locked for a minute.
+    #[must_use = "futures do nothing unless you `.await` them"]
     pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.migrate_to(UPGRADES))
     }

@@ -5,7 +5,7 @@ mod publish;
 mod service;
 mod settings;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use outbox::{Kafka, StartAt};
 use outbox_core::{

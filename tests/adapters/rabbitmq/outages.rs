@@ -1,10 +1,12 @@
 //! The server has an alarm or is killed, or the network goes silent.
 
 use outbox::{RabbitMq, RelayOptions};
-use outbox_core::broker::{Publisher, PublishingBroker, SourceBroker};
+use outbox_core::broker::{PublishingBroker, SourceBroker};
 use outbox_tests::{Proxy, RabbitMqServer, eventually, shared_rabbitmq};
 
 use super::support::*;
+
+
 
 /// One test, because the start of a server is expensive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use outbox::admin::{MessageFilter, MessageState};
-use outbox_core::broker::{FailureKind, Publisher, PublishingBroker, SourceBroker};
+use outbox_core::broker::{FailureKind, PublishingBroker, SourceBroker};
 use outbox_tests::{Proxy, eventually, shared_rabbitmq, unique};
 
 use super::support::*;
+
+
+
 
 /// lapin attaches a returned message to the confirmation of another message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

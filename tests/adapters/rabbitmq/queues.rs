@@ -2,13 +2,13 @@
 
 use lapin::{options::QueueDeleteOptions, types::FieldTable};
 use outbox::admin::Action;
-use outbox_core::broker::{
-    BrokerErrorKind, FailureKind, Publisher, PublishingBroker, Source, SourceBroker,
-};
+use outbox_core::broker::{BrokerErrorKind, FailureKind, PublishingBroker, SourceBroker};
 use outbox_tests::{Log, Operate, eventually};
 use tracing::level_filters::LevelFilter;
 
 use super::support::*;
+
+
 
 /// By default, RabbitMQ drops a message after 20 deliveries.
 #[tokio::test]

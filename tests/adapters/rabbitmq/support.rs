@@ -3,17 +3,15 @@
 use std::{ops::Range, time::Duration};
 
 use futures_util::future::join_all;
-use outbox::{
-    Bus, Consumer, HandlerError, IntegrationEvent, RabbitMq, Running, StartAt,
-    admin::{DeadLetterSummary, MessageFilter},
-    handler, handlers,
-};
-use outbox_core::broker::{Publisher, PublishingBroker, Source, SourceSpec, WireMessage};
+use outbox::{Bus, Consumer, HandlerError, IntegrationEvent, RabbitMq, Running, StartAt, admin::{DeadLetterSummary, MessageFilter}, handler, handlers};
+use outbox_core::broker::{PublishingBroker, Source, SourceSpec, WireMessage};
 use outbox_tests::{Database, TestDatabase, eventually, sentences, shared_rabbitmq, unique};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use uuid::Uuid;
+
+
 
 pub(super) const SOON: Duration = Duration::from_secs(90);
 pub(super) const PLACED: &str = "shop.orders.placed";

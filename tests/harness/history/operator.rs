@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::Operate;
 use outbox::{
     Broker, Bus,
     admin::{DeadLetterSummary, MessageFilter, Selection},
@@ -15,6 +14,7 @@ use super::{
     service::Service,
     shop::{has, insert_for, numbers, rejected_order, violation},
 };
+use crate::Operate;
 
 /// The operator's step after listing the dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

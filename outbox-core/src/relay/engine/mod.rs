@@ -26,9 +26,9 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use self::done::Done;
-pub(super) use self::done::Undeleted;
 use super::{
     loss_check::LossCheck,
     options::RelayOptions,
@@ -46,7 +46,8 @@ use crate::{
     store::{Lease, RelayStore},
     telemetry::{self, OutageLog},
 };
-use tracing::Instrument;
+
+pub(super) use self::done::Undeleted;
 
 /// A deletion waits this long for more acknowledgements.
 const SETTLE_WITHIN: Duration = Duration::from_millis(4);

@@ -1,5 +1,8 @@
 //! The numbers that reads may skip, because their rows are deleted. Only for speed: what is left of deleted rows under an old
 //! snapshot makes a read that looks at all of it slow.
+//!
+//! Reads skip the numbers of rows that the relay has deleted. On PostgreSQL, they also skip numbers that no open transaction can still
+//! insert. A periodic read checks both ends of the skipped numbers, because a restored backup reuses numbers.
 
 mod deleted;
 mod low_watermark;

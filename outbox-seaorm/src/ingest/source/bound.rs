@@ -1,4 +1,7 @@
 //! Keeps a backlog in its broker: a transfer adds nothing to a full queue.
+//!
+//! An ordered consumer reads past busy keys, so its blocked messages have the same bound. That second bound is lifted while the
+//! queue's first message does not move. Otherwise one dead message would stop all keys.
 
 use std::time::Duration;
 

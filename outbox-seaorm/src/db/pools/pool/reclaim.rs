@@ -1,4 +1,12 @@
 //! Takes connections back, and ends their abandoned statements.
+//!
+//! A connection counts until its last statement has ended. If no caller waits for that statement, the monitor looks at its session:
+//!
+//! | the session | the pool |
+//! |---|---|
+//! | runs the statement | cancels it, and then closes the connection |
+//! | commits | waits |
+//! | is idle or gone, although no answer has arrived | ends the session, and replaces the connection |
 
 use std::sync::Arc;
 
