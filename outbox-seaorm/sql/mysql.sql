@@ -75,6 +75,7 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     changed_at DATETIME(6) NOT NULL,
     timer_name VARBINARY(255),
     copies INT NOT NULL DEFAULT 1,
+    entry BIGINT,
     message_id BINARY(16) NOT NULL,
     event_type VARCHAR(255) NOT NULL,
     event_version INT NOT NULL,
@@ -90,9 +91,9 @@ CREATE TABLE IF NOT EXISTS `outbox_held` (
     KEY `outbox_held_dead` (target, service, reason, id),
     KEY `outbox_held_message` (message_id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): scheduled, retrying, blocked and dead events. Deleting a row loses its event.';
+COMMENT = 'outbox (messaging library): scheduled, retrying, blocked, dead and discarded events. Deleting a row loses its event.';
 
-SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.entry, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.payload_size, t.occurred_at, t.service FROM `outbox_held` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_held', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -223,22 +224,6 @@ SELECT t.consumer, t.entity, t.version FROM `outbox_entity_version` AS t WHERE 1
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_entity_version' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS `outbox_tombstone` (
-    consumer VARCHAR(255) NOT NULL,
-    fingerprint BINARY(16) NOT NULL,
-    origin_stream VARCHAR(255) NOT NULL,
-    origin_seq BIGINT NOT NULL,
-    stored_at DATETIME(6) NOT NULL,
-    dead_at DATETIME(6) NOT NULL,
-    PRIMARY KEY (consumer, fingerprint),
-    KEY `outbox_tombstone_dead` (consumer, dead_at)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): the identities of messages that became dead letters.';
-
-SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM `outbox_tombstone` AS t WHERE 1 = 0;
-
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_tombstone' AND version = 1);
-
 CREATE TABLE IF NOT EXISTS `outbox_stream` (
     singleton INT NOT NULL PRIMARY KEY,
     last_seq BIGINT NOT NULL,
@@ -294,12 +279,11 @@ CREATE TABLE IF NOT EXISTS `outbox_queue_message` (
     stored_at DATETIME(6) NOT NULL,
     origin_stream VARCHAR(255) NOT NULL,
     origin_seq BIGINT NOT NULL,
-    replays INT NOT NULL,
     PRIMARY KEY (queue, seq)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
 COMMENT = 'outbox (messaging library): messages that a consumer has not acknowledged. Deleting a row loses its message.';
 
-SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM `outbox_queue_message` AS t WHERE 1 = 0;
+SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq FROM `outbox_queue_message` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_message', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_message' AND version = 1);
 
@@ -324,6 +308,8 @@ CREATE TABLE IF NOT EXISTS `outbox_dead_letter` (
     number BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
     service VARCHAR(64),
     consumer VARCHAR(255) NOT NULL,
+    fingerprint BINARY(16) NOT NULL,
+    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     message_id BINARY(16),
     subject MEDIUMTEXT NOT NULL,
     headers MEDIUMTEXT NOT NULL,
@@ -332,7 +318,6 @@ CREATE TABLE IF NOT EXISTS `outbox_dead_letter` (
     stored_at DATETIME(6) NOT NULL,
     origin_stream VARCHAR(255) NOT NULL,
     origin_seq BIGINT NOT NULL,
-    replays INT NOT NULL,
     reason VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     error TEXT NOT NULL,
     first_error TEXT,
@@ -340,14 +325,26 @@ CREATE TABLE IF NOT EXISTS `outbox_dead_letter` (
     deliveries BIGINT NOT NULL,
     first_failed_at DATETIME(6),
     dead_at DATETIME(6) NOT NULL,
+    chain BIGINT,
     blocking_seq BIGINT,
-    UNIQUE (consumer, origin_seq, stored_at),
-    KEY `outbox_dead_letter_service` (service, number),
-    KEY `outbox_dead_letter_consumer` (consumer, number)
+    replays INT NOT NULL,
+    replay_at DATETIME(6),
+    replay_deliveries BIGINT NOT NULL DEFAULT 0,
+    paced_by BIGINT,
+    entry BIGINT,
+    discarded_at DATETIME(6),
+    has_copy INT NOT NULL DEFAULT 0,
+    copy_outdated_at DATETIME(6),
+    UNIQUE (consumer, fingerprint),
+    KEY `outbox_dead_letter_service` (service, state, number),
+    KEY `outbox_dead_letter_consumer` (consumer, state, number),
+    KEY `outbox_dead_letter_chain` (chain, state, stored_at),
+    KEY `outbox_dead_letter_replay` (paced_by, consumer, replay_at),
+    KEY `outbox_dead_letter_copy` (service, copy_outdated_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): messages that could not be handled, until an operator replays or discards them.';
+COMMENT = 'outbox (messaging library): messages that could not be handled: dead, replaying and discarded ones.';
 
-SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM `outbox_dead_letter` AS t WHERE 1 = 0;
+SELECT t.number, t.service, t.consumer, t.fingerprint, t.state, t.message_id, t.subject, t.headers, t.payload, t.payload_size, t.stored_at, t.origin_stream, t.origin_seq, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.chain, t.blocking_seq, t.replays, t.replay_at, t.replay_deliveries, t.paced_by, t.entry, t.discarded_at, t.has_copy, t.copy_outdated_at FROM `outbox_dead_letter` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
@@ -362,11 +359,15 @@ CREATE TABLE IF NOT EXISTS `outbox_audit_log` (
     reason TEXT NOT NULL,
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
     result TEXT NOT NULL,
+    per_second BIGINT,
+    planned BIGINT,
+    scheduled BIGINT,
+    release_at DATETIME(6),
     KEY `outbox_audit_log_at` (at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
 COMMENT = 'outbox (messaging library): the actions of operators.';
 
-SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM `outbox_audit_log` AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result, t.per_second, t.planned, t.scheduled, t.release_at FROM `outbox_audit_log` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_audit_log', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_audit_log' AND version = 1);
 
@@ -379,18 +380,13 @@ CREATE TABLE IF NOT EXISTS `outbox_audit_message` (
     attempt_id BINARY(16),
     consumer VARCHAR(255),
     state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    backup_kind VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin,
-    content MEDIUMTEXT,
-    payload LONGBLOB NOT NULL,
-    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED,
     PRIMARY KEY (entry, ordinal),
     KEY `outbox_audit_message_message` (message_id),
-    KEY `outbox_audit_message_reference` (reference),
-    KEY `outbox_audit_message_backup` (backup_kind, entry, ordinal)
+    KEY `outbox_audit_message_reference` (reference)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): the messages of each action, with copies of discarded and edited ones.';
+COMMENT = 'outbox (messaging library): the messages of each action.';
 
-SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload, t.payload_size FROM `outbox_audit_message` AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state FROM `outbox_audit_message` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_audit_message' AND version = 1);
 
@@ -404,28 +400,6 @@ COMMENT = 'outbox (messaging library): paused consumers and relays.';
 SELECT t.component, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_pause', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_pause' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS `outbox_replay` (
-    entry BIGINT NOT NULL PRIMARY KEY,
-    broker VARCHAR(64) NOT NULL,
-    canary BIGINT NOT NULL,
-    canary_after BIGINT NOT NULL,
-    per_second BIGINT NOT NULL,
-    planned BIGINT NOT NULL,
-    replayed BIGINT NOT NULL,
-    skipped BIGINT NOT NULL,
-    state VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL,
-    stop_reason TEXT,
-    process BINARY(16),
-    claimed_until DATETIME(6) NOT NULL,
-    changed_at DATETIME(6) NOT NULL,
-    KEY `outbox_replay_state` (state)
-) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): the progress of replays that run in the background.';
-
-SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM `outbox_replay` AS t WHERE 1 = 0;
-
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_replay', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_replay' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS `outbox_expiry` (
     consumer VARCHAR(255) NOT NULL PRIMARY KEY,

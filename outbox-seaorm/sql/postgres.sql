@@ -82,6 +82,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     changed_at TIMESTAMPTZ(6) NOT NULL,
     timer_name TEXT COLLATE "C",
     copies INTEGER NOT NULL DEFAULT 1,
+    entry BIGINT,
     message_id UUID NOT NULL,
     event_type TEXT NOT NULL,
     event_version INTEGER NOT NULL,
@@ -93,7 +94,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     service TEXT COLLATE "C"
 );
 
-SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.entry, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, due_at);
 
@@ -103,7 +104,7 @@ CREATE INDEX IF NOT EXISTS "outbox_held_dead" ON "outbox_held" (target, service,
 
 CREATE INDEX IF NOT EXISTS "outbox_held_message" ON "outbox_held" (message_id) WHERE reason = 'scheduled';
 
-COMMENT ON TABLE "outbox_held" IS 'outbox (messaging library): scheduled, retrying, blocked and dead events. Deleting a row loses its event.';
+COMMENT ON TABLE "outbox_held" IS 'outbox (messaging library): scheduled, retrying, blocked, dead and discarded events. Deleting a row loses its event.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 1);
 
@@ -243,24 +244,6 @@ COMMENT ON TABLE "outbox_entity_version" IS 'outbox (messaging library): the las
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_tombstone" (
-    consumer TEXT COLLATE "C" NOT NULL,
-    fingerprint UUID NOT NULL,
-    origin_stream TEXT COLLATE "C" NOT NULL,
-    origin_seq BIGINT NOT NULL,
-    stored_at TIMESTAMPTZ(6) NOT NULL,
-    dead_at TIMESTAMPTZ(6) NOT NULL,
-    PRIMARY KEY (consumer, fingerprint)
-);
-
-SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM "outbox_tombstone" AS t WHERE 1 = 0;
-
-CREATE INDEX IF NOT EXISTS "outbox_tombstone_dead" ON "outbox_tombstone" (consumer, dead_at);
-
-COMMENT ON TABLE "outbox_tombstone" IS 'outbox (messaging library): the identities of messages that became dead letters.';
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_tombstone' AND version = 1);
-
 CREATE TABLE IF NOT EXISTS "outbox_stream" (
     singleton INTEGER NOT NULL PRIMARY KEY,
     last_seq BIGINT NOT NULL,
@@ -321,7 +304,6 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
     stored_at TIMESTAMPTZ(6) NOT NULL,
     origin_stream TEXT COLLATE "C" NOT NULL,
     origin_seq BIGINT NOT NULL,
-    replays INTEGER NOT NULL,
     PRIMARY KEY (queue, seq)
 ) WITH (
     autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, autovacuum_vacuum_cost_delay = 0,
@@ -329,7 +311,7 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
     toast.autovacuum_vacuum_cost_delay = 0
 );
 
-SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM "outbox_queue_message" AS t WHERE 1 = 0;
+SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq FROM "outbox_queue_message" AS t WHERE 1 = 0;
 
 COMMENT ON TABLE "outbox_queue_message" IS 'outbox (messaging library): messages that a consumer has not acknowledged. Deleting a row loses its message.';
 
@@ -363,6 +345,8 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     number BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     service TEXT COLLATE "C",
     consumer TEXT COLLATE "C" NOT NULL,
+    fingerprint UUID NOT NULL,
+    state TEXT COLLATE "C" NOT NULL,
     message_id UUID,
     subject TEXT NOT NULL,
     headers TEXT NOT NULL,
@@ -370,7 +354,6 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     stored_at TIMESTAMPTZ(6) NOT NULL,
     origin_stream TEXT COLLATE "C" NOT NULL,
     origin_seq BIGINT NOT NULL,
-    replays INTEGER NOT NULL,
     reason TEXT COLLATE "C" NOT NULL,
     error TEXT NOT NULL,
     first_error TEXT,
@@ -378,17 +361,32 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     deliveries BIGINT NOT NULL,
     first_failed_at TIMESTAMPTZ(6),
     dead_at TIMESTAMPTZ(6) NOT NULL,
+    chain BIGINT,
     blocking_seq BIGINT,
-    UNIQUE (consumer, origin_seq, stored_at)
+    replays INTEGER NOT NULL,
+    replay_at TIMESTAMPTZ(6),
+    replay_deliveries BIGINT NOT NULL DEFAULT 0,
+    paced_by BIGINT,
+    entry BIGINT,
+    discarded_at TIMESTAMPTZ(6),
+    has_copy INTEGER NOT NULL DEFAULT 0,
+    copy_outdated_at TIMESTAMPTZ(6),
+    UNIQUE (consumer, fingerprint)
 );
 
-SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM "outbox_dead_letter" AS t WHERE 1 = 0;
+SELECT t.number, t.service, t.consumer, t.fingerprint, t.state, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.chain, t.blocking_seq, t.replays, t.replay_at, t.replay_deliveries, t.paced_by, t.entry, t.discarded_at, t.has_copy, t.copy_outdated_at FROM "outbox_dead_letter" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" (service, number);
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" (service, state, number);
 
-CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, number);
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, state, number);
 
-COMMENT ON TABLE "outbox_dead_letter" IS 'outbox (messaging library): messages that could not be handled, until an operator replays or discards them.';
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_chain" ON "outbox_dead_letter" (chain, state, stored_at) WHERE chain IS NOT NULL;
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_replay" ON "outbox_dead_letter" (paced_by, consumer, replay_at) WHERE paced_by IS NOT NULL;
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_copy" ON "outbox_dead_letter" (service, copy_outdated_at) WHERE copy_outdated_at IS NOT NULL;
+
+COMMENT ON TABLE "outbox_dead_letter" IS 'outbox (messaging library): messages that could not be handled: dead, replaying and discarded ones.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
@@ -402,10 +400,14 @@ CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
     subject TEXT COLLATE "C" NOT NULL,
     reason TEXT NOT NULL,
     state TEXT COLLATE "C" NOT NULL,
-    result TEXT NOT NULL
+    result TEXT NOT NULL,
+    per_second BIGINT,
+    planned BIGINT,
+    scheduled BIGINT,
+    release_at TIMESTAMPTZ(6)
 );
 
-SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM "outbox_audit_log" AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result, t.per_second, t.planned, t.scheduled, t.release_at FROM "outbox_audit_log" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_log_at" ON "outbox_audit_log" (at);
 
@@ -422,21 +424,16 @@ CREATE TABLE IF NOT EXISTS "outbox_audit_message" (
     attempt_id UUID,
     consumer TEXT COLLATE "C",
     state TEXT COLLATE "C" NOT NULL,
-    backup_kind TEXT COLLATE "C",
-    content TEXT,
-    payload BYTEA NOT NULL,
     PRIMARY KEY (entry, ordinal)
 );
 
-SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload FROM "outbox_audit_message" AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state FROM "outbox_audit_message" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_message_message" ON "outbox_audit_message" (message_id);
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_message_reference" ON "outbox_audit_message" (reference);
 
-CREATE INDEX IF NOT EXISTS "outbox_audit_message_backup" ON "outbox_audit_message" (backup_kind, entry, ordinal) WHERE backup_kind IS NOT NULL;
-
-COMMENT ON TABLE "outbox_audit_message" IS 'outbox (messaging library): the messages of each action, with copies of discarded and edited ones.';
+COMMENT ON TABLE "outbox_audit_message" IS 'outbox (messaging library): the messages of each action.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_message' AND version = 1);
 
@@ -451,30 +448,6 @@ SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
 COMMENT ON TABLE "outbox_pause" IS 'outbox (messaging library): paused consumers and relays.';
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_replay" (
-    entry BIGINT NOT NULL PRIMARY KEY,
-    broker TEXT COLLATE "C" NOT NULL,
-    canary BIGINT NOT NULL,
-    canary_after BIGINT NOT NULL,
-    per_second BIGINT NOT NULL,
-    planned BIGINT NOT NULL,
-    replayed BIGINT NOT NULL,
-    skipped BIGINT NOT NULL,
-    state TEXT COLLATE "C" NOT NULL,
-    stop_reason TEXT,
-    process UUID,
-    claimed_until TIMESTAMPTZ(6) NOT NULL,
-    changed_at TIMESTAMPTZ(6) NOT NULL
-);
-
-SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
-
-CREATE INDEX IF NOT EXISTS "outbox_replay_state" ON "outbox_replay" (state);
-
-COMMENT ON TABLE "outbox_replay" IS 'outbox (messaging library): the progress of replays that run in the background.';
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_expiry" (
     consumer TEXT COLLATE "C" NOT NULL PRIMARY KEY,

@@ -72,6 +72,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     changed_at INTEGER NOT NULL,
     timer_name TEXT,
     copies INTEGER NOT NULL DEFAULT 1,
+    entry INTEGER,
     message_id BLOB NOT NULL CHECK (length(message_id) = 16),
     event_type TEXT NOT NULL,
     event_version INTEGER NOT NULL,
@@ -83,7 +84,7 @@ CREATE TABLE IF NOT EXISTS "outbox_held" (
     service TEXT
 ) STRICT;
 
-SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
+SELECT t.id, t.target, t.seq, t.reason, t.blocks_key, t.due_at, t.attempts, t.first_error, t.last_error, t.held_at, t.changed_at, t.timer_name, t.copies, t.entry, t.message_id, t.event_type, t.event_version, t.subject, t.ordering_key, t.headers, t.payload, t.occurred_at, t.service FROM "outbox_held" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_held_due" ON "outbox_held" (target, reason, due_at);
 
@@ -217,22 +218,6 @@ SELECT t.consumer, t.entity, t.version FROM "outbox_entity_version" AS t WHERE 1
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_tombstone" (
-    consumer TEXT NOT NULL,
-    fingerprint BLOB NOT NULL,
-    origin_stream TEXT NOT NULL,
-    origin_seq INTEGER NOT NULL,
-    stored_at INTEGER NOT NULL,
-    dead_at INTEGER NOT NULL,
-    PRIMARY KEY (consumer, fingerprint)
-) STRICT, WITHOUT ROWID;
-
-SELECT t.consumer, t.fingerprint, t.origin_stream, t.origin_seq, t.stored_at, t.dead_at FROM "outbox_tombstone" AS t WHERE 1 = 0;
-
-CREATE INDEX IF NOT EXISTS "outbox_tombstone_dead" ON "outbox_tombstone" (consumer, dead_at);
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_tombstone', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_tombstone' AND version = 1);
-
 CREATE TABLE IF NOT EXISTS "outbox_stream" (
     singleton INTEGER NOT NULL PRIMARY KEY,
     last_seq INTEGER NOT NULL,
@@ -283,11 +268,10 @@ CREATE TABLE IF NOT EXISTS "outbox_queue_message" (
     stored_at INTEGER NOT NULL,
     origin_stream TEXT NOT NULL,
     origin_seq INTEGER NOT NULL,
-    replays INTEGER NOT NULL,
     PRIMARY KEY (queue, seq)
 ) STRICT;
 
-SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays FROM "outbox_queue_message" AS t WHERE 1 = 0;
+SELECT t.queue, t.seq, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq FROM "outbox_queue_message" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_message', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_message' AND version = 1);
 
@@ -313,6 +297,8 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     number INTEGER PRIMARY KEY AUTOINCREMENT,
     service TEXT,
     consumer TEXT NOT NULL,
+    fingerprint BLOB NOT NULL,
+    state TEXT NOT NULL,
     message_id BLOB,
     subject TEXT NOT NULL,
     headers TEXT NOT NULL,
@@ -320,7 +306,6 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     stored_at INTEGER NOT NULL,
     origin_stream TEXT NOT NULL,
     origin_seq INTEGER NOT NULL,
-    replays INTEGER NOT NULL,
     reason TEXT NOT NULL,
     error TEXT NOT NULL,
     first_error TEXT,
@@ -328,15 +313,30 @@ CREATE TABLE IF NOT EXISTS "outbox_dead_letter" (
     deliveries INTEGER NOT NULL,
     first_failed_at INTEGER,
     dead_at INTEGER NOT NULL,
+    chain INTEGER,
     blocking_seq INTEGER,
-    UNIQUE (consumer, origin_seq, stored_at)
+    replays INTEGER NOT NULL,
+    replay_at INTEGER,
+    replay_deliveries INTEGER NOT NULL DEFAULT 0,
+    paced_by INTEGER,
+    entry INTEGER,
+    discarded_at INTEGER,
+    has_copy INTEGER NOT NULL DEFAULT 0,
+    copy_outdated_at INTEGER,
+    UNIQUE (consumer, fingerprint)
 ) STRICT;
 
-SELECT t.number, t.service, t.consumer, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.replays, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.blocking_seq FROM "outbox_dead_letter" AS t WHERE 1 = 0;
+SELECT t.number, t.service, t.consumer, t.fingerprint, t.state, t.message_id, t.subject, t.headers, t.payload, t.stored_at, t.origin_stream, t.origin_seq, t.reason, t.error, t.first_error, t.attempts, t.deliveries, t.first_failed_at, t.dead_at, t.chain, t.blocking_seq, t.replays, t.replay_at, t.replay_deliveries, t.paced_by, t.entry, t.discarded_at, t.has_copy, t.copy_outdated_at FROM "outbox_dead_letter" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" (service, number);
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_service" ON "outbox_dead_letter" (service, state, number);
 
-CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, number);
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_consumer" ON "outbox_dead_letter" (consumer, state, number);
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_chain" ON "outbox_dead_letter" (chain, state, stored_at) WHERE chain IS NOT NULL;
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_replay" ON "outbox_dead_letter" (paced_by, consumer, replay_at) WHERE paced_by IS NOT NULL;
+
+CREATE INDEX IF NOT EXISTS "outbox_dead_letter_copy" ON "outbox_dead_letter" (service, copy_outdated_at) WHERE copy_outdated_at IS NOT NULL;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 1);
 
@@ -350,10 +350,14 @@ CREATE TABLE IF NOT EXISTS "outbox_audit_log" (
     subject TEXT NOT NULL,
     reason TEXT NOT NULL,
     state TEXT NOT NULL,
-    result TEXT NOT NULL
+    result TEXT NOT NULL,
+    per_second INTEGER,
+    planned INTEGER,
+    scheduled INTEGER,
+    release_at INTEGER
 ) STRICT;
 
-SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result FROM "outbox_audit_log" AS t WHERE 1 = 0;
+SELECT t.id, t.request, t.service, t.at, t.operator, t.action, t.subject, t.reason, t.state, t.result, t.per_second, t.planned, t.scheduled, t.release_at FROM "outbox_audit_log" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_log_at" ON "outbox_audit_log" (at);
 
@@ -368,19 +372,14 @@ CREATE TABLE IF NOT EXISTS "outbox_audit_message" (
     attempt_id BLOB,
     consumer TEXT,
     state TEXT NOT NULL,
-    backup_kind TEXT,
-    content TEXT,
-    payload BLOB NOT NULL,
     PRIMARY KEY (entry, ordinal)
 ) STRICT;
 
-SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state, t.backup_kind, t.content, t.payload FROM "outbox_audit_message" AS t WHERE 1 = 0;
+SELECT t.entry, t.ordinal, t.reference, t.at, t.message_id, t.attempt_id, t.consumer, t.state FROM "outbox_audit_message" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_message_message" ON "outbox_audit_message" (message_id);
 
 CREATE INDEX IF NOT EXISTS "outbox_audit_message_reference" ON "outbox_audit_message" (reference);
-
-CREATE INDEX IF NOT EXISTS "outbox_audit_message_backup" ON "outbox_audit_message" (backup_kind, entry, ordinal) WHERE backup_kind IS NOT NULL;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_audit_message', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_audit_message' AND version = 1);
 
@@ -393,28 +392,6 @@ CREATE TABLE IF NOT EXISTS "outbox_pause" (
 SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
-
-CREATE TABLE IF NOT EXISTS "outbox_replay" (
-    entry INTEGER NOT NULL PRIMARY KEY,
-    broker TEXT NOT NULL,
-    canary INTEGER NOT NULL,
-    canary_after INTEGER NOT NULL,
-    per_second INTEGER NOT NULL,
-    planned INTEGER NOT NULL,
-    replayed INTEGER NOT NULL,
-    skipped INTEGER NOT NULL,
-    state TEXT NOT NULL,
-    stop_reason TEXT,
-    process BLOB,
-    claimed_until INTEGER NOT NULL,
-    changed_at INTEGER NOT NULL
-) STRICT;
-
-SELECT t.entry, t.broker, t.canary, t.canary_after, t.per_second, t.planned, t.replayed, t.skipped, t.state, t.stop_reason, t.process, t.claimed_until, t.changed_at FROM "outbox_replay" AS t WHERE 1 = 0;
-
-CREATE INDEX IF NOT EXISTS "outbox_replay_state" ON "outbox_replay" (state);
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_replay', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_replay' AND version = 1);
 
 CREATE TABLE IF NOT EXISTS "outbox_expiry" (
     consumer TEXT NOT NULL PRIMARY KEY,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_seaorm::admin::ReplayOutcome;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     error::Error,
@@ -18,6 +18,8 @@ use super::{
 use crate::admin::{Replay, ReplayState};
 
 const POLL: Duration = Duration::from_millis(200);
+/// The command stops following a replay that has not moved for this time.
+const STALL: Duration = Duration::from_secs(10);
 
 /// Shows the progress of a replay until it ends. With `detach`, reports only a failed canary.
 pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Result<(), Error> {
@@ -40,6 +42,11 @@ pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Resu
         "{} of {} replayed",
         replay.replayed, replay.planned
     ));
+    if replay.state == ReplayState::Running {
+        note(dim(format!(
+            "The replay waits for a consumer or relay that is busy, paused or stopped. `{program} replays list` shows its progress"
+        )));
+    }
     let ReplayState::Stopped(reason) = &replay.state else {
         return Ok(());
     };
@@ -49,16 +56,19 @@ pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Resu
 }
 
 async fn await_end(session: &Session<'_>, id: i64) -> Result<Replay, Error> {
-    let mut progress = None;
+    let (mut progress, mut last) = (None, (0, Instant::now()));
     loop {
-        // The work reports outages.
+        // A replay continues after an outage of the database.
         if let Ok(replays) = session.admin.replays().await {
             let replay = replays.into_iter().find(|replay| replay.id == id);
             let replay = replay.ok_or_else(|| Error::not_found(format!("replay {id} is gone")))?;
-            if replay.state != ReplayState::Running {
+            let done = replay.position();
+            if done != last.0 {
+                last = (done, Instant::now());
+            }
+            if replay.state != ReplayState::Running || last.1.elapsed() > STALL {
                 return Ok(replay);
             }
-            let done = replay.position();
             progress
                 .get_or_insert_with(|| Progress::new(done, replay.planned))
                 .update(done);

@@ -1,9 +1,15 @@
 //! The bound, the ids and the operators' tools that the database's queues give to each source broker. The broker is RabbitMQ.
 
-use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use futures_util::future::try_join_all;
-use outbox::{Bus, Consumer, DeadKeyPolicy, HandlerError, IntegrationEvent, Json, RabbitMq, Running, State, admin::MessageFilter, error::RuntimeError, handler, handlers};
+use outbox::{
+    Bus, Consumer, DeadKeyPolicy, HandlerError, IntegrationEvent, Json, RabbitMq, Running, State,
+    admin::MessageFilter, error::RuntimeError, handler, handlers,
+};
 use outbox_core::broker::{PublishingBroker, SourceBroker, SourceSpec, WireMessage};
 use outbox_tests::{Database, Operate, TestDatabase, chain, eventually, shared_rabbitmq, unique};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
@@ -11,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use crate::{admin::command_line::Cli, support::shop::{DEADLINE, numbers}};
-
-
-
+use crate::{
+    admin::command_line::Cli,
+    support::shop::{DEADLINE, numbers},
+};
 
 /// The bound of a queue.
 const LIMIT: i64 = 5_000;

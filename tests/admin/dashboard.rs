@@ -523,16 +523,8 @@ async fn strangers_and_hostile_messages_do_no_harm() {
         Access::token("ann", TOKEN, Role::Admin).unwrap(),
     ));
     blind.sign_in(TOKEN, "/").await;
-    blind
-        .get("/")
-        .await
-        .has("is unknown")
-        .has("Dead letters <b>?</b>");
-    blind
-        .get("/dead-letters")
-        .await
-        .has("This cannot be shown")
-        .has("NATS");
+    blind.get("/").await.has("is unknown").has("NATS");
+    blind.get("/dead-letters").await.has("1 cause");
     relay.stop().await;
     consumer.stop().await;
 }
@@ -730,9 +722,9 @@ async fn a_replay_is_stopped_and_continued() {
     let stopped = ann.change(&page, "Stop the replay", &[], "Stop").await;
     stopped.has("Stopped: ");
     assert!(!shop.dead_letters().await.is_empty());
-    ann.change(&stopped, "Resume the replay", &[], "Resume")
-        .await;
-    ann.sees("/replay?id=1", "20 of 20 replayed").await;
+    let causes = ann.get("/dead-letters").await;
+    let rest = ann.submit(causes.form("Replay"), &[]).await.form("Replay");
+    ann.submit(rest, &[]).await.location();
     shop.await_effects(0..LETTERS).await;
     relay.stop().await;
     consumer.stop().await;

@@ -2,14 +2,22 @@
 
 use std::time::Duration;
 
-use outbox::{Bus, SeaOrm, admin::{Action, Component, Overview}, broker::IntoBroker, store::{Clock, ManualClock}};
-use outbox_tests::{Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database, test_on};
+use outbox::{
+    Bus, SeaOrm,
+    admin::{Action, Component, Overview},
+    broker::IntoBroker,
+    store::{Clock, ManualClock},
+};
+use outbox_tests::{
+    Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database,
+    test_on,
+};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
-use crate::support::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay, shipping};
-
-
-
+use crate::support::shop::{
+    Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay,
+    shipping,
+};
 
 fn codes(overview: &Overview) -> Vec<String> {
     overview
@@ -78,7 +86,7 @@ on_every_database! {
         shop.bus.admin().run(Action::Resume(part), "ann", "").await.unwrap();
 
         shop.nats.stop().await;
-        found("no broker", &["broker", "relay-error", "consumer-error"]).await;
+        found("no broker", &["broker", "relay-error", "consumer-error", "dead-messages"]).await;
         relay.stop().await;
         consumer.stop().await;
     }

@@ -3,13 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use outbox::admin::{Admin, DeadLetterId, DeadLetterSummary, MessageFilter};
-use outbox_core::{broker::{DeadLetter, DeadReason, Delivered, Subscription}, store::{QueueStore, RuntimeStore}};
+use outbox_core::{
+    broker::{DeadLetter, DeadReason, Delivered, Subscription},
+    store::{QueueStore, RuntimeStore},
+};
 use outbox_tests::{Operate, unique};
 
 use super::fixture::{ACK_WAIT, Fixture, MOMENT, headers, nothing, one, text};
-
-
-
 
 impl Fixture {
     fn replays(&self, name: &str) -> Box<dyn Subscription> {

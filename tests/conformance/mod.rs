@@ -5,13 +5,14 @@ pub(crate) mod fixture;
 pub(crate) mod subscribing;
 
 use outbox::Broker;
-use outbox_core::{broker::{PublishingBroker, WireMessage}, conformance::Setup};
+use outbox_core::{
+    broker::{PublishingBroker, WireMessage},
+    conformance::Setup,
+};
 use outbox_tests::{Database, unique};
 use uuid::Uuid;
 
 use self::fixture::Fixture;
-
-
 
 /// Makes a test of each check of subscriptions and dead letters. `queued` leaves out those that do not apply to RabbitMQ.
 macro_rules! checks {

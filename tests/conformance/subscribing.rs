@@ -1,14 +1,14 @@
 //! The rules for a subscription.
 
-use std::{collections::BTreeSet, time::{Duration, Instant}};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use outbox_core::broker::{ConsumerSpec, History, PublishingBroker, StartAt};
 use outbox_tests::unique;
 
 use super::fixture::{ACK_WAIT, Fixture, MOMENT, SOON, headers, nothing, one, some, text};
-
-
-
 
 /// Published messages arrive unchanged and in order, as their first delivery.
 pub(crate) async fn messages_arrive_unchanged_and_in_order(setup: Fixture) {

@@ -353,9 +353,11 @@ on_every_database! {
         cancel(3).await;
         shop.await_empty("outbox_event").await;
         shop.await_settled("shipping").await;
-        assert!(shop.dead_letters().await.is_empty());
+        let removed = shop.await_dead_letters(1).await.remove(0);
+        assert_eq!(removed.reason, "handler-removed");
         let new = shop.consumer(&script, newer());
         shop.await_effects([1, 101, 102, 103]).await;
+        assert!(shop.bus.admin().discard(removed.id).await.unwrap());
         // The newer build does not come back.
         new.stop().await;
         cancel(4).await;
@@ -434,13 +436,13 @@ on_every_database! {
             let dead = shop.await_dead_letters(1).await;
             assert_eq!(dead[0].replays, round - 1, "{dead:?}");
             assert!(letters.replay(dead[0].id).await.unwrap());
-            assert!(!letters.replay(dead[0].id).await.unwrap(), "the letter is gone");
             eventually("the next start", DEADLINE, async || script.starts(1) == round + 1).await;
         }
         let dead = shop.await_dead_letters(1).await;
         assert!(letters.replay(dead[0].id).await.unwrap());
         shop.await_effects([1]).await;
         shop.await_dead_letters(0).await;
+        assert!(!letters.replay(dead[0].id).await.unwrap(), "the letter is gone");
         // A letter that is discarded is gone.
         consumer.stop().await;
         relay.stop().await;

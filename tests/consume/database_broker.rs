@@ -7,10 +7,10 @@ use outbox::{Runtime, admin::MessageFilter};
 use outbox_core::store::QueueStore;
 use outbox_tests::{Operate, TestDatabase, eventually, on_every_database};
 
-use crate::{nats::spec, support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping}};
-
-
-
+use crate::{
+    nats::spec,
+    support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping},
+};
 
 /// A process that relays and ships.
 fn process(shop: &Shop, script: &Script) -> Runtime {

@@ -9,8 +9,6 @@ use uuid::Uuid;
 
 use super::world::World;
 
-
-
 impl World {
     /// Makes the broker keep a subject for a consumer that has not started yet. [`World::open`] does so for the jobs of `worker`.
     pub(super) async fn declare(&self, consumer: &str, subject: &str) {

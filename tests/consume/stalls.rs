@@ -280,7 +280,7 @@ async fn another_broker_or_an_unknown_name_is_refused() {
         );
     }
     for result in [
-        without_nats.discard(all.clone()).await,
+        without_nats.act(Action::RetryNow(all.clone().into())).await,
         renamed.discard(all.clone()).await,
     ] {
         assert!(

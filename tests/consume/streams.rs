@@ -88,11 +88,15 @@ async fn deploys(mode: Mode) {
         })
         .await;
     world.until_effects(21).await;
-    world.finish(running, 1..=21, &[]).await;
+    world.settle(&running).await;
+    running.stop().await.unwrap();
+    // The second message can go with its durable, before it is delivered.
+    let removed = vec!["handler-removed"; world.dead_letters().await.len().clamp(1, 2)];
+    world.assert_result(1..=21, &removed).await;
 
     let running = world.start_consumer(mode.larger_consumer()).await;
     world.until_effects(23).await;
-    world.finish(running, 1..=23, &[]).await;
+    world.finish(running, 1..=23, &removed).await;
     world.remove_consumer("worker").await.unwrap();
     assert_eq!(
         durables(&world, "JOBS").await + durables(&world, "REDOS").await,

@@ -3,16 +3,23 @@
 use std::{sync::Arc, time::Duration};
 
 use async_nats::jetstream;
-use outbox::{Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm, admin::{Action, Admin, AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter}, health::ConsumerState, store::{Clock, ManualClock}};
+use outbox::{
+    Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
+    admin::{Action, Admin, AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
+    health::ConsumerState,
+    store::{Clock, ManualClock},
+};
 use outbox_core::store::QueueStore;
 use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, sentences};
 use sea_orm::ConnectionTrait;
 
+use super::{
+    cell::{Broker, Cell, Mode},
+    clock::DelayedNaks,
+    service::{Job, Probe},
+    source::Source,
+};
 use crate::support::shop::{DEADLINE, connect, numbers};
-use super::{cell::{Broker, Cell, Mode}, clock::DelayedNaks, service::{Job, Probe}, source::Source};
-
-
-
 
 pub(super) struct World {
     pub(super) cell: Cell,

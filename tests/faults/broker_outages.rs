@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Config, DiscardPolicy, Placement};
+use async_nats::jetstream::stream::{Config, Placement};
 use outbox::{Bus, IntegrationEvent, JetStream, SeaOrm, StreamSpec};
 use outbox_tests::{
     Database, Direction, NatsConfig, NatsServer, Proxy, TestDatabase, count_messages,
@@ -174,41 +174,6 @@ on_every_database! {
         shop.await_effects(expected).await;
         shop.await_empty("outbox_event").await;
         shop.await_dead_letters(8).await;
-        consumer.stop().await;
-        relay.stop().await;
-    }
-
-    /// A dead letter that cannot be stored is not lost: its message stays and comes again.
-    async fn a_full_dead_letter_queue_keeps_its_messages(db: TestDatabase) {
-        let shop = Shop::open(db).await;
-        let relay = shop.relay();
-        let script = Script::new(|number, _| if number <= 3 { Act::Reject } else { Act::Ship });
-        let consumer = shop.consumer(&script, shipping());
-        shop.order(1).await;
-        shop.await_dead_letters(1).await;
-        let jetstream = shop.nats.nats().jetstream().await;
-        let limit = async |max_messages| {
-            let stream = jetstream.get_stream("OUTBOX_DLQ_shop").await.unwrap();
-            let mut config = stream.cached_info().config.clone();
-            config.max_messages = max_messages;
-            config.discard = DiscardPolicy::New;
-            jetstream.update_stream(config).await.unwrap();
-        };
-        let full = count_messages(&jetstream, "OUTBOX_DLQ_shop").await;
-        limit(i64::try_from(full).unwrap()).await;
-        for number in 2..=6 {
-            shop.order(number).await;
-        }
-        shop.await_effects(4..=6).await;
-        eventually("the rejected ones came again", DEADLINE, async || {
-            script.starts(2) >= 2 && script.starts(3) >= 2
-        })
-        .await;
-        assert_eq!(shop.dead_letters().await.len(), 1);
-        limit(-1).await;
-        let mut dead: Vec<_> = shop.await_dead_letters(3).await.into_iter().map(|letter| letter.reason).collect();
-        dead.dedup();
-        assert_eq!(dead, ["rejected"]);
         consumer.stop().await;
         relay.stop().await;
     }

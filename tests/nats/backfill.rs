@@ -9,9 +9,6 @@ use serde_json::json;
 
 use super::{SOON, owner, publish, publisher, pull, servers, shop, spec, text};
 
-
-
-
 /// A new process of the service.
 async fn connect(server: &NatsServer) -> JetStream {
     let broker = shop().namespace("test").connect(server.nats().url()).await;

@@ -1,15 +1,15 @@
 //! Three servers, of which any may go.
 
-use std::{collections::BTreeSet, time::{Duration, Instant}};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{Inspect, SubscribingBroker, Subscription};
 use outbox_tests::{NatsServer, eventually, nats_cluster};
 
 use super::{RECOVERY, SOON, message, publish_at_last, publisher, pull, spec, text};
-
-
-
 
 /// A broker that is told of one server only; it learns of the others.
 async fn broker(servers: &[NatsServer]) -> JetStream {

@@ -1,6 +1,9 @@
 //! Connecting: what is wrong is said at once, and by its name.
 
-use std::{error::Error, time::{Duration, Instant}};
+use std::{
+    error::Error,
+    time::{Duration, Instant},
+};
 
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{BrokerError, BrokerErrorKind, Inspect, PublishingBroker};
@@ -9,9 +12,6 @@ use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{RECOVERY, SOON, message, shop};
-
-
-
 
 async fn refused(url: &str) -> BrokerError {
     let start = Instant::now();

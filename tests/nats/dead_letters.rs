@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{DiscardPolicy, RetentionPolicy, StorageType};
 use outbox::{JetStream, StreamSpec};
-use outbox_core::broker::{BrokerErrorKind, DeadLetter, DeadReason, Delivered, SubscribingBroker, Subscription};
+use outbox_core::broker::{
+    BrokerErrorKind, DeadLetter, DeadReason, Delivered, SubscribingBroker, Subscription,
+};
 use outbox_tests::{NatsConfig, NatsServer, StoredMessage, read_stream};
 
 use super::{SOON, message, publisher, pull, shop, spec};
-
-
-
 
 const MAX_PAYLOAD: usize = 65_536;
 

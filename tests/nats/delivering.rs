@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use async_nats::jetstream::consumer::pull;
 use outbox::JetStream;
-use outbox_core::broker::{BrokerErrorKind, ConsumerSpec, Inspect, SubscribingBroker, Subscription};
+use outbox_core::broker::{
+    BrokerErrorKind, ConsumerSpec, Inspect, SubscribingBroker, Subscription,
+};
 use outbox_tests::{Direction, Log, NatsConfig, NatsServer, Proxy, eventually};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{RECOVERY, SOON, publish, publish_at_last, publisher, pull as pull_one, shop, spec, text};
-
-
-
+use super::{
+    RECOVERY, SOON, publish, publish_at_last, publisher, pull as pull_one, shop, spec, text,
+};
 
 /// Leaves a pull request at the server, as a consumer that has been idle.
 async fn idle(subscription: &mut Box<dyn Subscription>) {

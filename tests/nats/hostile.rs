@@ -7,9 +7,6 @@ use outbox_tests::{NatsServer, publish_raw, read_stream};
 
 use super::{SOON, publish, publisher, shop, spec, text};
 
-
-
-
 fn give_up(delivered: &Delivered) -> DeadLetter {
     DeadLetter {
         consumer: "c".to_owned(),

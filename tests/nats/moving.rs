@@ -3,15 +3,17 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::{Context, stream::{Config, SubjectTransform}};
+use async_nats::jetstream::{
+    Context,
+    stream::{Config, SubjectTransform},
+};
 use outbox::{JetStream, StreamSpec, nats::Topology};
-use outbox_core::broker::{BrokerErrorKind, ConsumerSpec, History, Inspect, StartAt, SubscribingBroker};
+use outbox_core::broker::{
+    BrokerErrorKind, ConsumerSpec, History, Inspect, StartAt, SubscribingBroker,
+};
 use outbox_tests::{NatsServer, Periods, create_stream, eventually, read_stream, shorten_periods};
 
 use super::{SOON, positions::handle_until, publish, publisher, pull, servers, shop, spec, text};
-
-
-
 
 /// Lets stream `MALL` carry `shop.>` instead of `SHOP`.
 async fn move_subjects(jetstream: &Context) {

@@ -1,13 +1,16 @@
 //! A namespace separates subjects, streams, durables and dead letters on one server.
 
 use outbox::{JetStream, StreamSpec};
-use outbox_core::broker::{Inspect, MessageQuery, PublishingBroker, SubscribingBroker, WireMessage};
+use outbox_core::broker::{
+    Inspect, MessageQuery, PublishingBroker, SubscribingBroker, WireMessage,
+};
 use outbox_tests::{NatsServer, count_messages, create_stream, eventually};
 use serde_json::json;
 
-use super::{SOON, assert_refused, dead_letter, message, owner, publish, publisher, pull, servers, shop, spec, text};
-
-
+use super::{
+    SOON, assert_refused, dead_letter, message, owner, publish, publisher, pull, servers, shop,
+    spec, text,
+};
 
 /// An event with the ordering key `key`.
 fn event(text: &str) -> WireMessage {

@@ -6,10 +6,9 @@ use outbox::{JetStream, nats::Topology};
 use outbox_core::broker::{Inspect, SubscribingBroker};
 use outbox_tests::{NatsServer, count_messages, eventually};
 
-use super::{SOON, assert_refused, dead_letter, owner, publish, publisher, pull, servers, shop, spec, text};
-
-
-
+use super::{
+    SOON, assert_refused, dead_letter, owner, publish, publisher, pull, servers, shop, spec, text,
+};
 
 const STEP: &str = "outbox take-over --service shop";
 
@@ -212,6 +211,11 @@ async fn a_move_of_subjects_leaves_a_foreign_durable_alone() {
     config.subjects = vec!["unused.>".to_owned()];
     jetstream.update_stream(config).await.expect("changed");
     outbox_tests::create_stream(&jetstream, "NEW", &["shop.>"]).await;
+    // Its owner would refuse the second installation.
+    jetstream
+        .delete_stream("OUTBOX_DLQ_shop")
+        .await
+        .expect("deleted");
     let second = JetStream::connect(server.nats().url())
         .await
         .expect("connect");

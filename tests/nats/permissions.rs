@@ -1,17 +1,22 @@
 //! Missing permissions are named at once, and few are needed.
 
-use std::{sync::{Arc, Mutex}, time::{Duration, Instant}};
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
-use outbox::{Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec, admin::Action, handler, handlers, nats::Topology};
+use outbox::{
+    Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
+    admin::Action, handler, handlers, nats::Topology,
+};
 use outbox_core::broker::{BrokerErrorKind, FailureKind, Inspect, Owner, SubscribingBroker};
 use outbox_tests::{Database, NatsConfig, NatsServer, Operate, chain, create_stream, eventually};
 use sea_orm::TransactionTrait;
 use serde::{Deserialize, Serialize};
 
-use super::{RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text};
-
-
-
+use super::{
+    RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text,
+};
 
 const ALL: &str = r#"{ publish: ">", subscribe: ">" }"#;
 
@@ -113,13 +118,12 @@ fn documented(rows: &[&str]) -> String {
     format!(r#"{{ publish: {subjects:?}, subscribe: ["_INBOX_app.>"] }}"#)
 }
 
-const CONSUMING: [&str; 6] = [
+const CONSUMING: [&str; 5] = [
     "everyone",
     "every runtime",
     "consumer",
     "consumer, to look into its stream",
     "consumer, for its dead letters",
-    "consumer, for its replays",
 ];
 
 /// A server with a user for each role, on which somebody with all permissions has put everything in place.

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, ConsumerLimits, RetentionPolicy};
 use outbox::{JetStream, nats::Topology};
-use outbox_core::broker::{BrokerErrorKind, ConsumerSpec, History, StartAt, SubscribingBroker, Subscription};
+use outbox_core::broker::{
+    BrokerErrorKind, ConsumerSpec, History, StartAt, SubscribingBroker, Subscription,
+};
 use outbox_tests::{NatsServer, Proxy, eventually};
 
-use super::{RECOVERY, SOON, publish, publish_at_last, publisher, pull as pull_one, servers, shop, spec, text};
-
-
-
+use super::{
+    RECOVERY, SOON, publish, publish_at_last, publisher, pull as pull_one, servers, shop, spec,
+    text,
+};
 
 /// A consumer that starts with what is stored from then on.
 fn from_now(name: &str) -> ConsumerSpec {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::{consumer::{AckPolicy, DeliverPolicy, pull}, stream::{Config, DiscardPolicy, RetentionPolicy, StorageType}};
+use async_nats::jetstream::{
+    consumer::{AckPolicy, DeliverPolicy, pull},
+    stream::{Config, DiscardPolicy, RetentionPolicy, StorageType},
+};
 use outbox::{JetStream, StreamSpec, nats::Topology};
 use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, StartAt, SubscribingBroker};
 use outbox_tests::{Log, NatsConfig, NatsServer, chain, create_stream};
@@ -10,9 +13,6 @@ use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{SOON, publish, publisher, pull as pull_one, shop, spec, text};
-
-
-
 
 async fn consumer(server: &NatsServer, name: &str) -> async_nats::jetstream::consumer::Config {
     let jetstream = server.nats().jetstream().await;

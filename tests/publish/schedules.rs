@@ -2,16 +2,23 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{Broker, Bus, Context, HandlerError, IntegrationEvent, PublishOptions, Running, Schedule, SeaOrm, admin::{Action, MessageFilter, MessageState}, error::RuntimeError, handler, handlers, health::Problem, relay::Relay, store::{Clock, ManualClock}, testing::Test};
+use outbox::{
+    Broker, Bus, Context, HandlerError, IntegrationEvent, PublishOptions, Running, Schedule,
+    SeaOrm,
+    admin::{Action, MessageFilter, MessageState},
+    error::RuntimeError,
+    handler, handlers,
+    health::Problem,
+    relay::Relay,
+    store::{Clock, ManualClock},
+    testing::Test,
+};
 use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::support::shop::{DEADLINE, connect, numbers};
-
-
-
 
 const DAY: Duration = Duration::from_hours(24);
 

@@ -72,7 +72,7 @@ impl Timers {
     async fn assert_nothing_is_left(&self) {
         assert_eq!(
             (
-                self.count("outbox_held").await,
+                self.count("outbox_held WHERE reason <> 'discarded'").await,
                 self.count("outbox_timer").await
             ),
             (0, 0)

@@ -2,18 +2,25 @@
 
 use std::time::{Duration, Instant};
 
-use outbox::{Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, SeaOrm, State, StreamSpec, error::{RuntimeError, StoreErrorKind}, handler, handlers};
+use outbox::{
+    Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, SeaOrm, State, StreamSpec,
+    error::{RuntimeError, StoreErrorKind},
+    handler, handlers,
+};
 use outbox_core::{broker::BrokerErrorKind, store::Store};
-use outbox_tests::{Database, Log, MySql, MySqlConfig, Postgres, Proxy, TestDatabase, eventually, on_every_database, sentences, test_on};
+use outbox_tests::{
+    Database, Log, MySql, MySqlConfig, Postgres, Proxy, TestDatabase, eventually,
+    on_every_database, sentences, test_on,
+};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::support::{server::kill_all_others, shop::{DEADLINE, Script, Shop, numbers, run_until, shipping}};
-
-
-
+use crate::support::{
+    server::kill_all_others,
+    shop::{DEADLINE, Script, Shop, numbers, run_until, shipping},
+};
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "elsewhere.things.happened")]

@@ -7,10 +7,13 @@ use outbox_tests::{Database, Periods, eventually, set_periods, test_on};
 use sea_orm::{ConnectionTrait, IsolationLevel, TransactionTrait};
 use serde::{Deserialize, Serialize};
 
-use crate::{store::support::{number, run}, support::{server::Server, shop::{DEADLINE, Script, Shop, shipping}}};
-
-
-
+use crate::{
+    store::support::{number, run},
+    support::{
+        server::Server,
+        shop::{DEADLINE, Script, Shop, shipping},
+    },
+};
 
 const CONSUMERS: i64 = 20;
 const MESSAGES: i64 = 20;

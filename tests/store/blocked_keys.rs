@@ -3,14 +3,14 @@
 use std::time::{Duration, SystemTime};
 
 use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, admin::DeadLetterId, relay::Relay};
-use outbox_core::{broker::{ConsumerSpec, DeadLetter, DeadReason, DeliveryHandle, History}, store::QueueStore};
+use outbox_core::{
+    broker::{ConsumerSpec, DeadLetter, DeadReason, DeliveryHandle, History},
+    store::QueueStore,
+};
 use outbox_tests::{Operate, TestDatabase, on_every_database};
 use serde::{Deserialize, Serialize};
 
 use super::support::{MINUTE, store};
-
-
-
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.steps.taken", key = key)]

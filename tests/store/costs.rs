@@ -6,8 +6,6 @@ use outbox_tests::Database;
 
 use super::support::*;
 
-
-
 const ROWS_READ: &str = "SELECT SUM(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class \
     WHERE relnamespace = 'public'::regnamespace";
 

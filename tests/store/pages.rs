@@ -5,15 +5,16 @@
 use std::time::Duration;
 
 use outbox::{Bus, SeaOrm};
-use outbox_core::{DeadKeyPolicy, broker::{BrokerError, ConsumerSpec}, store::{HeldFrom, Lease, QueueStore, ReadQuery, RelayStore, RuntimeStore, Store}};
+use outbox_core::{
+    DeadKeyPolicy,
+    broker::{BrokerError, ConsumerSpec},
+    store::{HeldFrom, Lease, QueueStore, ReadQuery, RelayStore, RuntimeStore, Store},
+};
 use outbox_tests::{Database, MySql, MySqlConfig, Postgres, PostgresConfig, TestDatabase, test_on};
 use sea_orm::{DatabaseConnection, DatabaseTransaction, IsolationLevel, TransactionTrait};
 
-use crate::nats::spec;
 use super::support::*;
-
-
-
+use crate::nats::spec;
 
 /// Inserts `rows` of each kind: settled, waiting, delayed and dead messages, and entries of the inbox and the audit log.
 async fn fill(db: &TestDatabase, rows: u32) {

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use outbox::{Bus, SeaOrm};
-use outbox_core::{broker::{ConsumerSpec, History, PublishingBroker, StartAt, WireMessage}, store::{QueueStore, RuntimeStore}};
-use outbox_tests::{Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, on_every_database};
+use outbox_core::{
+    broker::{ConsumerSpec, History, PublishingBroker, StartAt, WireMessage},
+    store::{QueueStore, RuntimeStore},
+};
+use outbox_tests::{
+    Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, on_every_database,
+};
 use sea_orm::ConnectionTrait;
 use tokio::time::timeout;
 
 use super::support::*;
-
-
-
 
 fn spec(name: String) -> ConsumerSpec {
     ConsumerSpec {

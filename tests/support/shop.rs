@@ -1,17 +1,29 @@
 //! A small service: orders are placed, and a consumer ships them as a script says.
 
-use std::{collections::HashMap, sync::{Arc, Mutex}, time::{Duration, Instant}};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use async_nats::jetstream::consumer::pull::Config;
-use outbox::{Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, RelayOptions, Runtime, State, StreamSpec, admin::{DeadLetterSummary, MessageFilter}, error::RuntimeError, handler, handlers, health::{Health, ShutdownReport}};
+use outbox::{
+    Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, RelayOptions,
+    Runtime, State, StreamSpec,
+    admin::{DeadLetterSummary, MessageFilter},
+    error::RuntimeError,
+    handler, handlers,
+    health::{Health, ShutdownReport},
+};
 use outbox_tests::{NatsServer, Operate, StoredMessage, TestDatabase, eventually, read_stream};
-use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement, TransactionTrait};
+use sea_orm::{
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement,
+    TransactionTrait,
+};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
-
-
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -426,8 +438,13 @@ impl Shop {
         .await;
     }
 
+    /// Without the events that are only kept for a restore.
     pub(crate) async fn count(&self, table: &str) -> i64 {
-        let sql = format!("SELECT COUNT(*) AS number FROM {table}");
+        let condition = match table {
+            "outbox_held" => " WHERE reason <> 'discarded'",
+            _ => "",
+        };
+        let sql = format!("SELECT COUNT(*) AS number FROM {table}{condition}");
         numbers(&self.db.connection, &sql).await[0]
     }
 

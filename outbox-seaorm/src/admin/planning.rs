@@ -7,6 +7,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
+    Broker,
     internal::{counted, one_line},
     store::Component,
 };
@@ -130,7 +131,8 @@ impl Admin {
             Action::Reschedule(..) | Action::Cancel(_) => Some(MessageState::Scheduled),
             _ => None,
         };
-        if state == Some(MessageState::Retrying) {
+        // Dead letters need no broker. A wrong one suggests that the operator means another environment.
+        if state == Some(MessageState::Retrying) || matches!(self.broker, Broker::Direct(_)) {
             self.check_broker().await?;
         }
         match state {

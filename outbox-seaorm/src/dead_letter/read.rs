@@ -125,32 +125,24 @@ pub(crate) async fn latest(
 
 /// Each runtime counts every few seconds, so the count stops at a limit.
 pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
-    count_where(
-        store,
-        &format!(
-            "number > 0 ORDER BY number DESC LIMIT {}",
-            Backlog::COUNT_LIMIT
-        ),
-        vec![],
-    )
-    .await
+    let table = &store.tables().dead_letter;
+    let sql = format!(
+        "SELECT COUNT(*) AS count FROM (\
+           SELECT number FROM {table}{} WHERE {} AND state = 'dead' ORDER BY number DESC LIMIT {}\
+         ) AS d",
+        store.dialect().by_index(table, "service"),
+        store.service.owns("service"),
+        Backlog::COUNT_LIMIT
+    );
+    let count = store.fetch_one(LIST, store.sql(&sql, vec![]), |row| row.get("count"));
+    Ok(count.await?.unwrap_or(0))
 }
 
 pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreError> {
-    let condition = "number = ? AND blocking_seq IS NOT NULL";
-    Ok(count_where(store, condition, vec![signed(number)]).await? > 0)
-}
-
-async fn count_where(
-    store: &SeaOrm,
-    condition: &str,
-    values: Vec<Value>,
-) -> Result<u64, StoreError> {
     let sql = format!(
-        "SELECT COUNT(*) AS count FROM (SELECT number FROM {} WHERE {} AND state = 'dead' AND {condition}) AS d",
-        store.tables().dead_letter,
-        store.service.owns("service")
+        "SELECT 1 FROM {} WHERE number = ? AND state = 'dead' AND blocking_seq IS NOT NULL",
+        store.tables().dead_letter
     );
-    let count = store.fetch_one(LIST, store.sql(&sql, values), |row| row.get("count"));
-    Ok(count.await?.unwrap_or(0))
+    let found = store.query(LIST, store.sql(&sql, vec![signed(number)]));
+    Ok(!found.await?.is_empty())
 }

@@ -3,15 +3,20 @@
 use std::time::{Duration, SystemTime};
 
 use outbox::{Kafka, StartAt, broker::StreamPosition};
-use outbox_core::{broker::{Source, SourceBroker, SourceSpec}, conformance::{Setup, source}, foreign};
+use outbox_core::{
+    broker::{Source, SourceBroker, SourceSpec},
+    conformance::{Setup, source},
+    foreign,
+};
 use outbox_tests::{KafkaCluster, eventually, unique};
-use rdkafka::{message::{Header, OwnedHeaders}, producer::{FutureProducer, FutureRecord, Producer}, types::{RDKafkaApiKey::OffsetCommit, RDKafkaRespErr as Error}};
+use rdkafka::{
+    message::{Header, OwnedHeaders},
+    producer::{FutureProducer, FutureRecord, Producer},
+    types::{RDKafkaApiKey::OffsetCommit, RDKafkaRespErr as Error},
+};
 use tokio::time::timeout;
 
 use super::{DEADLINE, Scene, message, receive, texts};
-
-
-
 
 /// Reads as the store does, until nothing waits. No message may come.
 async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut Box<dyn Source>) {

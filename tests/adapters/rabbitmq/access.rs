@@ -5,13 +5,12 @@ use std::process::Command;
 use futures_util::future::join_all;
 use outbox::{Backoff, RabbitMq, RelayOptions, error::BrokerErrorKind};
 use outbox_core::broker::{FailureKind, PublishingBroker, SourceBroker};
-use outbox_tests::{Log, RabbitMqServer, WorkDir, chain, eventually, free_port, program, shared_rabbitmq};
+use outbox_tests::{
+    Log, RabbitMqServer, WorkDir, chain, eventually, free_port, program, shared_rabbitmq,
+};
 use tracing::level_filters::LevelFilter;
 
 use super::support::*;
-
-
-
 
 const SECRET: &str = "hunter2";
 

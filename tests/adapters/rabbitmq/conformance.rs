@@ -1,12 +1,13 @@
 //! The adapter behaves as the traits say.
 
 use outbox::{Broker, RabbitMq, StartAt};
-use outbox_core::{broker::{SourceBroker, SourceSpec}, conformance::Setup};
+use outbox_core::{
+    broker::{SourceBroker, SourceSpec},
+    conformance::Setup,
+};
 use outbox_tests::{Database, shared_rabbitmq, unique};
 
 use crate::conformance::{checks, fixture::Fixture};
-
-
 
 async fn setup() -> Setup<RabbitMq> {
     let builder = RabbitMq::builder().exchange(unique("conf"));

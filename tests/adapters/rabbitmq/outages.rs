@@ -6,8 +6,6 @@ use outbox_tests::{Proxy, RabbitMqServer, eventually, shared_rabbitmq};
 
 use super::support::*;
 
-
-
 /// One test, because the start of a server is expensive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_memory_alarm_and_a_killed_server_only_delay() {

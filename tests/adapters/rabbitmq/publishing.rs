@@ -9,9 +9,6 @@ use outbox_tests::{Proxy, eventually, shared_rabbitmq, unique};
 
 use super::support::*;
 
-
-
-
 /// lapin attaches a returned message to the confirmation of another message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routable_and_unroutable_messages_in_flight_get_their_own_results() {

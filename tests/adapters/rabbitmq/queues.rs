@@ -8,8 +8,6 @@ use tracing::level_filters::LevelFilter;
 
 use super::support::*;
 
-
-
 /// By default, RabbitMQ drops a message after 20 deliveries.
 #[tokio::test]
 async fn messages_that_return_again_and_again_stay_in_their_order() {
@@ -105,6 +103,7 @@ async fn a_deleted_queue_binding_or_exchange_is_declared_again() {
     running.stop().await.unwrap();
 
     // A restart is no loss. A queue that is deleted while no process runs is one.
+    let shop = shop.restarted();
     let running = shop.start(mails()).await;
     await_health(&running).await;
     running.stop().await.unwrap();

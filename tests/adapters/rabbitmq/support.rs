@@ -3,15 +3,17 @@
 use std::{ops::Range, time::Duration};
 
 use futures_util::future::join_all;
-use outbox::{Bus, Consumer, HandlerError, IntegrationEvent, RabbitMq, Running, StartAt, admin::{DeadLetterSummary, MessageFilter}, handler, handlers};
+use outbox::{
+    Bus, Consumer, HandlerError, IntegrationEvent, RabbitMq, Running, StartAt,
+    admin::{DeadLetterSummary, MessageFilter},
+    handler, handlers,
+};
 use outbox_core::broker::{PublishingBroker, Source, SourceSpec, WireMessage};
 use outbox_tests::{Database, TestDatabase, eventually, sentences, shared_rabbitmq, unique};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use uuid::Uuid;
-
-
 
 pub(super) const SOON: Duration = Duration::from_secs(90);
 pub(super) const PLACED: &str = "shop.orders.placed";
@@ -149,6 +151,14 @@ impl Service {
     pub(super) async fn dead_letters(&self) -> Vec<DeadLetterSummary> {
         let admin = self.bus.admin().broker(self.broker.clone());
         admin.dead_letters(&MessageFilter::default()).await.unwrap()
+    }
+
+    /// Forgets what the process had in memory.
+    pub(super) fn restarted(self) -> Self {
+        Self {
+            bus: Bus::new(self.bus.service(), self.db.connection.clone()),
+            ..self
+        }
     }
 }
 

@@ -117,7 +117,7 @@ async fn the_permissions_of_the_template_are_enough() {
         cli.with("NATS_REQUIRE_TLS", "1"),
     ] {
         assert_eq!(refused.json("check", 3).await[0]["code"], "broker");
-        for command in ["status", "consumers", "dead list"] {
+        for command in ["status", "consumers"] {
             let printed = refused.run(command).await;
             let text = printed.text();
             assert!(
@@ -178,9 +178,8 @@ async fn the_broker_is_learned_from_the_database() {
         .await;
     nats.kill();
     let cli = cli.with("NATS_REQUEST_TIMEOUT", "200ms");
-    cli.says("status", 1, "dead letters of consumers: unknown")
-        .await;
-    assert_eq!(cli.json("dead list", 1).await[0]["code"], "broker");
+    cli.says("status", 1, "have 1 dead letter\n").await;
+    assert_eq!(cli.json("dead list", 0).await.len(), 1);
 }
 
 /// A pool would retry until its time-out, and then name neither the cause nor the server.

@@ -40,8 +40,9 @@ async fn signs_in(server: &str, service: JetStreamBuilder, variables: &[(&'stati
         })
     };
     without("").await_list("dead list", 1).await;
+    without("").says("consumers", 0, "shipping").await;
     for (missing, _) in variables {
-        let refused = without(missing).run("dead list").await;
+        let refused = without(missing).run("consumers").await;
         assert_ne!(refused.code, 0, "without {missing}: {refused:#?}");
     }
     running.stop().await.unwrap();

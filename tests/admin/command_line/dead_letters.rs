@@ -5,11 +5,11 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use outbox_tests::{TestDatabase, on_every_database};
+use outbox_tests::{TestDatabase, eventually, on_every_database};
 use sea_orm::ConnectionTrait;
 
 use super::{Cli, column};
-use crate::support::shop::{Act, Script, Shop, shipping};
+use crate::support::shop::{Act, DEADLINE, Script, Shop, shipping};
 
 on_every_database! {
     /// Twelve orders fail for two reasons. The operator sees both causes. A replay stops as long as the handler is broken, and
@@ -51,18 +51,17 @@ on_every_database! {
         shop.await_dead_letters(12).await;
 
         repaired.store(true, Ordering::SeqCst);
-        let resumed = cli.follow(&error["command"]).await;
-        assert!(resumed.code == 0 && resumed.stdout.contains("10 of 10 replayed"), "{resumed:#?}");
-        // The first canary has new ids.
-        cli.says(&format!("{replay} --yes"), 0, "3 of 3 replayed").await;
+        let shown = cli.follow(&error["command"]).await;
+        assert!(shown.code == 0 && shown.stdout.contains("failed again"), "{shown:#?}");
+        cli.says(&format!("{replay} --yes"), 0, "10 of 10 replayed").await;
         shop.await_effects(1..=10).await;
 
         cli.says(&format!("trace {}", ids[0]), 0, "handled by consumer `shipping`").await;
         cli.says(&format!("trace {}", ids[11]), 0, "dead replay consumer:").await;
         let replays = cli.json("replays list", 0).await;
         assert_eq!(replays[0]["state"], "done", "{replays:?}");
-        let results = cli.json(&format!("replays show {}", replays[0]["id"]), 0).await;
-        assert_eq!(column(&results, "outcome"), ["done"; 3]);
+        let show = format!("replays show {}", replays[0]["id"]);
+        eventually("all results", DEADLINE, async || column(&cli.json(&show, 0).await, "outcome") == ["done"; 10]).await;
 
         assert_eq!(cli.json("check", 3).await[0]["code"], "dead-messages");
         cli.says("dead discard --consumer shipping --yes", 0, "2 dead letters discarded").await;

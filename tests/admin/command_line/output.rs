@@ -119,7 +119,7 @@ async fn hostile_text_does_not_reach_the_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_gets_colours_questions_and_progress() {
+async fn a_terminal_gets_colours_and_questions() {
     let (_db, running, cli) = with_dead_letters(5).await;
     running.stop().await.unwrap();
     assert!(
@@ -141,7 +141,7 @@ async fn a_terminal_gets_colours_questions_and_progress() {
     cli.says(
         "dead replay --all --yes --no-canary --per-second 1",
         0,
-        "per second, about",
+        "The replay waits for a consumer",
     )
     .await;
 }
@@ -182,6 +182,18 @@ fn leaves(name: &str, command: &clap::Command) -> Vec<(String, Vec<String>)> {
     below
         .flat_map(|it| leaves(&format!("{name} {}", it.get_name()), it))
         .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_shows_its_progress() {
+    let (_db, running, cli) = with_dead_letters(8).await;
+    cli.says(
+        "dead replay --all --yes --no-canary --per-second 1",
+        0,
+        "per second, about",
+    )
+    .await;
+    running.stop().await.unwrap();
 }
 
 #[tokio::test]

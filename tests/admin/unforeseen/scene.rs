@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, Consumer, Context, HandlerError, JetStream, Runtime, State, handler, handlers};
+use outbox::{Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers};
 use outbox_tests::{
     Database, NatsServer, Postgres, Proxy, TestDatabase, connect, eventually, unique,
 };
@@ -55,8 +55,6 @@ pub(super) enum Fault {
     /// Locks the stock, and then the table `carriers`.
     LocksStockFirst,
     MeetsAnExpiredCertificate,
-    /// Places two new orders for each one.
-    Reorders,
 }
 
 /// As an HTTP client reports it: only the source tells the cause.
@@ -75,7 +73,6 @@ async fn ship(
     order: OrderPlaced,
     tx: &DatabaseTransaction,
     app: State<App>,
-    cx: Context,
 ) -> Result<(), HandlerError> {
     app.pool.execute_unprepared("SELECT * FROM stock").await?;
     match app.fault.get() {
@@ -97,15 +94,6 @@ async fn ship(
         Some(Fault::MeetsAnExpiredCertificate) => {
             let cause = io::Error::other("invalid peer certificate: Expired");
             return Err(HandlerError::unavailable(RequestError(cause)));
-        }
-        Some(Fault::Reorders) => {
-            // Keeps the loop from taking the whole machine.
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            let sql = format!("INSERT INTO orders VALUES ({})", order.number);
-            for _ in 0..2 {
-                tx.execute_unprepared(&sql).await?;
-                cx.publish(tx, &order).await?;
-            }
         }
     }
     let sql = format!(

@@ -154,7 +154,13 @@ async fn a_wildcard_handler_is_added_and_removed() {
         audit.world.publish(&jobs(3, |_| Vec::new())).await;
         audit.run(handlers![typed]).await;
         assert_eq!(audit.take(), ["typed 3"]);
-        assert!(audit.world.dead_letters().await.is_empty());
+        let letters = audit.world.dead_letters().await;
+        assert!(
+            letters
+                .iter()
+                .all(|it| it.reason == "handler-removed" && it.subject == "shop.late"),
+            "{letters:?}"
+        );
     }
 }
 

@@ -66,7 +66,9 @@ impl Operator<'_> {
             limit: u32::MAX,
             ..MessageFilter::default()
         };
-        let dead = admin.dead_letters(&all).await?;
+        let mut dead = admin.dead_letters(&all).await?;
+        // A rollback leaves these. Their effects must come from the backfill, without an operator.
+        dead.retain(|letter| letter.reason != "handler-removed");
         let mut planned = BTreeSet::new();
         for letter in &dead {
             match Rejected::of(letter) {

@@ -16,12 +16,7 @@ use tokio::{
 };
 
 use super::{claim, pace, schedule};
-use crate::{
-    SeaOrm,
-    db::clock::Clock,
-    queue::{broker_error, delivery::subscription::POLL_WITH_HINTS},
-    state::ready::Ready,
-};
+use crate::{SeaOrm, db::clock::Clock, queue::broker_error, state::ready::Ready};
 
 /// The claimed letters, and the time of the next look.
 type Fetched = Result<(Vec<Delivered>, Instant), StoreError>;
@@ -110,10 +105,8 @@ impl Subscription for ReplaySubscription {
 }
 
 async fn fetch(store: SeaOrm, spec: ConsumerSpec, demand: usize, after: Instant) -> Fetched {
-    let poll = match store.inner.notifier.arrive() {
-        true => POLL_WITH_HINTS,
-        false => Periods::current().replay_poll,
-    };
+    // Only PostgreSQL has notifications that name a consumer, and a command can end before it has sent one.
+    let poll = Periods::current().replay_poll;
     let sql = format!(
         "SELECT state AS name FROM {} WHERE {} AND state = 'replaying' ORDER BY service, state, number LIMIT 1",
         store.tables().dead_letter,

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// How often a queue is looked into, in case a notification was lost.
-pub(crate) const POLL_WITH_HINTS: Duration = Duration::from_secs(15);
+const POLL_WITH_HINTS: Duration = Duration::from_secs(15);
 /// The longest and the shortest time between two looks without notifications.
 const POLL: Duration = Duration::from_secs(1);
 const POLL_SOON: Duration = Duration::from_millis(100);
