@@ -77,7 +77,7 @@ fn headers(message: &WireMessage) -> Vec<(String, String)> {
 ///
 /// | part | `Setup` has |
 /// |---|---|
-/// | `publishing` | a [`PublishingBroker`] |
+/// | `publishing` | a [`PublishingBroker`](crate::broker::PublishingBroker) |
 /// | `source` | a [`SourceBroker`](crate::broker::SourceBroker) |
 #[macro_export]
 macro_rules! broker_conformance {
