@@ -265,24 +265,18 @@ impl World {
         action: Action,
     ) -> Result<BTreeSet<Rejected>, BoxError> {
         let (bus, db) = (self.bus_of(service), &self.db_of(service).connection);
-        if let Some((server, _)) = &self.nats {
-            let broker = JetStream::connect(server.nats().url()).await?;
-            let operator = Operator {
-                service,
-                bus,
-                broker: outbox::Broker::new(broker),
-                db,
-            };
-            Box::pin(operator.act(action)).await
-        } else {
-            let broker = bus.broker();
-            let operator = Operator {
-                service,
-                bus,
-                broker,
-                db,
-            };
-            Box::pin(operator.act(action)).await
-        }
+        let broker = match &self.nats {
+            Some((server, _)) => {
+                outbox::Broker::new(JetStream::connect(server.nats().url()).await?)
+            }
+            None => bus.broker(),
+        };
+        let operator = Operator {
+            service,
+            bus,
+            broker,
+            db,
+        };
+        Box::pin(operator.act(action)).await
     }
 }
