@@ -23,7 +23,7 @@ use self::{
     report::Report,
     scenarios::{
         backfill, consume, crowded_queue, dashboard, drain, full_server, growth, idle, latency,
-        libraries, ordered, publish, rabbitmq, replication, statements, stop, traces,
+        libraries, ordered, publish, replication, statements, stop, traces,
     },
     world::World,
 };
@@ -235,7 +235,7 @@ async fn run(plan: &Plan) -> Outcome<Report> {
 async fn measure(scenario: &str, world: &World, plan: &Plan, report: &mut Report) -> Outcome {
     match scenario {
         #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => rabbitmq::measure(world, plan, report).await,
+        "rabbitmq" => scenarios::rabbitmq::measure(world, plan, report).await,
         "publish" => publish::measure(world, plan, report).await,
         "drain" => drain::measure(world, plan, report).await,
         "consume" => consume::measure(world, plan, report).await,
