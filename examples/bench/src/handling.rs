@@ -204,8 +204,8 @@ pub(crate) async fn fill_queue(world: &World, consumer: &Consumer, messages: usi
     );
     for sql in [
         format!(
-            "INSERT INTO outbox_queue_message (queue, seq, {content}, origin_stream, origin_seq, replays) \
-             SELECT name, last_seq + ROW_NUMBER() OVER (ORDER BY seq), {content}, 'database', seq, 0 \
+            "INSERT INTO outbox_queue_message (queue, seq, {content}, origin_stream, origin_seq) \
+             SELECT name, last_seq + ROW_NUMBER() OVER (ORDER BY seq), {content}, 'database', seq \
              FROM outbox_stream_message, outbox_queue WHERE name = '{queue}' ORDER BY seq LIMIT {messages}"
         ),
         format!("UPDATE outbox_queue SET last_seq = last_seq + {messages} WHERE name = '{queue}'"),

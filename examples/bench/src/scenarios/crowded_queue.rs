@@ -18,8 +18,8 @@ pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> 
     let run = async || in_database(world, handlers![insert].concurrency(16), messages).await;
     let message = |consumer, rows| {
         format!(
-            "INSERT INTO outbox_queue_message (queue, seq, message_id, subject, headers, payload, origin_stream, origin_seq, stored_at, replays) \
-             SELECT 'shop.{consumer}', n, gen_random_uuid(), 'bench', '', repeat('x', 200)::bytea, 'database', n, now(), 0 \
+            "INSERT INTO outbox_queue_message (queue, seq, message_id, subject, headers, payload, origin_stream, origin_seq, stored_at) \
+             SELECT 'shop.{consumer}', n, gen_random_uuid(), 'bench', '', repeat('x', 200)::bytea, 'database', n, now() \
              FROM generate_series(1, {rows}) AS n"
         )
     };
