@@ -54,7 +54,7 @@ async fn page(subscription: &mut Box<dyn Subscription>, max: usize, in_order: bo
     words.join(" ")
 }
 
-async fn needs_backfill(subscription: &Box<dyn Subscription>) -> bool {
+async fn needs_backfill(subscription: &dyn Subscription) -> bool {
     subscription
         .pending()
         .await
@@ -71,7 +71,7 @@ async fn an_added_subject_gets_its_passed_messages_across_crashes() {
         let mut old = subscribe(&server, &["shop.a"]).await;
         drain(&mut old, "a2").await;
         drop(subscribe(&server, &["shop.a", "shop.b"]).await);
-        assert!(needs_backfill(&old).await);
+        assert!(needs_backfill(&*old).await);
         // An old build that starts and changes a setting keeps the backfill.
         let slower = ConsumerSpec {
             ack_wait: Duration::from_secs(40),
@@ -88,15 +88,15 @@ async fn an_added_subject_gets_its_passed_messages_across_crashes() {
         drop(first);
         let mut second = subscribe(&server, &["shop.a", "shop.b"]).await;
         assert_eq!(page(&mut second, 10, false).await, "b4 b5");
-        assert!(needs_backfill(&old).await);
+        assert!(needs_backfill(&*old).await);
         assert_eq!(page(&mut second, 10, false).await, "");
-        assert!(!needs_backfill(&old).await);
+        assert!(!needs_backfill(&*old).await);
         drain(&mut second, "b6").await;
 
         // No message of `shop.d` was passed.
         publish_all(&broker, "d7").await;
         let mut third = subscribe(&server, &["shop.a", "shop.b", "shop.d"]).await;
-        assert!(!needs_backfill(&third).await);
+        assert!(!needs_backfill(&*third).await);
         drain(&mut third, "d7").await;
     }
 }
@@ -182,7 +182,7 @@ async fn a_consumer_that_starts_now_gets_no_backfill() {
             history,
             ..spec("c", subjects)
         };
-        assert!(!needs_backfill(&broker.subscribe(&now).await.expect("subscribe")).await);
+        assert!(!needs_backfill(&*broker.subscribe(&now).await.expect("subscribe")).await);
     }
 }
 
@@ -212,7 +212,7 @@ async fn an_unsubscribed_subject_comes_back_with_its_handler() {
                 .await
                 .expect("an answer")
         );
-        assert!(needs_backfill(&wide).await);
+        assert!(needs_backfill(&*wide).await);
         for _ in 0..2 {
             assert!(
                 broker
