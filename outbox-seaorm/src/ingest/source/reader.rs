@@ -1,6 +1,9 @@
 //! Reads a [`Source`] for a transfer, while the queue has room.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use async_trait::async_trait;
 use outbox_core::{
@@ -50,6 +53,8 @@ pub(super) struct Reader {
     checked_at: Instant,
     /// The number that the last message got.
     sequence: u64,
+    /// The time that it got.
+    stored_at: SystemTime,
     /// The next `receive` returns it.
     ack_error: Option<BrokerError>,
     full_since: Option<Instant>,
@@ -75,6 +80,7 @@ impl Reader {
             arrivals: Arrivals::default(),
             checked_at: Instant::now(),
             sequence: 0,
+            stored_at: SystemTime::UNIX_EPOCH,
             ack_error: None,
             full_since: None,
             idle_at: None,
@@ -211,10 +217,14 @@ impl Input for Reader {
         let with_position = |mut message| {
             foreign::identify(&mut message);
             self.sequence += 1;
+            // The times are estimates. Replays are sorted by them, so they must not fall.
+            self.stored_at = self
+                .stored_at
+                .max(self.arrivals.of(self.sequence).unwrap_or(now));
             let position = StreamPosition {
                 stream: stream.clone(),
                 sequence: self.sequence,
-                stored_at: self.arrivals.of(self.sequence).unwrap_or(now),
+                stored_at: self.stored_at,
             };
             (message, position)
         };
