@@ -611,7 +611,10 @@ async fn copies_are_no_news_in_the_log() {
     consumer.stop().await;
     drop(guard);
     for line in log.lines() {
-        assert!(!line.contains("WARN") && !line.contains("ERROR"), "{line}");
+        assert!(
+            !line.contains(" WARN ") && !line.contains(" ERROR "),
+            "{line}"
+        );
     }
 }
 

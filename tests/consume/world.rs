@@ -94,7 +94,16 @@ impl World {
     }
 
     pub(super) async fn run(&self, sql: &str) {
-        self.db.connection.execute_unprepared(sql).await.unwrap();
+        // SQLite's ALTER TABLE does not notice that another connection has changed the schema. A query does.
+        let reload = match self.cell.database {
+            Database::Sqlite => "SELECT COUNT(*) FROM sqlite_master; ",
+            _ => "",
+        };
+        self.db
+            .connection
+            .execute_unprepared(&format!("{reload}{sql}"))
+            .await
+            .unwrap();
     }
 
     /// Starts the cell's consumer.

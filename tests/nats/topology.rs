@@ -542,7 +542,7 @@ async fn what_a_stream_can_lose_is_warned_of() {
     let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
     let warnings = || {
         let mut lines = log.lines();
-        lines.retain(|line| line.contains("WARN") || line.contains("ERROR"));
+        lines.retain(|line| line.contains(" WARN ") || line.contains(" ERROR "));
         lines
     };
     let broker = shop().connect(server.nats().url()).await.expect("connect");

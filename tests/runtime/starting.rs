@@ -195,7 +195,7 @@ async fn a_runtime_that_cannot_start_says_why_in_log_and_health() {
             "{problem}"
         );
         assert!(
-            log.lines().iter().any(|line| line.contains("ERROR")
+            log.lines().iter().any(|line| line.contains(" ERROR ")
                 && line.contains("the runtime could not start")
                 && line.contains(why)),
             "{why}: {:#?}",
