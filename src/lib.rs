@@ -181,6 +181,7 @@ pub struct Readme;
 #[doc = include_str!("../docs/guide/publish.md")]
 #[doc = include_str!("../docs/guide/handle.md")]
 #[doc = include_str!("../docs/guide/retries.md")]
+#[doc = include_str!("../docs/guide/jobs.md")]
 #[doc = include_str!("../docs/guide/order.md")]
 #[doc = include_str!("../docs/guide/timers.md")]
 #[doc = include_str!("../docs/guide/every-instance.md")]

@@ -352,6 +352,15 @@ impl Error for PublishError {
     }
 }
 
+/// Returns the text of the first rule that does not hold.
+pub(crate) fn check_settings<const N: usize>(
+    rules: [(bool, &'static str); N],
+) -> Result<(), &'static str> {
+    rules
+        .into_iter()
+        .try_for_each(|(holds, text)| holds.then_some(()).ok_or(text))
+}
+
 #[cfg(test)]
 mod tests {
     use serde::Deserialize;

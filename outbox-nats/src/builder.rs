@@ -158,13 +158,13 @@ impl JetStreamBuilder {
         self
     }
 
-    /// A file with trusted CA certificates.
+    /// A file with trusted CA certificates. This implies [`require_tls`](Self::require_tls).
     pub fn root_certificates(mut self, path: impl Into<PathBuf>) -> Self {
         self.root_certificates.push(path.into());
         self
     }
 
-    /// The files with the client certificate and its key.
+    /// The files with the client certificate and its key. This implies [`require_tls`](Self::require_tls).
     pub fn client_certificate(
         mut self,
         certificate: impl Into<PathBuf>,
@@ -283,7 +283,10 @@ impl JetStreamBuilder {
             credentials: self.credentials,
             inbox_prefix: self.inbox_prefix,
             name: self.name,
-            require_tls: self.require_tls,
+            // Otherwise the certificates would be ignored if the server has no TLS.
+            require_tls: self.require_tls
+                || !self.root_certificates.is_empty()
+                || self.client_certificate.is_some(),
             root_certificates: self.root_certificates,
             client_certificate: self.client_certificate,
             connect_timeout: self.connect_timeout,

@@ -9,16 +9,12 @@ use std::{
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{DatabaseConnection, DatabaseConnectionType, DbBackend};
 
-#[cfg(feature = "replication")]
-use crate::{
-    db::error::refused,
-    replication::{Replication, Source},
-};
 use crate::{
     db::{
         Db,
         clock::Clock,
         dialect::{self, Dialect},
+        error::refused,
         pools::{Limits, Pools, is_scattered},
         service::Service,
         tables::{Names, Tables},
@@ -26,6 +22,9 @@ use crate::{
     state::{notifier::Notifier, ready::Subscriptions},
     store::{Inner, SeaOrm},
 };
+
+#[cfg(feature = "replication")]
+use crate::replication::{Replication, Source};
 
 const BUILD: &str = "set up the store";
 
@@ -71,6 +70,7 @@ pub struct SeaOrmBuilder {
     names: Names,
     clock: Clock,
     limits: Limits,
+    max_connections: Option<u32>,
     message_retention: Duration,
     #[cfg(feature = "replication")]
     replication: Option<Result<Source, &'static str>>,
@@ -83,6 +83,7 @@ impl SeaOrmBuilder {
             names: Names::default(),
             clock: Clock::Database,
             limits: Limits::default(),
+            max_connections: None,
             message_retention: Duration::from_hours(24),
             #[cfg(feature = "replication")]
             replication: None,
@@ -130,6 +131,7 @@ impl SeaOrmBuilder {
     ///
     /// Idle connections are closed within a minute, down to 2. Closing your pool closes these, too.
     pub fn max_connections(mut self, connections: u32) -> Self {
+        self.max_connections = Some(connections);
         let pooled = connections.max(3) - 1;
         self.limits.system = (pooled / 3).clamp(1, 3);
         self.limits.consumers = pooled - self.limits.system;
@@ -144,7 +146,7 @@ impl SeaOrmBuilder {
 
     /// The time-out of outbox's own statements. Default 30 seconds. After a time-out, outbox cancels the statement.
     /// A COMMIT is never cancelled. If it times out, it returns the error
-    /// [`CommitUnknown`](StoreErrorKind::CommitUnknown). SQLite has no such time-out.
+    /// [`CommitUnknown`](StoreErrorKind::CommitUnknown). With SQLite, [`build`](Self::build) refuses this option.
     pub fn statement_timeout(mut self, timeout: Duration) -> Self {
         self.limits.statement_timeout = timeout;
         self
@@ -180,7 +182,7 @@ impl SeaOrmBuilder {
     ///
     /// # Errors
     ///
-    /// A name is not allowed, `db` is not connected, or the feature of its database is not enabled.
+    /// A name is not allowed, a limit cannot apply, `db` is not connected, or the feature of its database is not enabled.
     pub fn build(self) -> Result<SeaOrm, StoreError> {
         let tables = Tables::new(&self.names, self.dialect().backend())
             .map_err(|error| StoreError::new(StoreErrorKind::Configuration, BUILD, error))?;
@@ -198,6 +200,9 @@ impl SeaOrmBuilder {
                 return Err(refused(StoreErrorKind::Configuration, BUILD, message));
             }
         }
+        if let Some(problem) = self.ineffective_limit() {
+            return Err(refused(StoreErrorKind::Configuration, BUILD, problem));
+        }
         let store = self.build_with(tables);
         store.check_connection(BUILD)?;
         Ok(store)
@@ -212,6 +217,28 @@ impl SeaOrmBuilder {
         }
     }
 
+    fn ineffective_limit(&self) -> Option<&'static str> {
+        let limits = &self.limits;
+        if self
+            .max_connections
+            .is_some_and(|connections| connections < 3)
+        {
+            Some("`max_connections` must be at least 3: for fewer, use `share_connections`")
+        } else if limits.shared
+            && (self.max_connections.is_some() || limits.acquire_timeout.is_some())
+        {
+            Some(
+                "with `share_connections`, set `max_connections` and `acquire_timeout` in your pool",
+            )
+        } else if backend(&self.db) == Some(DbBackend::Sqlite)
+            && limits.statement_timeout != Limits::default().statement_timeout
+        {
+            Some("SQLite cannot cancel statements: remove `statement_timeout`")
+        } else {
+            None
+        }
+    }
+
     fn dialect(&self) -> &'static dyn Dialect {
         let known = backend(&self.db).and_then(dialect::of);
         known.unwrap_or_else(dialect::any)
@@ -220,7 +247,8 @@ impl SeaOrmBuilder {
     fn build_with(self, tables: Tables) -> SeaOrm {
         let problem = if backend(&self.db).and_then(dialect::of).is_none() {
             Some(
-                "there is no connection, or the feature of its database (`postgres`, `mysql`, `sqlite`) is not enabled",
+                "there is no connection, or the feature of its database (`postgres`, `mysql`, `sqlite`) is not enabled. \
+                 SeaORM's `MockDatabase` and proxy connections do not work: in tests, connect to `sqlite::memory:`",
             )
         } else if is_scattered(&self.db) {
             Some(
@@ -255,6 +283,8 @@ impl SeaOrmBuilder {
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]
                 faults: crate::state::faults::Faults::default(),
+                #[cfg(feature = "testing")]
+                temporary: OnceLock::new(),
                 in_flight: crate::state::in_flight::InFlight::default(),
                 limit_warning: Once::new(),
             }),

@@ -85,6 +85,8 @@ pub(crate) struct Inner {
     pub(crate) replication: Replication,
     #[cfg(feature = "testing")]
     pub(crate) faults: crate::state::faults::Faults,
+    #[cfg(feature = "testing")]
+    pub(crate) temporary: OnceLock<crate::db::pools::temporary::TemporaryTables>,
     pub(crate) in_flight: InFlight,
     /// The warning that the processes together can exceed the server's connection limit.
     pub(crate) limit_warning: Once,

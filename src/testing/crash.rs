@@ -13,6 +13,7 @@ use std::{
 
 use futures_util::FutureExt;
 use outbox_core::failpoint;
+use outbox_seaorm::{SeaOrm, SeaOrmBuilder};
 use parking_lot::Mutex;
 use sea_orm::{Database, DatabaseConnection};
 
@@ -223,7 +224,7 @@ async fn open(file: &Path) -> Result<DatabaseConnection, BoxError> {
 async fn prepare(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
     let db = open(file).await?;
     scenario.prepare(&db).await?;
-    Test::new(db.clone()).await?;
+    SeaOrm::new(db.clone()).migrate().await?;
     Ok(db.close().await?)
 }
 
@@ -281,7 +282,10 @@ async fn run(
         failpoint::observe(passed);
     }
     let now = SystemTime::now() + later.unwrap_or_default();
-    let test = Test::starting_at(db.clone(), now, |bus| scenario.configure(bus)).await?;
+    let test = Test::starting_at(db.clone(), now, SeaOrmBuilder::build, |bus| {
+        scenario.configure(bus)
+    })
+    .await?;
     let running = scenario.service(test.bus()).start().await?;
     if later.is_none() {
         scenario.act(test.bus()).await?;

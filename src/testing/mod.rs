@@ -59,6 +59,7 @@ use outbox_core::{
     Bytes, Headers,
     broker::{PublishingBroker, StreamPosition, WireMessage},
 };
+use outbox_seaorm::SeaOrmBuilder;
 use sea_orm::DatabaseConnection;
 
 use crate::{
@@ -102,6 +103,9 @@ pub struct Test {
 impl Test {
     /// Creates outbox's tables in a database, for example in `sqlite::memory:`.
     ///
+    /// The tables have a random prefix, such as `test_5f3a09c1_`, so tests can share a database and run in parallel. They are dropped
+    /// when the test, its runtimes and all clones of its bus are dropped. Your own tables are not isolated.
+    ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
@@ -118,17 +122,18 @@ impl Test {
         db: DatabaseConnection,
         configure: impl FnOnce(BusBuilder) -> BusBuilder,
     ) -> Result<Self, StoreError> {
-        Self::starting_at(db, SystemTime::now(), configure).await
+        Self::starting_at(db, SystemTime::now(), SeaOrm::temporary, configure).await
     }
 
     async fn starting_at(
         db: DatabaseConnection,
         now: SystemTime,
+        build: fn(SeaOrmBuilder) -> Result<SeaOrm, StoreError>,
         configure: impl FnOnce(BusBuilder) -> BusBuilder,
     ) -> Result<Self, StoreError> {
         let clock = ManualClock::new(now);
         let store = SeaOrm::builder(db).clock(Clock::Manual(clock.clone()));
-        let bus = configure(Bus::builder("test", store.build()?)).build();
+        let bus = configure(Bus::builder("test", build(store)?)).build();
         bus.migrate().await?;
         Ok(Self { bus, clock })
     }

@@ -4,6 +4,8 @@ mod contract_command;
 mod contracts;
 mod golden;
 mod golden_files;
+#[cfg(feature = "all")]
+mod seaorm;
 mod settle;
 mod test_kit;
 mod types;

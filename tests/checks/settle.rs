@@ -91,7 +91,7 @@ on_every_database! {
         let (bus, began) = (test.bus(), test.clock().now());
         let tx = bus.begin().await.unwrap();
         bus.publish(&tx, &Entry { account: 1 }).await.unwrap();
-        tx.execute_unprepared("UPDATE outbox_event SET subject = 'shop.*'").await.unwrap();
+        tx.execute_unprepared(&format!("UPDATE {}outbox_event SET subject = 'shop.*'", test.bus().store().table_prefix())).await.unwrap();
         bus.publish(&tx, &Entry { account: 1 }).await.unwrap();
         tx.commit().await.unwrap();
         let runtime = || bus.runtime().relay(RelayOptions::default().on_dead_event(DeadKeyPolicy::Block));

@@ -101,17 +101,24 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(databas
         (DeadKeyPolicy::Block, false),
         (DeadKeyPolicy::default(), true),
     ] {
-        let world = on_nats(database).await;
-        let start = || world.start_consumer(Mode::Ordered.consumer().on_dead_event(policy));
+        let mut world = on_nats(database).await;
+        let consumer = || Mode::Ordered.consumer().on_dead_event(policy);
         let mut jobs = of_one_key(1..=3);
         jobs[0].steps.push(Step::Reject);
         world.publish(&jobs).await;
-        let running = start().await;
+        let running = world.start_consumer(consumer()).await;
         let letter = world.until_dead().await;
         if discards_first {
             until_blocked_or_settled(&world).await;
             world.discard(&letter).await;
             world.settle(&running).await;
+        } else {
+            // The first job can be dead before the others are in the queue.
+            world
+                .until("the originals", async || {
+                    world.count("outbox_queue_message").await == 3
+                })
+                .await;
         }
         until_blocked_or_settled(&world).await;
         running.stop().await.unwrap();
@@ -125,7 +132,10 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(databas
             .await
             .unwrap();
         stream.delete_consumer("shop_worker").await.unwrap();
-        let running = start().await;
+        // A new client, as after a restart. The old one can remember the position, and would read nothing again.
+        let nats = world.nats.as_mut().unwrap();
+        nats.broker = crate::support::shop::connect(&nats.server).await;
+        let running = world.start_consumer(consumer()).await;
         if !discards_first {
             world
                 .until("the copies", async || {
@@ -162,10 +172,12 @@ async fn until_problem(running: &Running, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_process_of_a_consumer_reports_a_lost_broker() {
     let world = on_nats(Database::Postgres).await;
-    let plain = world
-        .start_consumer(Mode::Plain.consumer().named("plain"))
-        .await;
-    let processes = [world.start().await, world.start().await, plain];
+    let plain = Mode::Plain.consumer().named("plain");
+    let processes = [
+        world.start().await,
+        world.start().await,
+        world.start_consumer(plain).await,
+    ];
     world.nats.as_ref().unwrap().server.kill();
     for running in &processes {
         until_problem(running, "cannot reach its broker").await;

@@ -34,6 +34,7 @@ pub(super) enum Step {
     Fail,
     RetryAfter,
     Unavailable,
+    UnavailableFor(Duration),
     Reject,
     Panic,
     /// Ends the process.
@@ -143,6 +144,9 @@ pub(super) async fn work(
                 ));
             }
             Step::Unavailable => return Err(HandlerError::unavailable("the carrier is down")),
+            Step::UnavailableFor(delay) => {
+                return Err(HandlerError::unavailable_for("the carrier is busy", delay));
+            }
             Step::Reject => return Err(HandlerError::reject("the carrier refuses")),
             Step::Panic => panic!("the carrier has a bug"),
             Step::Abort => std::process::abort(),

@@ -71,11 +71,11 @@ async fn nothing_stays_on_a_shared_connection_of_pgbouncer() {
     share_a_pooler(|db| SeaOrm::builder(db).share_connections().build().unwrap()).await;
 }
 
-/// The relay would read the table only after an hour.
+/// The relay would read the table only after a minute.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_pooler_another_process_wakes_the_relay() {
     let shop = Shop::open(Database::Postgres.fresh().await).await;
-    let relay = shop.relay_with(RelayOptions::default().idle_poll(Duration::from_secs(3600)));
+    let relay = shop.relay_with(RelayOptions::default().idle_poll(Duration::from_secs(60)));
     let listens = "SELECT count(*) AS number FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'LISTEN%'";
     eventually("a listener", DEADLINE, async || {
         numbers(&shop.db.connection, listens).await == [1]

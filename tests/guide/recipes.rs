@@ -113,6 +113,76 @@ mod credit {
 }
 
 #[rustfmt::skip]
+mod undo {
+    use outbox::{Consumer, IntegrationEvent, handler, handlers};
+    use sea_orm::{ActiveModelTrait, DatabaseTransaction, DbErr, EntityTrait, Set};
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.orders.placed", key = order_id)]
+    struct OrderPlaced { order_id: i64 }
+
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.orders.cancelled", key = order_id)]
+    struct OrderCancelled { order_id: i64 }
+
+    #[handler(consumer = "holds")]
+    async fn hold_card(event: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), DbErr> {
+        hold::ActiveModel { order_id: Set(event.order_id) }.insert(tx).await?;
+        Ok(())
+    }
+
+    #[handler(consumer = "holds")]
+    async fn release_card(event: OrderCancelled, tx: &DatabaseTransaction) -> Result<(), DbErr> {
+        hold::Entity::delete_by_id(event.order_id).exec(tx).await?;
+        Ok(())
+    }
+
+    pub(super) fn consumer() -> Consumer {
+        handlers![hold_card, release_card].ordered().on_dead_event(outbox::DeadKeyPolicy::Block)
+    }
+
+    mod hold {
+        use sea_orm::entity::prelude::*;
+        #[sea_orm::model]
+        #[derive(Clone, Debug, DeriveEntityModel)]
+        #[sea_orm(table_name = "holds")]
+        pub struct Model { #[sea_orm(primary_key, auto_increment = false)] pub order_id: i64 }
+        impl ActiveModelBehavior for ActiveModel {}
+    }
+
+    pub(super) fn cancelled(order_id: i64) -> impl IntegrationEvent {
+        OrderCancelled { order_id }
+    }
+}
+
+#[rustfmt::skip]
+mod waiting {
+    use std::{future::Future, time::Duration};
+
+    use axum::http::StatusCode;
+    use sea_orm::DbErr;
+    use tokio::time::{Instant, sleep};
+
+    /// Call it after the commit. `is_accepted` reads the outcome from your table, and returns `None` while there is none.
+    pub(super) async fn wait_for_outcome<F>(is_accepted: impl Fn() -> F) -> StatusCode
+    where
+        F: Future<Output = Result<Option<bool>, DbErr>>,
+    {
+        let deadline = Instant::now() + Duration::from_secs(8);
+        while Instant::now() < deadline {
+            match is_accepted().await {
+                Ok(Some(true)) => return StatusCode::CREATED,
+                Ok(Some(false)) => return StatusCode::PAYMENT_REQUIRED,
+                // Errors are ignored: the order is saved, and after an error status the client would order again.
+                Ok(None) | Err(_) => sleep(Duration::from_millis(100)).await,
+            }
+        }
+        StatusCode::ACCEPTED
+    }
+}
+
+#[rustfmt::skip]
 mod tenants {
     use outbox::{BoxError, Bus, Consumer, JetStream, Running, StreamSpec};
     use sea_orm::DatabaseConnection;
@@ -274,4 +344,66 @@ async fn a_process_runs_the_relay_of_one_target() {
     for running in others {
         running.stop().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_that_follows_at_once_releases_each_hold() {
+    let db = Database::Sqlite.fresh().await;
+    db.connection
+        .execute_unprepared("CREATE TABLE holds (order_id INTEGER PRIMARY KEY)")
+        .await
+        .unwrap();
+    let test = Test::new(db.connection.clone()).await.unwrap();
+    test.deliver_out_of_order(true);
+    for order_id in 1..=40 {
+        publish(test.bus(), &steps::placed(order_id)).await;
+        publish(test.bus(), &undo::cancelled(order_id)).await;
+    }
+    publish(test.bus(), &steps::placed(41)).await;
+    let running = test
+        .bus()
+        .runtime()
+        .consumer(undo::consumer())
+        .start()
+        .await
+        .unwrap();
+    test.settle().await.unwrap();
+    assert_eq!(
+        numbers(&db.connection, "SELECT order_id AS number FROM holds").await,
+        [41]
+    );
+    running.stop().await.unwrap();
+}
+
+/// It sends a signal to its process, so it needs nextest.
+#[cfg(feature = "all")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_waits_is_answered_during_a_stop() {
+    use rustix::process::{Signal, getpid, kill_process};
+
+    let db = with_effects(Database::Sqlite).await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let running = bus
+        .runtime()
+        .consumer(handlers![record])
+        .start()
+        .await
+        .unwrap();
+    let (stopping, mut answer) = (running.stopping(), None);
+    let server = async {
+        kill_process(getpid(), Signal::TERM)?;
+        stopping.await;
+        order(&bus, 1..2).await;
+        let outcome = || async {
+            Ok(numbers(&db.connection, "SELECT number FROM effects")
+                .await
+                .pop()
+                .map(|_| true))
+        };
+        answer = Some(waiting::wait_for_outcome(outcome).await.as_u16());
+        Ok::<_, std::io::Error>(())
+    };
+    assert!(running.serve(server).await.unwrap().relay_released);
+    assert_eq!(answer, Some(201));
 }

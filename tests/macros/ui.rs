@@ -29,8 +29,9 @@ fn the_compiler_explains_each_mistake() {
         .collect();
     assert!(files.len() > 5, "{files:?}");
     for file in files {
-        let mut command =
-            rustc.command(&["anyhow", "outbox", "sea_orm", "serde", "tokio", "tower"]);
+        let mut command = rustc.command(&[
+            "anyhow", "axum", "outbox", "sea_orm", "serde", "tokio", "tower",
+        ]);
         command
             .args(["--crate-type=bin", "--emit=metadata"])
             .args(["--diagnostic-width=140", "--color=never"])

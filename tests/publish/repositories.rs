@@ -71,7 +71,8 @@ async fn on_request(
 async fn open(db: &TestDatabase, statements: &[&str]) -> Test {
     let test = Test::new(db.connection.clone()).await.unwrap();
     for sql in statements {
-        db.connection.execute_unprepared(sql).await.unwrap();
+        let sql = sql.replace("{prefix}", test.bus().store().table_prefix());
+        db.connection.execute_unprepared(&sql).await.unwrap();
     }
     test
 }
@@ -131,7 +132,7 @@ async fn a_conversion_to_db_err_hides_no_deadlock() {
                 ELSE RETURN NEW;
             END CASE;
         END $$",
-        "CREATE TRIGGER fail BEFORE INSERT ON outbox_event FOR EACH ROW
+        "CREATE TRIGGER fail BEFORE INSERT ON {prefix}outbox_event FOR EACH ROW
             WHEN (NEW.event_type = 'shop.orders.saved') EXECUTE FUNCTION fail()",
     ];
     let test = open(&db, &statements).await;

@@ -29,7 +29,7 @@ on_every_database! {
     async fn a_relay_without_memory_publishes(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let mut expected = Vec::new();
-        for (round, bytes) in [0, 1, 500].into_iter().enumerate() {
+        for (round, bytes) in [1, 500].into_iter().enumerate() {
             let numbers = round as i64 * 20 + 1..=round as i64 * 20 + 20;
             for number in numbers.clone() {
                 shop.order_for(number, (number % 2 == 0).then_some("k")).await;

@@ -2,6 +2,7 @@
 
 mod formats;
 mod observing;
+mod settings;
 mod starting;
 #[cfg(feature = "all")]
 mod statements;

@@ -3,6 +3,8 @@
 mod brokers;
 mod consumers;
 mod installations;
+mod jobs;
 mod operators;
 mod processes;
+mod renames;
 mod support;

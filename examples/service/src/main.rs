@@ -1,8 +1,9 @@
 //! A service that takes orders and ships them.
 //!
 //! `DATABASE_URL` names its database. With `NATS_URL`, events go through NATS, otherwise through the database.
-//! `my-service --help` lists its commands.
+//! `APP_ENV` is `development` or `production`. `my-service --help` lists its commands.
 
+mod development;
 mod events;
 mod http;
 mod migrations;
@@ -16,10 +17,12 @@ use std::{env, io, process::ExitCode, time::Duration};
 use anyhow::{Context, anyhow};
 use clap::{Parser, Subcommand};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use outbox::{Bus, JetStream, Runtime, StreamSpec, cli::Commands, handlers};
-use sea_orm::Database;
+use outbox::{
+    Broker, Bus, Consumer, JetStream, Runtime, SeaOrm, StreamSpec, cli::Commands, handlers,
+};
+use sea_orm::{Database, DatabaseConnection, DbBackend};
 use sea_orm_migration::MigratorTrait;
-use tokio::{net::TcpListener, time::timeout};
+use tokio::net::TcpListener;
 use tracing_subscriber::EnvFilter;
 
 /// Takes orders and ships them. Without a command, it runs the service.
@@ -59,46 +62,56 @@ async fn main() -> anyhow::Result<ExitCode> {
         let quoted = format!("'{url}'");
         anyhow!(error.to_string().replace(&quoted, "in DATABASE_URL"))
     })?;
-    let bus = Bus::new("shop", db.clone());
+    let bus = Bus::new("shop", store(db.clone())?);
     if let Some(Command::Migrate) = arguments.command {
-        bus.migrate().await?;
-        migrations::Migrator::up(&db, None).await?;
+        migrate(&bus, &db).await?;
         return Ok(ExitCode::SUCCESS);
     }
+    let broker = match env::var("NATS_URL") {
+        Ok(url) => Broker::new(connect(&url).await?),
+        Err(_) => bus.broker(),
+    };
     if let Some(Command::Outbox(commands)) = arguments.command {
-        let (program, admin) = (concat!(env!("CARGO_BIN_NAME"), " outbox"), bus.admin());
-        return Ok(match env::var("NATS_URL") {
-            Ok(url) => {
-                let admin = admin.broker(connect(&url).await?);
-                commands.run(program, admin).await
-            }
-            Err(_) => commands.run(program, admin).await,
-        });
+        let program = concat!(env!("CARGO_BIN_NAME"), " outbox");
+        return Ok(commands.run(program, bus.admin().broker(broker)).await);
     }
 
     let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:3000".to_owned());
     let listener = TcpListener::bind(&address).await.context(address)?;
-    let running = match env::var("NATS_URL") {
-        Ok(url) => {
-            with_consumers(bus.runtime().broker(connect(&url).await?))
-                .start()
-                .await?
-        }
-        Err(_) => with_consumers(bus.runtime()).start().await?,
-    };
+    let mut runtime = bus.runtime().broker(broker);
+    if development::is_on()? {
+        migrate(&bus, &db).await?;
+        runtime = development::with_consumers(runtime, consumers());
+    } else {
+        runtime = with_consumers(runtime);
+    }
+    let running = runtime.start().await?;
     let app = http::router(db, bus, running.health(), metrics);
-    let app = axum::serve(listener, app).with_graceful_shutdown(running.stopping());
-    let app = tokio::spawn(app.into_future());
-    let stopped = running.until_signal().await;
-    // For requests that still run.
-    let _ = timeout(Duration::from_secs(5), app).await;
-    stopped?;
+    let server = axum::serve(listener, app).with_graceful_shutdown(running.stopping());
+    running.serve(server).await?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn consumers() -> Vec<Consumer> {
+    vec![handlers![shipping::ship]]
 }
 
 /// Adds the handlers to a runtime. The tests run the same ones.
 fn with_consumers(runtime: Runtime) -> Runtime {
-    runtime.consumer(handlers![shipping::ship])
+    consumers().into_iter().fold(runtime, Runtime::consumer)
+}
+
+/// A separate schema hides outbox's tables from generated entities, and from roles that can use `public`.
+fn store(db: DatabaseConnection) -> anyhow::Result<SeaOrm> {
+    Ok(match db.get_database_backend() {
+        DbBackend::Postgres => SeaOrm::builder(db).schema("outbox").build()?,
+        _ => SeaOrm::new(db),
+    })
+}
+
+async fn migrate(bus: &Bus, db: &DatabaseConnection) -> anyhow::Result<()> {
+    bus.migrate().await?;
+    Ok(migrations::Migrator::up(db, None).await?)
 }
 
 async fn connect(url: &str) -> anyhow::Result<JetStream> {

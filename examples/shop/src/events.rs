@@ -59,8 +59,6 @@ pub struct PaymentDeclined {
 #[event(subject = "shop.orders.abandoned", key = order_id)]
 pub struct OrderAbandoned {
     pub order_id: i64,
-    pub item: String,
-    pub quantity: i32,
 }
 
 /// Published at each step of an order.

@@ -10,7 +10,7 @@ use outbox::{
     health::Health,
 };
 use sea_orm::DatabaseConnection;
-use tokio::{net::TcpListener, time::timeout};
+use tokio::net::TcpListener;
 
 use crate::database;
 
@@ -72,7 +72,7 @@ impl Service {
         self.bus.runtime().broker(self.nats.clone())
     }
 
-    /// Serves `routes` until ctrl-c or SIGTERM. Then running handlers and requests finish.
+    /// Serves `routes` until ctrl-c or SIGTERM. Then the requests finish, and after them the handlers.
     pub async fn serve(self, running: Running, routes: Router) -> anyhow::Result<()> {
         let mut app = Router::new()
             .route("/health/live", get(live))
@@ -84,11 +84,7 @@ impl Service {
             app = app.nest_service("/outbox", dashboard(admin, operators));
         }
         let server = axum::serve(self.listener, app).with_graceful_shutdown(running.stopping());
-        let server = tokio::spawn(server.into_future());
-        let stopped = running.until_signal().await;
-        // For requests that still run.
-        let _ = timeout(Duration::from_secs(5), server).await;
-        stopped?;
+        running.serve(server).await?;
         Ok(())
     }
 }

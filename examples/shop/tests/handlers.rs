@@ -6,7 +6,10 @@ use outbox::{Bus, Context, State, error::HandlerErrorKind, testing::Test};
 use sea_orm::{Database, DatabaseConnection, EntityTrait};
 use shop::{
     database::create_table,
-    events::{OrderConfirmed, PaymentDue, Status, StatusChanged, StockRefused, StockReserved},
+    events::{
+        OrderAbandoned, OrderConfirmed, PaymentDue, Status, StatusChanged, StockRefused,
+        StockReserved,
+    },
     ordering::{
         self,
         commands::{NewOrder, cancel, place},
@@ -105,6 +108,35 @@ async fn a_late_and_repeated_event_reserves_once() -> Result {
 
     let left = product::Entity::find_by_id("piano").one(&db).await?;
     assert_eq!(left.map(|product| product.available), Some(2));
+    running.stop().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_release_that_follows_at_once_restores_the_stock() -> Result {
+    let db = database().await?;
+    let test = Test::new(db.clone()).await?;
+    let running = test
+        .bus()
+        .runtime()
+        .consumer(stock::handlers::consumer())
+        .start()
+        .await?;
+    test.deliver_out_of_order(true);
+
+    let tx = test.bus().begin().await?;
+    // The second order is refused.
+    for (order_id, quantity) in [(1, 2), (2, 9)] {
+        test.bus().publish(&tx, &pianos(order_id, quantity)).await?;
+        test.bus()
+            .publish(&tx, &OrderAbandoned { order_id })
+            .await?;
+    }
+    tx.commit().await?;
+    test.settle().await?;
+
+    let left = product::Entity::find_by_id("piano").one(&db).await?;
+    assert_eq!(left.map(|product| product.available), Some(3));
     running.stop().await?;
     Ok(())
 }

@@ -124,7 +124,7 @@ pub struct ConsumerSpec {
     /// The consumer's history in the inbox: [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
     pub history: History,
-    /// The ordering keys of messages that are not CloudEvents. The store applies them when it moves messages into a queue.
+    /// The `key` functions of the handlers. The consumer's queue applies them.
     pub keys: KeyFunctions,
 }
 

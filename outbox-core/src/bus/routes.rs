@@ -33,7 +33,15 @@ impl Routes {
         signals: &Signals,
         known: &[String],
     ) -> Self {
-        let mut problem = None;
+        let mut problem = routes.iter().enumerate().find_map(|(place, (narrow, _))| {
+            let (wide, _) = routes
+                .iter()
+                .take(place)
+                .find(|(wide, _)| subject::covers(wide, narrow))?;
+            Some(format!(
+                "the route for `{narrow}` never applies: put it before that for `{wide}`"
+            ))
+        });
         let route = |(subject, targets): (String, Vec<Arc<str>>)| {
             if targets.is_empty() {
                 problem = Some(format!("the route for `{subject}` has no target"));

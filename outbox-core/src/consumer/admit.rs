@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::{
     decide::{exhausted, is_isolated},
     in_flight::{Attempt, InFlight, OpenStart},
+    overlap::exclusive_schedule,
     settings::{HandlerSettings, Settings},
     shared::Shared,
 };
@@ -26,16 +27,20 @@ use crate::{
 pub(super) const BLOCKED: Backoff =
     Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
 
+/// Later deliveries run alone, because one message can be the cause of each delay of its batch.
+const GROUPED_DELIVERIES: u64 = 5;
+
 pub(super) fn decode<'a>(
     settings: &Settings,
     flight: &'a InFlight,
 ) -> Result<Attempt<'a>, DecodeError> {
     let delivered = &flight.delivered;
     let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
-    if envelope.event_type.is_empty()
-        && let Some(handler) = settings.handler(&envelope)
-    {
-        if handler.id.is_none() && wire::header(&delivered.message, wire::NO_ID).is_some() {
+    if let Some(handler) = settings.handler(&envelope) {
+        if envelope.event_type.is_empty()
+            && handler.id.is_none()
+            && wire::header(&delivered.message, wire::NO_ID).is_some()
+        {
             return Err(DecodeError::headers(format!(
                 "the message has no id, so a copy could have a second effect: let its publisher set a message id, or give handler \
                  `{}` an `id` function and replay the message",
@@ -52,6 +57,7 @@ pub(super) fn decode<'a>(
             ..Message::new(envelope, delivered.origin.clone())
         },
         log: AttemptLog::default(),
+        regroups: false,
     })
 }
 
@@ -71,9 +77,16 @@ fn apply_functions(
         })
     };
     let (id, key) = (call("id", handler.id)?, call("key", handler.key)?);
-    if let Some(id) = id {
-        envelope.id = wire::message_id(&envelope.source, &id);
-        envelope.correlation_id = envelope.id.to_string();
+    match id {
+        Some(id) if envelope.event_type.is_empty() => {
+            envelope.id = wire::message_id(&envelope.source, &id);
+            envelope.correlation_id = envelope.id.to_string();
+        }
+        // The source of a CloudEvent is not its subject, so the id includes the subject.
+        Some(id) => {
+            envelope.id = wire::message_id(&envelope.source, &format!("{} {id}", envelope.subject))
+        }
+        None => {}
     }
     envelope.key = key.or(envelope.key.take());
     Ok(())
@@ -88,7 +101,7 @@ pub(super) fn join_group<'a>(
     let handler = |it: &Attempt<'_>| {
         settings
             .handler(&it.message.envelope)
-            .filter(|_| it.is_first())
+            .filter(|_| (it.is_first() || it.regroups) && exclusive_schedule(it).is_none())
     };
     let own = handler(&attempt)
         .filter(|handler| handler.takes_groups)
@@ -104,6 +117,20 @@ pub(super) fn join_group<'a>(
 }
 
 impl<S: RuntimeStore> Shared<S> {
+    /// Lets a message join a batch again, if a stop or a requested delay has returned its batch. Under a rate limit, each single
+    /// message would take the slot of a whole batch.
+    pub(super) async fn regroup(&self, attempt: &mut Attempt<'_>) {
+        if self.rate_limiter.is_some()
+            && self.settings.grouping.size > 1
+            && (2..=GROUPED_DELIVERIES).contains(&attempt.message.deliveries)
+            && let Some(log) = self.read_log(attempt).await
+        {
+            attempt.regroups = [log.attempts, log.waits, log.uncounted, log.open_starts] == [0; 4]
+                && log.request.is_none();
+            attempt.log = log;
+        }
+    }
+
     /// Reads the history of a message, and returns its handler. Settles a message that must not run.
     ///
     /// A message that can join a group is always admitted.
@@ -122,7 +149,7 @@ impl<S: RuntimeStore> Shared<S> {
             self.nak(attempt.flight, Duration::ZERO).await;
             return None;
         };
-        let can_wait = attempt.message.deliveries > 1 && log.request.is_none();
+        let can_wait = attempt.message.deliveries > 1 && log.request.is_none() && !attempt.regroups;
         let postponed = can_wait.then(|| self.retries().postpone(attempt.log_id()));
         if let Some(delay) = postponed.flatten() {
             self.retry(attempt, delay).await;
@@ -145,6 +172,10 @@ impl<S: RuntimeStore> Shared<S> {
         let Some(reason) = ended.or(requested.then_some(DeadReason::Operator)) else {
             if handler.is_none() {
                 Box::pin(self.settle_unhandled(attempt)).await;
+            } else if let Some(schedule) = exclusive_schedule(attempt)
+                && !Box::pin(self.admit_period(attempt, schedule)).await
+            {
+                return None;
             }
             return handler;
         };
@@ -165,6 +196,9 @@ impl<S: RuntimeStore> Shared<S> {
     /// A first delivery needs no statement. `None` if the runtime stops.
     async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
         let (consumer, id) = (&self.settings.name, attempt.log_id());
+        if attempt.regroups {
+            return Some(attempt.log.clone());
+        }
         if attempt.message.deliveries > 1 {
             let read = || self.store.attempt_log(consumer, id);
             return self.until_database_works(read).await;

@@ -8,6 +8,7 @@ use super::settings::{ConsumerError, Grouping, HandlerSettings, Settings};
 use crate::{
     broker::StartAt,
     bus::{Bus, BusId},
+    error::check_settings,
     handler::{Handler, HandlerInfo, HandlerOptions, Missing, Requirements, StateMap},
     message::subject,
     middleware::{
@@ -62,11 +63,13 @@ pub struct Consumer {
     handlers: Vec<Mounted>,
     change_options: Vec<ChangeOptions>,
     concurrency: Option<u32>,
+    /// The time between two calls, per rate limit. Zero if the limit is not valid.
+    call_intervals: Vec<Duration>,
     batch_size: Option<u32>,
     linger: Option<Duration>,
     per_transaction: u32,
     ack_wait: Duration,
-    unsupported_retry_delay: Duration,
+    unsupported_retry_delay: Option<Duration>,
     start_at: Option<StartAt>,
     every_instance: bool,
     ordered: bool,
@@ -93,11 +96,12 @@ impl Consumer {
             handlers: Vec::new(),
             change_options: Vec::new(),
             concurrency: None,
+            call_intervals: Vec::new(),
             batch_size: None,
             linger: None,
             per_transaction: 1,
             ack_wait: Duration::from_secs(30),
-            unsupported_retry_delay: Duration::from_secs(60),
+            unsupported_retry_delay: None,
             start_at: None,
             every_instance: false,
             ordered: false,
@@ -185,6 +189,22 @@ impl Consumer {
         self
     }
 
+    /// Starts at most `calls` handlers per `period`, in all processes together. Retries and replays count, and a batch is one call. Default: no limit.
+    /// Of several limits, the lowest rate applies.
+    ///
+    /// The calls are evenly spaced, at 91 % of this rate. A message that waits uses no connection, no attempt, and none of its time-out.
+    ///
+    /// Each live process gets an equal share, and notices within two seconds that another one has started. The share of a killed
+    /// process stays unused for 50 seconds. With the clock of a test, calls do not wait.
+    ///
+    /// The runtime refuses zero, and a combination with [`messages_per_transaction`](Self::messages_per_transaction) or
+    /// [`on_every_instance`](Self::on_every_instance).
+    pub fn rate_limit(mut self, calls: u32, period: Duration) -> Self {
+        self.call_intervals
+            .push(period.checked_div(calls).unwrap_or_default());
+        self
+    }
+
     /// The maximum number of messages in a batch. Default 100. Only for handlers that take a `Vec`.
     pub const fn batch_size(mut self, messages: u32) -> Self {
         self.batch_size = Some(messages);
@@ -214,10 +234,10 @@ impl Consumer {
         self
     }
 
-    /// How long the broker waits for an acknowledgement or heartbeat before it delivers a message again. Default 30 s.
+    /// How long the broker waits for an acknowledgement or heartbeat before it delivers a message again. Default 30 s, from 1 s to a day.
     /// Handlers can take longer, because heartbeats are sent while they run.
-    pub fn ack_wait(mut self, wait: Duration) -> Self {
-        self.ack_wait = wait.clamp(Duration::from_secs(1), Duration::from_hours(24));
+    pub const fn ack_wait(mut self, wait: Duration) -> Self {
+        self.ack_wait = wait;
         self
     }
 
@@ -225,11 +245,13 @@ impl Consumer {
     /// know its version yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message becomes a dead letter.
     /// These tries do not count as attempts.
     pub const fn unsupported_retry_delay(mut self, delay: Duration) -> Self {
-        self.unsupported_retry_delay = delay;
+        self.unsupported_retry_delay = Some(delay);
         self
     }
 
     /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that the stream still has.
+    ///
+    /// The runtime refuses a renamed consumer without this option, because it would handle old messages again.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self
@@ -276,7 +298,8 @@ impl Consumer {
     ///
     /// The default [`concurrency`](Self::concurrency) is 1, so the events of a stream come in order, except for retries. The
     /// runtime refuses handlers that take a transaction, [`ordered`](Self::ordered), [`stack`](Self::stack),
-    /// [`layer_in_transaction`](Self::layer_in_transaction), and [`StartAt::Beginning`].
+    /// [`layer_in_transaction`](Self::layer_in_transaction), [`StartAt::Beginning`], [`rate_limit`](Self::rate_limit),
+    /// [`unsupported_retry_delay`](Self::unsupported_retry_delay), `max_wait` and `max_crashes`.
     pub const fn on_every_instance(mut self) -> Self {
         self.every_instance = true;
         self.without_inbox()
@@ -380,8 +403,26 @@ impl Consumer {
 
     /// Describes an option or a handler that needs state in the database or the broker.
     fn needs_shared_state(&self) -> Option<String> {
+        let default = HandlerOptions::new();
         let options = [
             ("ordered", self.ordered),
+            ("rate_limit", !self.call_intervals.is_empty()),
+            (
+                "unsupported_retry_delay",
+                self.unsupported_retry_delay.is_some(),
+            ),
+            (
+                "max_wait",
+                self.handlers
+                    .iter()
+                    .any(|it| it.options.max_wait != default.max_wait),
+            ),
+            (
+                "max_crashes",
+                self.handlers
+                    .iter()
+                    .any(|it| it.options.max_crashes != default.max_crashes),
+            ),
             (
                 "start_at(StartAt::Beginning)",
                 self.start_at == Some(StartAt::Beginning),
@@ -441,13 +482,9 @@ impl Consumer {
         let shares_transactions = self.per_transaction > 1;
         let (size, linger, mut concurrency) = if self.takes_batches() {
             let linger = self.linger.unwrap_or(Duration::from_millis(20));
-            (
-                self.batch_size.unwrap_or(100),
-                linger.min(self.ack_wait / 4),
-                2,
-            )
+            (self.batch_size.unwrap_or(100), linger, 2)
         } else if shares_transactions {
-            (self.per_transaction.min(MOST_SAVEPOINTS), Duration::ZERO, 4)
+            (self.per_transaction, Duration::ZERO, 4)
         } else {
             (1, Duration::ZERO, 16)
         };
@@ -475,11 +512,15 @@ impl Consumer {
                 .concurrency
                 .map_or(concurrency, |set| set as usize)
                 .max(1),
+            call_interval: self.call_intervals.iter().copied().max(),
+            may_be_new: self.name.is_some() || self.start_at.is_some(),
             ack_wait: self.ack_wait,
-            unsupported_retry_delay: self.unsupported_retry_delay,
+            unsupported_retry_delay: self
+                .unsupported_retry_delay
+                .unwrap_or(Duration::from_secs(60)),
             with_inbox: self.with_inbox,
             grouping: Grouping {
-                size: size.max(1) as usize,
+                size: size as usize,
                 linger,
             },
             shares_transactions,
@@ -533,6 +574,7 @@ impl Consumer {
                 "handler `{handler}` has a time-out of zero, so it could never run"
             ));
         }
+        self.check_ranges(&mounted.options)?;
         if !self.with_inbox && mounted.info.takes_transaction {
             return Err(format!(
                 "handler `{handler}` takes a transaction, and a consumer without an inbox has none: remove the argument \
@@ -569,6 +611,50 @@ impl Consumer {
             )),
             _ => Ok(()),
         }
+    }
+
+    fn check_ranges(&self, options: &HandlerOptions) -> Result<(), &'static str> {
+        let ack_waits = Duration::from_secs(1)..=Duration::from_hours(24);
+        check_settings([
+            (
+                self.concurrency != Some(0),
+                "`concurrency` must be at least 1",
+            ),
+            (
+                self.batch_size != Some(0),
+                "`batch_size` must be at least 1",
+            ),
+            (
+                (1..=MOST_SAVEPOINTS).contains(&self.per_transaction),
+                "`messages_per_transaction` must be from 1 to 50",
+            ),
+            (
+                ack_waits.contains(&self.ack_wait),
+                "`ack_wait` must be from 1 s to a day",
+            ),
+            (
+                self.linger <= Some(self.ack_wait / 4),
+                "`linger` must be at most a quarter of `ack_wait`",
+            ),
+            (
+                !self.call_intervals.contains(&Duration::ZERO),
+                "both values of `rate_limit` must be above zero",
+            ),
+            (
+                self.call_intervals.is_empty() || self.per_transaction == 1,
+                "`rate_limit` cannot wait in a transaction: remove `messages_per_transaction`",
+            ),
+            (
+                options.max_attempts > 0,
+                "`max_attempts` must be at least 1",
+            ),
+            options.backoff.rule(),
+            (options.max_crashes > 0, "`max_crashes` must be at least 1"),
+            (
+                options.timeout <= Duration::from_hours(7 * 24),
+                "`timeout` must be at most a week",
+            ),
+        ])
     }
 
     fn takes_batches(&self) -> bool {

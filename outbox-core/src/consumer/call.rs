@@ -68,6 +68,10 @@ impl<S: RuntimeStore> Shared<S> {
         );
         let calling = calling.instrument(span.clone());
         let result = self.abandon.run_until_cancelled(calling).await;
+        if !progress.threads.is_empty() {
+            tracing::warn!(%consumer, message_id = %first.envelope.id, "the handler was cancelled by its `timeout` or a stop, and its blocking work still runs; the message waits for that work");
+            progress.threads.wait().await;
+        }
         let result = result.ok_or(Failure::CANCELLED)?;
         telemetry::handler_duration(consumer, event_type, began.elapsed());
         let error = match result {
@@ -108,7 +112,7 @@ impl<S: RuntimeStore> Shared<S> {
                 result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?
             }
             () = self.expired(progress, timeout) => Err(if progress.state().phase != Phase::NotStarted {
-                let text = "it was stopped and its transaction rolled back";
+                let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its `#[handler]`";
                 DeliveryError::new(DeliveryErrorKind::TimedOut(timeout), text).into()
             } else {
                 NotReady("the database or a layer made it wait too long".into()).into()

@@ -42,7 +42,7 @@ pub(super) async fn classify<S: Store>(
     let database = store.classify(error.as_ref());
     let class = match by_error(error, database, phase) {
         class @ (FailureClass::Unsupported(_)
-        | FailureClass::Unavailable
+        | FailureClass::Unavailable(_)
         | FailureClass::MissingVersions(_)
         | FailureClass::Fatal(DeadReason::Undecodable | DeadReason::ReusedId)) => class,
         class => match Box::pin(store.ping()).await {
@@ -76,8 +76,9 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         Some(D::Handler(H::NewerVersion)) => F::Unsupported(DeadReason::NewerVersion),
         Some(D::Handler(H::Unavailable)) => match find::<MissingVersions>(error) {
             Some(missing) => F::MissingVersions(missing.count()),
-            None => F::Unavailable,
+            None => F::Unavailable(None),
         },
+        Some(D::Handler(H::UnavailableFor(delay))) => F::Unavailable(Some(delay)),
         Some(D::Handler(H::RetryAfter(delay))) => F::Failed(Some(delay)),
         Some(D::TimedOut(_)) => F::TimedOut,
         Some(D::Store(_)) if !started => F::NotStarted,

@@ -40,8 +40,10 @@ pub(super) enum FailureClass {
     /// An error or a panic, with the delay that the handler asks for.
     Failed(Option<Duration>),
     TimedOut,
-    /// The handler needs a service that is unavailable.
-    Unavailable,
+    /// The handler needs a service that is unavailable, with the delay that the handler asks for.
+    Unavailable(Option<Duration>),
+    /// A call with several messages has asked for this delay. It is unknown which message is the cause.
+    GroupDelayed(Duration),
     /// So many earlier versions of the entity are missing.
     MissingVersions(u64),
     /// Only another build can handle the message.
@@ -80,8 +82,8 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Ch
         // The text names the first missing version. It changes when the entity makes progress.
         F::MissingVersions(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
         // Only the error is recorded.
-        F::NotStarted => Charge::Wait(log.waits),
-        F::Unavailable | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
+        F::NotStarted | F::GroupDelayed(_) => Charge::Wait(log.waits),
+        F::Unavailable(_) | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
         F::Failed(_) | F::TimedOut | F::Fatal(_) => Charge::Attempt,
     }
@@ -107,10 +109,19 @@ pub(super) fn decide(
         F::Unsupported(reason) if log.uncounted >= DEPLOY_TRIES => Decision::DeadLetter(reason),
         F::Unsupported(_) => Decision::Nak(limits.unsupported_retry_delay),
         F::NotStarted => Decision::Backoff(BUSY.base(deliveries)),
-        F::Unavailable | F::MissingVersions(_) if waiting_for(log) >= options.max_wait => {
+        F::Unavailable(_) | F::MissingVersions(_) if waiting_for(log) >= options.max_wait => {
             Decision::DeadLetter(DeadReason::Unavailable)
         }
-        F::Unavailable => Decision::Backoff(options.backoff.base(log.waits)),
+        F::Unavailable(Some(delay))
+            if waiting_for(log).saturating_add(delay) > options.max_wait =>
+        {
+            Decision::DeadLetter(DeadReason::Unavailable)
+        }
+        // A delay of zero would be a busy loop.
+        F::Unavailable(Some(delay)) | F::GroupDelayed(delay) => {
+            Decision::Nak(delay.max(BUSY.base(1)))
+        }
+        F::Unavailable(None) => Decision::Backoff(options.backoff.base(log.waits)),
         // Proportional to the gap and without jitter, so that the versions return in their order.
         F::MissingVersions(missing) => {
             let expected = PER_VERSION.saturating_mul(missing.try_into().unwrap_or(u32::MAX));
@@ -195,9 +206,9 @@ mod tests {
             (F::Failed(Some(ms(7))),           [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Bisect),
             (F::TimedOut,                      [3, 0, 0, 0],   Backoff(ms(4000)),            Separate),
             (F::TimedOut,                      [20, 0, 0, 0],  DeadLetter(R::OutOfAttempts), Separate),
-            (F::Unavailable,                   [0, 0, 2, 0],   Backoff(ms(2000)),            Bisect),
-            (F::Unavailable,                   [0, 0, 99, 23], Backoff(ms(300_000)),         Bisect),
-            (F::Unavailable,                   [0, 0, 99, 24], DeadLetter(R::Unavailable),   Bisect),
+            (F::Unavailable(None),             [0, 0, 2, 0],   Backoff(ms(2000)),            Bisect),
+            (F::Unavailable(None),             [0, 0, 99, 23], Backoff(ms(300_000)),         Bisect),
+            (F::Unavailable(None),             [0, 0, 99, 24], DeadLetter(R::Unavailable),   Bisect),
             (F::MissingVersions(5),            [0, 0, 2, 0],   Nak(ms(200)),                 Bisect),
             (F::MissingVersions(u64::MAX),     [0, 0, 99, 0],  Nak(ms(60_000)),              Bisect),
             (F::MissingVersions(1),            [0, 0, 1, 24],  DeadLetter(R::Unavailable),   Bisect),
@@ -222,7 +233,7 @@ mod tests {
             (F::Interrupted,                 18, "the same", Charge::Uncounted),
             (F::Unsupported(R::UnknownType), 19, "the same", Charge::Uncounted),
             (F::NotStarted,                  19, "the same", Charge::Wait(7)),
-            (F::Unavailable,                 19, "another",  Charge::Wait(8)),
+            (F::Unavailable(None),           19, "another",  Charge::Wait(8)),
             (F::MissingVersions(1),          19, "the same", Charge::Wait(8)),
             (F::MissingVersions(1),          19, "another",  Charge::Wait(1)),
             (F::Failed(None),                0,  "the same", Charge::Attempt),

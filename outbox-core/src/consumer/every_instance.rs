@@ -23,7 +23,9 @@ impl<S: RuntimeStore> Shared<S> {
             // No other build will get this delivery.
             FailureClass::Fatal(_) | FailureClass::Unsupported(_) => None,
             _ if attempts >= options.max_attempts => None,
-            FailureClass::Failed(Some(delay)) => Some(delay),
+            FailureClass::Failed(Some(delay))
+            | FailureClass::Unavailable(Some(delay))
+            | FailureClass::GroupDelayed(delay) => Some(delay),
             _ => Some(Backoff::fixed(options.backoff.base(attempts)).delay(1)),
         }
     }

@@ -18,6 +18,7 @@ use super::{
     heartbeat::heartbeats,
     in_flight::{Attempt, InFlight},
     permits::{FetchPermit, Permits},
+    rate_limit::RateLimiter,
     shared::Shared,
 };
 use crate::{
@@ -67,7 +68,10 @@ impl<S: RuntimeStore> Shared<S> {
         let mut groups = Vec::new();
         for flight in flights {
             match decode(&self.settings, flight) {
-                Ok(attempt) => join_group(&self.settings, &mut groups, attempt),
+                Ok(mut attempt) => {
+                    self.regroup(&mut attempt).await;
+                    join_group(&self.settings, &mut groups, attempt);
+                }
                 Err(error) => {
                     let (reason, log) = (DeadReason::Undecodable, AttemptLog::default());
                     self.retries().failed(&error.to_string());
@@ -93,9 +97,12 @@ impl<S: RuntimeStore> Shared<S> {
                 }
             }
             let Some(again) = running.next().await else {
-                return;
+                break;
             };
             next = again;
+        }
+        for flight in flights {
+            self.clear_start(&flight.schedule_lock).await;
         }
     }
 
@@ -118,9 +125,17 @@ impl<S: RuntimeStore> Shared<S> {
                 .await;
             return None;
         };
-        let began = Instant::now();
+        let mut began = Instant::now();
         let first = group.first_mut()?;
         let handler = self.admit(first).await?;
+        if let Some(limiter) = &self.rate_limiter {
+            if !Box::pin(self.wait_for_slot(limiter)).await {
+                self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
+                    .await;
+                return None;
+            }
+            began = Instant::now();
+        }
         let isolated = is_isolated(&first.log);
         let _reported = isolated.then(|| self.status.isolating(first.message.envelope.id));
         let entering = self.isolation.enter(isolated);
@@ -182,6 +197,16 @@ impl<S: RuntimeStore> Shared<S> {
         })
     }
 
+    /// `false` if the consumer stops or is paused first.
+    async fn wait_for_slot(&self, limiter: &RateLimiter) -> bool {
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => false,
+            () = self.until_paused() => false,
+            () = limiter.acquire(&self.store, self.process, &self.service_name, &self.settings.name) => true,
+        }
+    }
+
     async fn after_success<'a>(
         &self,
         group: Group<'a>,
@@ -201,7 +226,7 @@ impl<S: RuntimeStore> Shared<S> {
         if !skipped.is_empty() {
             self.suspend_sharing();
         }
-        let finish = |flight| join(self.ack(flight), self.clear_start(flight));
+        let finish = |flight: &'a InFlight| join(self.ack(flight), self.clear_start(&flight.start));
         join_all(done.into_iter().map(finish)).await;
         separate(skipped)
     }
@@ -218,6 +243,14 @@ impl<S: RuntimeStore> Shared<S> {
             return Vec::new();
         };
         let (event_type, size) = (&first.message.envelope.event_type, group.len());
+        if size > 1
+            && let FailureClass::Failed(Some(delay)) | FailureClass::Unavailable(Some(delay)) =
+                failure.class
+        {
+            return self
+                .after_delay_request(group, failure, failed, delay)
+                .await;
+        }
         let decision = decide(
             failure.class,
             &first.log,
@@ -240,6 +273,37 @@ impl<S: RuntimeStore> Shared<S> {
             Decision::Bisect => bisect(group, failed.as_ref()),
             _ => separate(group),
         }
+    }
+
+    /// Delays the message that `failed`, or else the whole group. A split would call the handler again before its time.
+    async fn after_delay_request<'a>(
+        &self,
+        group: Group<'a>,
+        failure: &Failure,
+        failed: Option<Message>,
+        mut delay: Duration,
+    ) -> Vec<Group<'a>> {
+        if let Some(failed) = failed {
+            let (own, others): (Vec<_>, Vec<_>) = group
+                .into_iter()
+                .partition(|attempt| attempt.message.is(&failed));
+            self.fail_all(&own, failure, Duration::ZERO).await;
+            return vec![others];
+        }
+        if let (FailureClass::Unavailable(_), Some(first)) = (failure.class, group.first()) {
+            delay = delay.min(
+                self.settings
+                    .limits(&first.message.envelope)
+                    .options
+                    .max_wait,
+            );
+        }
+        let failure = Failure {
+            class: FailureClass::GroupDelayed(delay),
+            text: failure.text.clone(),
+        };
+        self.fail_all(&group, &failure, Duration::ZERO).await;
+        Vec::new()
     }
 
     /// Dead-letters the messages whose handler has ended its transaction. A retry could repeat an effect.

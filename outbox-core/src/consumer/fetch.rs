@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use tokio::time::{Instant, Interval, MissedTickBehavior, sleep, timeout};
 use tokio_util::{
     sync::CancellationToken,
@@ -13,6 +13,7 @@ use super::{
     collect::Collector,
     execute::execute,
     permits::Permits,
+    rate_limit::RateLimiter,
     shared::Shared,
     status::{ConsumerState, SharedConsumerStatus},
 };
@@ -143,8 +144,13 @@ impl<S: RuntimeStore> Fetcher<S> {
         let mut backlog = BacklogReport::new(shared.started.into());
         let (mut stopped, mut paused) =
             (pin!(shared.stop.cancelled()), pin!(shared.until_paused()));
+        let limiter = shared
+            .rate_limiter
+            .as_ref()
+            .filter(|_| self.kind == Kind::Messages);
         let ended = loop {
-            let available = permits.available();
+            let demand = limiter.map_or(usize::MAX, RateLimiter::demand);
+            let available = permits.available().min(demand);
             tokio::select! {
                 biased;
                 () = &mut stopped => {
@@ -164,6 +170,7 @@ impl<S: RuntimeStore> Fetcher<S> {
                 },
                 // Requests more single messages. The collection of a group is not interrupted.
                 () = permits.released(), if available == 0 || grouping.size == 1 => {}
+                _ = OptionFuture::from(limiter.map(RateLimiter::until_idle)), if demand == 0 => {}
             }
         };
         drop(backlog);

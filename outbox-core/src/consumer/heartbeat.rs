@@ -37,8 +37,12 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
             tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
         }
     });
-    let attempt_log = repeat(period, flights, |flight| async move {
-        if let Some(OpenStart { id, start, .. }) = &*flight.start.lock().await
+    let starts: Vec<_> = flights
+        .iter()
+        .flat_map(|flight| [&flight.start, &flight.schedule_lock])
+        .collect();
+    let attempt_log = repeat(period, &starts, |open| async move {
+        if let Some(OpenStart { id, start, .. }) = &*open.lock().await
             && !start.exclusive_for.is_zero()
             && let Err(error) = shared.store.renew_attempt(consumer, *id, start).await
         {

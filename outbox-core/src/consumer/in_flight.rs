@@ -19,6 +19,8 @@ pub(super) struct InFlight {
     pub(super) settled: Mutex<bool>,
     /// The start that is open in the attempt log.
     pub(super) start: Mutex<Option<OpenStart>>,
+    /// The start that keeps the other periods of its schedule from running.
+    pub(super) schedule_lock: Mutex<Option<OpenStart>>,
 }
 
 impl InFlight {
@@ -28,6 +30,7 @@ impl InFlight {
             delivered,
             settled: Mutex::new(false),
             start: Mutex::new(None),
+            schedule_lock: Mutex::new(None),
         }
     }
 
@@ -43,6 +46,8 @@ pub(super) struct Attempt<'a> {
     pub(super) message: Message,
     /// Empty at a first delivery.
     pub(super) log: AttemptLog,
+    /// A redelivery that can join a batch again. Its log has been read.
+    pub(super) regroups: bool,
 }
 
 impl Attempt<'_> {
@@ -51,7 +56,7 @@ impl Attempt<'_> {
         self.message.key.id_in_source()
     }
 
-    /// Whether the message has no history. Only such messages run together.
+    /// Whether the message has no history.
     pub(super) const fn is_first(&self) -> bool {
         self.message.deliveries == 1 && !self.message.replayed
     }

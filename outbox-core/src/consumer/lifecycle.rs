@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout},
@@ -16,11 +16,13 @@ use super::{
     fetch::{Fetcher, Kind},
     heartbeat::GRACE,
     isolation::IsolationLock,
+    rate_limit::RateLimiter,
+    settings::Settings,
     shared::Shared,
     status::SharedConsumerStatus,
 };
 use crate::{
-    broker::{Broker, BrokerError, BrokerErrorKind},
+    broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog},
     bus::Bus,
     pauses::Pauses,
     store::{Component, RuntimeStore},
@@ -30,6 +32,9 @@ use crate::{
 /// How long abandoned handlers may take to roll back and hand their messages back: half of what is
 /// left of the stop, within these bounds.
 const LAST_SETTLEMENTS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+
+/// How long the start waits for the number of waiting messages.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running consumers.
 #[derive(Debug)]
@@ -77,6 +82,12 @@ impl Group {
                 started: std::time::Instant::now(),
                 part: Component::Consumer(built.settings.name.to_string()).to_string(),
                 pauses: pauses.clone(),
+                // The clock of a test jumps over all delays.
+                rate_limiter: built
+                    .settings
+                    .call_interval
+                    .filter(|_| bus.hooks().clock.is_none())
+                    .map(RateLimiter::new),
                 settings: built.settings,
                 service: built.service.into(),
                 state: built.state,
@@ -114,6 +125,17 @@ impl Group {
             };
             opened.push((fetcher, subscription));
         }
+        let logs: Vec<_> = opened
+            .iter()
+            .filter(|(fetcher, _)| fetcher.kind == Kind::Messages)
+            .map(|(fetcher, subscription)| {
+                log_start(
+                    &fetcher.shared.settings,
+                    subscription.as_ref().map(|it| it.pending()),
+                )
+            })
+            .collect();
+        join_all(logs).await;
         for (fetcher, subscription) in opened {
             group.fetchers.spawn(fetcher.run(subscription));
         }
@@ -160,5 +182,32 @@ impl Drop for Group {
     fn drop(&mut self) {
         self.stop.cancel();
         self.abandon.cancel();
+    }
+}
+
+/// Logs a consumer before its first message. The counts are missing if the broker is slow.
+async fn log_start(
+    settings: &Settings,
+    backlog: Option<BoxFuture<'static, Result<ConsumerBacklog, BrokerError>>>,
+) {
+    let backlog = timeout(COUNT_TIMEOUT, OptionFuture::from(backlog))
+        .await
+        .ok()
+        .flatten()
+        .and_then(Result::ok);
+    tracing::info!(
+        consumer = %settings.name,
+        subjects = settings.subjects.join(" "),
+        waiting = backlog.map(|it| it.pending),
+        backfill = backlog.and_then(|it| it.needs_backfill.then_some(true)),
+        "the consumer starts"
+    );
+    if let Some(count @ 1..) = backlog.map(|it| it.ack_pending) {
+        tracing::info!(
+            consumer = %settings.name,
+            count,
+            "further messages are in flight or wait for a retry; those of a killed process return within `ack_wait`, {:?}",
+            settings.ack_wait
+        );
     }
 }

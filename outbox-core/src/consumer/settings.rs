@@ -39,9 +39,6 @@ impl ConsumerError {
     }
 }
 
-/// The longest time-out of a handler, so that adding it to an `Instant` cannot overflow.
-const LONGEST: Duration = Duration::from_hours(24 * 7);
-
 /// How messages are collected into deliveries.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grouping {
@@ -59,6 +56,10 @@ pub(crate) struct Settings {
     pub(crate) handlers: Routes<HandlerSettings>,
     /// For handlers of batches, how many batches.
     pub(crate) concurrency: usize,
+    /// The least time between two calls of all processes, with a rate limit.
+    pub(crate) call_interval: Option<Duration>,
+    /// The program sets the name at run time, or says where a new consumer starts. So it expects that the consumer can be new.
+    pub(crate) may_be_new: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
     pub(crate) with_inbox: bool,
@@ -100,10 +101,7 @@ impl HandlerSettings {
             route: info.route,
             id: info.id,
             key: info.key,
-            options: options
-                .max_attempts(options.max_attempts.max(1))
-                .max_crashes(options.max_crashes.max(1))
-                .timeout(options.timeout.min(LONGEST)),
+            options,
             mode,
             takes_groups: info.takes_batches || mode == InboxMode::Shared,
         }

@@ -3,15 +3,15 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 use uuid::Uuid;
 
 use super::{
     classify::Failure,
     decide::{Decision, FailureClass, charge, decide},
-    in_flight::{Attempt, InFlight},
-    retries::Retry,
+    in_flight::{Attempt, InFlight, OpenStart},
     shared::Shared,
+    status::retries::Retry,
 };
 use crate::{
     broker::{BrokerError, DeadLetter, DeadLetterId, DeadReason},
@@ -70,17 +70,17 @@ impl<S: RuntimeStore> Shared<S> {
         tracing::debug!(%consumer, message_id = %envelope.id, event_type, "handled");
     }
 
-    /// Removes a handled message from the attempt log.
+    /// Removes a handled message, or the lock of its schedule, from the attempt log.
     ///
     /// This follows the commit. Inside a transaction that the database has ended, the DELETE would commit alone.
-    pub(super) async fn clear_start(&self, flight: &InFlight) {
-        let start = flight.start.lock().await.take();
+    pub(super) async fn clear_start(&self, start: &Mutex<Option<OpenStart>>) {
+        let start = start.lock().await.take();
         if let Some(open) = start {
             Box::pin(self.clear_log(open.id, Some(open.start.start))).await;
         }
     }
 
-    async fn clear_log(&self, id: Uuid, own: Option<Uuid>) {
+    pub(super) async fn clear_log(&self, id: Uuid, own: Option<Uuid>) {
         let consumer = &self.settings.name;
         if let Err(error) = self.store.clear(consumer, id, own).await {
             tracing::debug!(%consumer, error = %Chain(&error), "a row of the attempt log stays until it is pruned");
@@ -112,7 +112,10 @@ impl<S: RuntimeStore> Shared<S> {
             let delay = match decide(class, &log, &limits, flight.deliveries(), 1) {
                 Decision::DeadLetter(reason) => {
                     self.report_failure(attempt, failure, "no further attempt");
-                    let (key, error) = (Some(attempt.message.key), failure.text.clone());
+                    let (key, mut error) = (Some(attempt.message.key), failure.text.clone());
+                    if let FailureClass::Unavailable(Some(_)) = class {
+                        error.push_str("; the delay that it asks for ends after its `max_wait`");
+                    }
                     return self.dead_letter(flight, key, reason, error, log).await;
                 }
                 Decision::Nak(delay) => delay,
@@ -202,7 +205,7 @@ impl<S: RuntimeStore> Shared<S> {
         let mut retries = self.retries();
         let (failures, paced) = match class {
             FailureClass::Outage => return delay,
-            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable => (
+            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => (
                 log.attempts + log.waits,
                 retries.least_delay(self.settings.concurrency),
             ),
@@ -229,7 +232,9 @@ impl<S: RuntimeStore> Shared<S> {
                 ("outage", "the database could not be reached")
             }
             F::Busy | F::NotStarted => ("busy", "the database or a layer was busy"),
-            F::Unavailable => ("unavailable", "the handler waits for another service"),
+            F::Unavailable(_) | F::GroupDelayed(_) => {
+                ("unavailable", "the handler waits for another service")
+            }
             F::MissingVersions(_) => ("unavailable", "the message waits for an earlier version"),
             F::Unsupported(_) => (
                 "retry",

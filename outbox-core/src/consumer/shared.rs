@@ -8,8 +8,13 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{
-    database_watch::DatabaseWatch, decide::AFTER_OUTAGE, in_flight::ExclusiveStarts,
-    isolation::IsolationLock, retries::Retries, settings::Settings, status::SharedConsumerStatus,
+    database_watch::DatabaseWatch,
+    decide::AFTER_OUTAGE,
+    in_flight::ExclusiveStarts,
+    isolation::IsolationLock,
+    rate_limit::RateLimiter,
+    settings::Settings,
+    status::{SharedConsumerStatus, retries::Retries},
 };
 use crate::{
     broker::Broker,
@@ -38,6 +43,7 @@ pub(super) struct Shared<S> {
     pub(super) state: StateMap,
     pub(super) connections: Option<ConnectionShare>,
     pub(super) exclusive: ExclusiveStarts,
+    pub(super) rate_limiter: Option<RateLimiter>,
     pub(super) isolation: IsolationLock,
     /// When shared transactions were last suspended.
     pub(super) suspended_at: Mutex<Option<Instant>>,

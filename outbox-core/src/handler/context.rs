@@ -2,17 +2,21 @@
 
 use std::{
     any::Any,
-    fmt,
+    fmt, io,
+    panic::{self, AssertUnwindSafe},
     sync::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    thread,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
+use tokio::{runtime::Handle, sync::oneshot};
+use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{
@@ -61,6 +65,7 @@ struct Inner {
     attempt: u32,
     deliveries: u64,
     timer: Option<Timer>,
+    threads: TaskTracker,
     publisher: Publisher,
     transaction: Weak<TransactionSlot>,
     /// Owns the slot in a unit test, where no inbox does.
@@ -109,6 +114,7 @@ impl Context {
         others: &[Message],
         consumer: &Arc<str>,
         timer: &Timer,
+        threads: &TaskTracker,
         publisher: Publisher,
         transaction: &Arc<TransactionSlot>,
     ) -> Self {
@@ -120,6 +126,7 @@ impl Context {
             attempt: message.attempt,
             deliveries: message.deliveries,
             timer: Some(timer.clone()),
+            threads: threads.clone(),
             publisher,
             transaction: Arc::downgrade(transaction),
             _owned: None,
@@ -146,6 +153,7 @@ impl Context {
             attempt: 1,
             deliveries: 1,
             timer: None,
+            threads: TaskTracker::new(),
             transaction: Arc::downgrade(&slot),
             _owned: Some(slot),
             publisher: Publisher::Test(Arc::default()),
@@ -329,6 +337,12 @@ impl Context {
         &self.inner.message.headers
     }
 
+    /// An attribute of the CloudEvent, as [`Envelope::attribute`] returns it.
+    #[must_use]
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        self.inner.message.attribute(name)
+    }
+
     /// Where the message is stored. `None` for [`Context::test`], and for all messages of a batch except the first.
     #[must_use]
     pub fn origin(&self) -> Option<&StreamPosition> {
@@ -351,6 +365,39 @@ impl Context {
     #[must_use]
     pub fn time_remaining(&self) -> Option<Duration> {
         self.inner.timer.as_ref().map(Timer::remaining)
+    }
+
+    /// Runs blocking `work` in a new thread, and returns its result. A panic of `work` is a panic of the handler.
+    ///
+    /// A time-out cannot stop a thread. So the message is not retried until `work` has returned, unlike with tokio's `spawn_blocking`.
+    /// To return early, let `work` check [`time_remaining`](Self::time_remaining) on a clone of this context.
+    ///
+    /// # Errors
+    ///
+    /// The operating system could not start a thread.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (sender, result) = oneshot::channel();
+        let (running, span, runtime) = (
+            self.inner.threads.token(),
+            tracing::Span::current(),
+            Handle::try_current(),
+        );
+        // A thread of tokio would keep the process alive after its heartbeats have ended, while another process gets the message.
+        thread::Builder::new()
+            .name("outbox-blocking".to_owned())
+            .spawn(move || {
+                let _entered = (span.enter(), runtime.as_ref().map(Handle::enter));
+                let result = panic::catch_unwind(AssertUnwindSafe(work));
+                drop(running);
+                let _ = sender.send(result);
+            })?;
+        Ok(result
+            .await
+            .map_err(io::Error::other)?
+            .unwrap_or_else(|panic| panic::resume_unwind(panic)))
     }
 
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of

@@ -47,6 +47,8 @@ pub enum HandlerErrorKind {
     RetryAfter(Duration),
     /// Retried after the handler's backoff, for up to its `max_wait`. Does not count as an attempt.
     Unavailable,
+    /// Retried after this delay, within the handler's `max_wait`. Does not count as an attempt.
+    UnavailableFor(Duration),
     /// Becomes a dead letter at once.
     Reject,
     /// The payload cannot be decoded. Becomes a dead letter at once.
@@ -64,7 +66,8 @@ impl HandlerError {
         }
     }
 
-    /// Retries the message after `delay`, or later while many messages of the consumer fail.
+    /// Retries the message after `delay`, or later while many messages of the consumer fail. This uses an attempt, unlike
+    /// [`unavailable_for`](Self::unavailable_for).
     pub fn retry_after(source: impl Into<BoxError>, delay: Duration) -> Self {
         Self {
             kind: HandlerErrorKind::RetryAfter(delay),
@@ -78,6 +81,16 @@ impl HandlerError {
     pub fn unavailable(source: impl Into<BoxError>) -> Self {
         Self {
             kind: HandlerErrorKind::Unavailable,
+            source: source.into(),
+        }
+    }
+
+    /// Lets the message wait for at least `delay`, for example for the `Retry-After` of an HTTP response. This uses no attempt.
+    ///
+    /// If the delay would end after the handler's [`max_wait`](crate::HandlerOptions::max_wait), the message becomes a dead letter at once.
+    pub fn unavailable_for(source: impl Into<BoxError>, delay: Duration) -> Self {
+        Self {
+            kind: HandlerErrorKind::UnavailableFor(delay),
             source: source.into(),
         }
     }
@@ -158,6 +171,19 @@ impl From<HandlerError> for Box<dyn Error> {
     }
 }
 
+/// The error keeps its consequence, if a handler returns it.
+impl From<HandlerError> for anyhow::Error {
+    fn from(error: HandlerError) -> Self {
+        match error.kind {
+            HandlerErrorKind::Retry => Self::from_boxed(error.source),
+            HandlerErrorKind::Reject | HandlerErrorKind::Undecodable => {
+                Rejection(Marker(error)).into()
+            }
+            _ => Unavailable(Marker(error)).into(),
+        }
+    }
+}
+
 impl fmt::Debug for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HandlerError")
@@ -212,6 +238,11 @@ impl Unavailable {
     pub fn new(source: impl Into<BoxError>) -> Self {
         Self(Marker(HandlerError::unavailable(source)))
     }
+
+    /// Lets the message wait for at least `delay`, as [`HandlerError::unavailable_for`] does.
+    pub fn with_delay(source: impl Into<BoxError>, delay: Duration) -> Self {
+        Self(Marker(HandlerError::unavailable_for(source, delay)))
+    }
 }
 
 /// The cause of both errors above. Some wrappers, such as `anyhow::Error`, hide the type of the error that they wrap,
@@ -222,7 +253,7 @@ struct Marker(HandlerError);
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0.kind {
-            HandlerErrorKind::Reject => "the message is rejected",
+            HandlerErrorKind::Reject | HandlerErrorKind::Undecodable => "the message is rejected",
             _ => "a service is unavailable",
         })
     }

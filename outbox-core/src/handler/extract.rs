@@ -27,8 +27,8 @@ use crate::message::envelope::Envelope;
 #[diagnostic::on_unimplemented(
     message = "a handler cannot take a `{Self}`",
     label = "expected `&DatabaseTransaction`, `Context`, or `State<T>`",
-    note = "to take a value that was given to `Runtime::state`, write `State<{Self}>`, with `use outbox::State;`",
-    note = "to take something else from the message, implement `FromDelivery` for `{Self}`"
+    note = "to take a `T` that was given to `Runtime::state`, write `outbox::State<T>`; axum's `State` does not work here",
+    note = "to take something else from the message, implement `FromDelivery` for your own type"
 )]
 pub trait FromDelivery<'a>: Sized {
     /// Creates the argument.

@@ -72,7 +72,8 @@ impl HandlerOptions {
     /// The time-out of one attempt. Default 60 s, at most a week. It starts with the handler, and excludes the wait
     /// for a connection and the commit.
     ///
-    /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled.
+    /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled. Use
+    /// [`Context::run_blocking`](crate::Context::run_blocking) for such work.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

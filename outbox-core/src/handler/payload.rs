@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     error::DecodeError,
-    message::{envelope::Envelope, event::IntegrationEvent, wire},
+    message::{envelope::Envelope, event::IntegrationEvent, media_type::read_json, wire},
 };
 
 /// A payload that a handler can take: an [`IntegrationEvent`], [`Json`] or [`Bytes`].
@@ -72,7 +72,7 @@ impl<T> Deref for Json<T> {
 #[diagnostic::do_not_recommend]
 impl<T: DeserializeOwned + Send + 'static> Payload for Json<T> {
     fn from_message(message: &Envelope<Bytes>) -> Result<Self, DecodeError> {
-        let value = serde_json::from_slice(&message.payload);
+        let value = read_json(&message.payload);
         value
             .map(Self)
             .map_err(|error| DecodeError::json(&format!("a `{}`", type_name::<T>()), &error))

@@ -53,7 +53,7 @@ pub fn ordering_key(message: &WireMessage) -> Option<Cow<'_, str>> {
 }
 
 fn decoded(value: &str) -> Cow<'_, str> {
-    match value.contains('%') {
+    match value.contains(['%', '"']) {
         true => wire::decode("", value).map_or(value.into(), Cow::Owned),
         false => value.into(),
     }

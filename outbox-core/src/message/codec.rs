@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::media_type;
+use super::media_type::{self, read_json};
 
 /// Writes and reads the payload of the event `E`. An event chooses its codec with `#[event(codec = ..)]`.
 ///
@@ -98,7 +98,7 @@ impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
     }
 
     fn decode(payload: &[u8]) -> Result<E, CodecError> {
-        serde_json::from_slice(payload).map_err(|error| CodecError(Reason::Json(error)))
+        read_json(payload).map_err(|error| CodecError(Reason::Json(error)))
     }
 }
 

@@ -1,8 +1,7 @@
 //! A message with its metadata.
 
-use std::fmt;
+use std::{fmt, sync::Arc, time::SystemTime};
 
-use std::time::SystemTime;
 use uuid::Uuid;
 
 use super::headers::Headers;
@@ -42,6 +41,7 @@ pub struct Envelope<T> {
     pub content_type: String,
     /// The headers that the publisher added.
     pub headers: Headers,
+    pub(crate) attributes: Arc<Headers>,
     /// The event.
     pub payload: T,
 }
@@ -63,6 +63,7 @@ impl<T> Envelope<T> {
             trace: TraceContext::default(),
             content_type: "application/json".to_owned(),
             headers: Headers::new(),
+            attributes: Arc::default(),
             payload,
         }
     }
@@ -82,8 +83,20 @@ impl<T> Envelope<T> {
             trace: self.trace.clone(),
             content_type: self.content_type.clone(),
             headers: self.headers.clone(),
+            attributes: Arc::clone(&self.attributes),
             payload,
         }
+    }
+
+    /// An [attribute](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md#context-attributes) of the CloudEvent, as its
+    /// publisher has set it: `id`, `subject`, `dataschema`, an extension, or any other. Names are in lower case, without `ce-`.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        self.attributes.get(name)
+    }
+
+    /// The names and values of all attributes. A message that is not a CloudEvent has none.
+    pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.attributes.iter()
     }
 
     /// Replaces the payload.
@@ -101,6 +114,7 @@ impl<T> Envelope<T> {
             trace,
             content_type,
             headers,
+            attributes,
             payload,
         } = self;
         Envelope {
@@ -116,6 +130,7 @@ impl<T> Envelope<T> {
             trace,
             content_type,
             headers,
+            attributes,
             payload: f(payload),
         }
     }

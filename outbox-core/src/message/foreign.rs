@@ -13,12 +13,11 @@ use uuid::Uuid;
 
 use super::{
     envelope::Envelope,
-    media_type::essence,
+    media_type::{essence, read_json},
     route::Routes,
     wire::{self, CONTENT_TYPE, header},
-    wire_message::{ORDERING_KEY, SPEC_VERSION},
+    wire_message::{ORDERING_KEY, SPEC_VERSION, StreamPosition, WireMessage},
 };
-use crate::message::wire_message::{StreamPosition, WireMessage};
 
 /// The attributes that each CloudEvent has.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
@@ -84,13 +83,13 @@ pub(crate) fn call(
 pub struct KeyFunctions(pub(crate) Routes<Option<UserFunction>>);
 
 impl KeyFunctions {
-    /// Replaces the ordering key of a [normalized](normalize) message that is not a CloudEvent, if its handler has a function.
+    /// Replaces the ordering key of a [normalized](normalize) message, if its handler has a function.
     ///
     /// If the function fails, the key stays. The consumer calls the function again, and makes the message a dead letter.
     pub fn apply(&self, message: &mut WireMessage, origin: &StreamPosition) {
-        if let Some(Some(function)) = self.0.find("", &message.subject)
-            && header(message, SPEC_VERSION).is_none()
+        if !self.is_empty()
             && let Ok(envelope) = wire::incoming(message, origin.stored_at)
+            && let Some(Some(function)) = self.0.find(&envelope.event_type, &message.subject)
             && let Ok(Some(key)) = call(*function, &envelope)
         {
             let others = message
@@ -104,6 +103,12 @@ impl KeyFunctions {
                 .headers
                 .append(ORDERING_KEY, wire::encode(&key).into_owned());
         }
+    }
+
+    /// Whether no handler has a function.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.values().all(Option::is_none)
     }
 }
 
@@ -123,7 +128,7 @@ fn text(members: &Members<'_>, name: &str) -> Option<String> {
 
 /// `None` if the message is not a valid CloudEvent in structured mode.
 fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
-    let members: Members<'_> = serde_json::from_slice(&message.payload).ok()?;
+    let members: Members<'_> = read_json(&message.payload).ok()?;
     if REQUIRED.iter().any(|name| text(&members, name).is_none()) {
         return None;
     }

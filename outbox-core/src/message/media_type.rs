@@ -37,3 +37,8 @@ pub(crate) fn essence(media_type: &str) -> String {
     let (essence, _) = media_type.split_once(';').unwrap_or((media_type, ""));
     essence.trim().to_ascii_lowercase()
 }
+
+/// Reads JSON. Skips a byte order mark, as [RFC 8259](https://www.rfc-editor.org/rfc/rfc8259#section-8.1) allows.
+pub(crate) fn read_json<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
+}

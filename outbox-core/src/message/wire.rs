@@ -13,6 +13,7 @@
 //! | `ce-correlationid` | the id shared by all that one cause led to | unless it is the message's own id |
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
+//! | `ce-exclusiveschedule` | the name of its schedule | with `without_overlap` |
 //! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, with `/` between them, for JetStream's duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
@@ -21,7 +22,7 @@
 //! printable ASCII. `ce-` names are written in lower case and read in any case. The payload is the
 //! body, byte for byte.
 
-use std::{borrow::Cow, cmp::Ordering, time::SystemTime};
+use std::{borrow::Cow, cmp::Ordering, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -33,13 +34,10 @@ use super::{
     event::IntegrationEvent,
     headers::{self, Headers},
     media_type::{self, JSON, essence},
-    row::SUBJECT_FILTER,
-    wire_message::{ORDERING_KEY, SPEC_VERSION},
+    row::{OutboxRow, SUBJECT_FILTER},
+    wire_message::{ORDERING_KEY, SPEC_VERSION, WireMessage},
 };
-use crate::{
-    error::DecodeError,
-    message::{row::OutboxRow, wire_message::WireMessage},
-};
+use crate::error::DecodeError;
 
 pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// The only header of a message whose own headers a broker could not read. Its value has them in base64.
@@ -53,6 +51,8 @@ pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
 pub(crate) const CAUSATION_ID: &str = "ce-causationid";
 pub(crate) const TRACEPARENT: &str = "ce-traceparent";
 pub(crate) const TRACESTATE: &str = "ce-tracestate";
+/// The attribute that names a schedule whose periods must not overlap.
+pub(crate) const EXCLUSIVE_SCHEDULE: &str = "exclusiveschedule";
 pub(crate) const SOURCE: &str = "ce-source";
 
 /// Reads the payload of a message as the event `E`, if the message has the content type of its codec.
@@ -127,8 +127,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
     out.append(SPEC_VERSION, "1.0");
     out.append("ce-id", row.id.to_string());
     out.append("ce-type", encode(&row.event_type).into_owned());
-    let time = utc(row.occurred_at)
-        .and_then(|time| time.format(&Rfc3339).ok())
+    let time = rfc3339(row.occurred_at)
         .ok_or_else(|| DecodeError::headers("the row's time is out of range"))?;
     out.append("ce-time", time);
     if headers::find_line(&row.headers, DATA_CONTENT_TYPE).is_none() {
@@ -172,6 +171,10 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         headers: out,
         payload: row.payload.clone(),
     })
+}
+
+pub(crate) fn rfc3339(time: SystemTime) -> Option<String> {
+    utc(time)?.format(&Rfc3339).ok()
 }
 
 /// The time in UTC; `None` after the year 9999, where the conversion of `time` panics.
@@ -239,7 +242,8 @@ pub fn incoming(
         event_type,
         version,
         subject: message.subject.clone(),
-        key: attribute(message, ORDERING_KEY)?,
+        key: ordering_key(message)?,
+        attributes: Arc::new(attributes(message)),
         occurred_at,
         correlation_id: attribute(message, CORRELATION_ID)?.unwrap_or_else(|| id.to_string()),
         causation_id: attribute(message, CAUSATION_ID)?,
@@ -275,7 +279,8 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
         version: 1,
         subject: message.subject.clone(),
         source: message.subject.clone(),
-        key: attribute(message, ORDERING_KEY)?.or_else(|| Some(message.subject.clone())),
+        key: ordering_key(message)?,
+        attributes: Arc::default(),
         occurred_at: stored_at,
         correlation_id: id.to_string(),
         causation_id: None,
@@ -284,6 +289,41 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
         headers: own_headers(message),
         payload: message.payload.clone(),
     })
+}
+
+/// The ordering key of a message, for its handler and for its queue. Without `ce-partitionkey`, the key of a message that is not a
+/// CloudEvent is its subject.
+///
+/// # Errors
+///
+/// The header has two different values.
+pub fn ordering_key(message: &WireMessage) -> Result<Option<String>, DecodeError> {
+    // The subject is not added as a header, because the message's dead letter could then be too large for its broker.
+    let subject = || {
+        header(message, SPEC_VERSION)
+            .is_none()
+            .then(|| message.subject.clone())
+    };
+    Ok(find(message, ORDERING_KEY)?.map(readable).or_else(subject))
+}
+
+/// Decodes the value of an attribute. A value that is not UTF-8, such as a binary key of Kafka, stays percent-encoded.
+fn readable(value: &str) -> String {
+    decode("", value).unwrap_or_else(|_| value.to_owned())
+}
+
+/// All attributes of a CloudEvent.
+fn attributes(message: &WireMessage) -> Headers {
+    let attribute = |(name, value): (&str, &str)| {
+        if name.eq_ignore_ascii_case(CONTENT_TYPE) && header(message, DATA_CONTENT_TYPE).is_none() {
+            return Some(("datacontenttype".to_owned(), value.to_owned()));
+        }
+        let (_, name) = name
+            .split_at_checked(3)
+            .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("ce-"))?;
+        Some((name.to_ascii_lowercase(), readable(value)))
+    };
+    message.headers.iter().filter_map(attribute).collect()
 }
 
 /// Whether the content type says that the body is a whole CloudEvent.

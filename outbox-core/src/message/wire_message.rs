@@ -28,21 +28,6 @@ pub(crate) const ORDERING_KEY: &str = "ce-partitionkey";
 /// The header that each CloudEvent in binary mode has.
 pub(crate) const SPEC_VERSION: &str = "ce-specversion";
 
-impl WireMessage {
-    /// The ordering key as it is written in the headers: percent-encoded. Without that header, the key of a message that is
-    /// not a CloudEvent is its subject.
-    #[must_use]
-    pub fn ordering_key(&self) -> Option<&str> {
-        let header = |wanted| {
-            let mut headers = self.headers.iter();
-            let found = headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-            found.map(|(_, value)| value)
-        };
-        // The subject is not added as a header, because the message's dead letter could then be too large for its broker.
-        header(ORDERING_KEY).or_else(|| header(SPEC_VERSION).is_none().then_some(&*self.subject))
-    }
-}
-
 impl fmt::Debug for WireMessage {
     /// Shows neither header values nor the body: both can be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -78,13 +78,15 @@ impl<Request, Response> fmt::Debug for BoxedService<Request, Response> {
     message = "`{Self}` cannot be a layer of a consumer",
     label = "expected a `tower::Layer`",
     note = "its service must be a `Service<Delivery, Response = DeliveryOutcome> + Clone + Send + 'static`",
-    note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`"
+    note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`",
+    note = "tower's `RateLimitLayer` does not fit: use `.rate_limit(calls, period)` on the consumer"
 )]
 pub trait DeliveryLayer: Send + 'static {
     /// Wraps `inner`.
     fn wrap(&self, inner: DeliveryService) -> DeliveryService;
 }
 
+#[diagnostic::do_not_recommend]
 impl<L> DeliveryLayer for L
 where
     L: Layer<DeliveryService> + Send + 'static,
@@ -104,13 +106,15 @@ where
     message = "`{Self}` cannot be a layer in a consumer's transaction",
     label = "expected a `tower::Layer`",
     note = "its service must be a `Service<TransactionalDelivery, Response = HandledDelivery> + Clone + Send + 'static`",
-    note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`"
+    note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`",
+    note = "tower's `RateLimitLayer` does not fit: use `.rate_limit(calls, period)` on the consumer"
 )]
 pub trait TransactionLayer: Send + 'static {
     /// Wraps `inner`.
     fn wrap(&self, inner: TransactionService) -> TransactionService;
 }
 
+#[diagnostic::do_not_recommend]
 impl<L> TransactionLayer for L
 where
     L: Layer<TransactionService> + Send + 'static,

@@ -121,7 +121,7 @@ impl Delivery {
         self.first().attempt
     }
 
-    /// How often the message has been delivered, including this time. Always 1 for several messages.
+    /// How often the first message has been delivered, including this time.
     #[must_use]
     pub fn deliveries(&self) -> u64 {
         self.first().deliveries

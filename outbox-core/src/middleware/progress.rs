@@ -21,6 +21,8 @@ pub(crate) const ROLLBACK_WAIT: Duration = Duration::from_secs(5);
 /// The progress of one delivery.
 pub(crate) struct Progress {
     pub(crate) timer: Timer,
+    /// The threads of `Context::run_blocking`. The tracker is closed, so a wait ends when there are none.
+    pub(crate) threads: TaskTracker,
     /// `None` in unit tests, and without an inbox.
     share: Option<ConnectionShare>,
     state: Mutex<State>,
@@ -57,8 +59,11 @@ pub(crate) enum Phase {
 
 impl Progress {
     pub(crate) fn new(timeout: Duration, share: Option<ConnectionShare>) -> Arc<Self> {
+        let threads = TaskTracker::new();
+        threads.close();
         Arc::new(Self {
             timer: Timer::new(timeout),
+            threads,
             share,
             state: Mutex::default(),
             rollbacks: OnceLock::new(),

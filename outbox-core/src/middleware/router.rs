@@ -36,6 +36,8 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             state: &request.delivery.state,
         };
         let progress = &request.delivery.progress;
+        // A retry layer can call again, after a time-out layer has cancelled the last call.
+        progress.threads.wait().await;
         progress.timer.start();
         progress.state().phase = Phase::Running;
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });

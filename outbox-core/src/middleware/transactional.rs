@@ -33,7 +33,15 @@ impl TransactionalDelivery {
         let (consumer, timer) = (&delivery.consumer, &delivery.progress.timer);
         let (first, others) = (delivery.first(), &delivery.messages[1..]);
         Self {
-            context: Context::new(first, others, consumer, timer, publisher, &transaction),
+            context: Context::new(
+                first,
+                others,
+                consumer,
+                timer,
+                &delivery.progress.threads,
+                publisher,
+                &transaction,
+            ),
             delivery,
             transaction,
         }

@@ -66,6 +66,14 @@ impl Backoff {
         let base = self.base(failures);
         base.mul_f64(0.5 + fastrand::f64() / 2.0)
     }
+
+    /// For `check_settings`.
+    pub(crate) fn rule(&self) -> (bool, &'static str) {
+        (
+            self.initial <= self.max,
+            "the first delay of `backoff` must not exceed its longest one",
+        )
+    }
 }
 
 impl Default for Backoff {

@@ -44,6 +44,9 @@ pub struct Dispatched {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DispatchError {
+    /// A setting is out of range, or cannot apply. The text names it.
+    #[error("{0}")]
+    Setting(&'static str),
     /// Another relay holds the lease.
     #[error(
         "another relay is the leader for target `{target}`: it publishes the events, or its lease will expire"
@@ -446,6 +449,7 @@ pub(super) async fn dispatch_batch<S: RelayStore>(
     relay: &Relay<S>,
 ) -> Result<Dispatched, DispatchError> {
     let target = relay.bus.target().to_owned();
+    relay.options.check().map_err(DispatchError::Setting)?;
     let store_error = |source| DispatchError::Store {
         target: target.clone(),
         source,

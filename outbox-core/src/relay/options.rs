@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use crate::policy::{Backoff, DeadKeyPolicy};
+use crate::{
+    error::check_settings,
+    policy::{Backoff, DeadKeyPolicy},
+};
 
-/// Options of a relay. The defaults suit most services.
+/// Options of a relay. The defaults suit most services. The runtime refuses a value that is out of range.
 ///
 /// ```
 /// use std::time::Duration;
@@ -52,8 +55,8 @@ impl Default for RelayOptions {
 impl RelayOptions {
     /// How long the other relays wait after the leader has crashed, before one of them takes over. Default 10 s,
     /// from 1 s to a day.
-    pub fn lease_duration(mut self, lease: Duration) -> Self {
-        self.lease = lease.clamp(Duration::from_secs(1), Duration::from_hours(24));
+    pub const fn lease_duration(mut self, lease: Duration) -> Self {
+        self.lease = lease;
         self
     }
 
@@ -84,16 +87,16 @@ impl RelayOptions {
         self.batch_bytes.min(self.buffered_bytes)
     }
 
-    /// The maximum number of messages that are published and not yet confirmed. Default 512.
-    pub fn max_in_flight(mut self, messages: usize) -> Self {
-        self.window = messages.max(1);
+    /// The maximum number of messages that are published and not yet confirmed. Default 512, at most 4000.
+    pub const fn max_in_flight(mut self, messages: usize) -> Self {
+        self.window = messages;
         self
     }
 
     /// How often an idle relay checks the outbox for events that it was not notified of, such as those of other
     /// processes. Default 1 s, at most a minute.
-    pub fn idle_poll(mut self, interval: Duration) -> Self {
-        self.idle_poll = interval.clamp(Duration::from_millis(1), Duration::from_secs(60));
+    pub const fn idle_poll(mut self, interval: Duration) -> Self {
+        self.idle_poll = interval;
         self
     }
 
@@ -106,8 +109,8 @@ impl RelayOptions {
     }
 
     /// The number of failures after which an event becomes a dead letter. Default 10. Outages do not count.
-    pub fn max_attempts(mut self, attempts: u32) -> Self {
-        self.max_attempts = attempts.max(1);
+    pub const fn max_attempts(mut self, attempts: u32) -> Self {
+        self.max_attempts = attempts;
         self
     }
 
@@ -132,8 +135,38 @@ impl RelayOptions {
     ///
     /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of the
     /// stream. While it cannot check a stream, the stream's new events wait, its kept events stay, and health names it.
+    ///
+    /// RabbitMQ and Kafka cannot be checked, so the runtime refuses this option for them.
     pub const fn keep_confirmed(mut self, time: Duration) -> Self {
         self.keep_confirmed = Some(time);
         self
+    }
+
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        let leases = Duration::from_secs(1)..=Duration::from_hours(24);
+        let polls = Duration::from_millis(1)..=Duration::from_secs(60);
+        check_settings([
+            (
+                leases.contains(&self.lease),
+                "the relay's `lease_duration` must be from 1 s to a day",
+            ),
+            (
+                polls.contains(&self.idle_poll),
+                "the relay's `idle_poll` must be from 1 ms to a minute",
+            ),
+            (
+                (1..=Self::default().buffered).contains(&self.window),
+                "the relay's `max_in_flight` must be from 1 to 4000",
+            ),
+            (
+                self.buffered_bytes > 0,
+                "the relay's `max_buffered_bytes` must be at least 1",
+            ),
+            self.backoff.rule(),
+            (
+                self.max_attempts > 0,
+                "the relay's `max_attempts` must be at least 1",
+            ),
+        ])
     }
 }

@@ -1,11 +1,12 @@
 //! The checks of a runtime's configuration. They need neither the database nor the broker.
 
-use std::{collections::HashSet, mem::take};
+use std::{collections::HashSet, mem::take, time::Duration};
 
 use super::{Runtime, RuntimeError};
 use crate::{
-    broker::PublishingBroker,
+    broker::{Broker, PublishingBroker},
     consumer::{Built, ConsumerError, SharedConsumerStatus},
+    error::check_settings,
     policy::DeadKeyPolicy,
     schedule::Scheduler,
     store::{ProcessDescription, RuntimeStore, TargetDescription, this_host},
@@ -24,6 +25,7 @@ impl<S: RuntimeStore> Runtime<S> {
         if let Some(name) = self.given_twice.first() {
             return Err(RuntimeError::StateTwice(name));
         }
+        self.check_options().map_err(RuntimeError::Setting)?;
         let mut built = Vec::new();
         let mut names = HashSet::new();
         let inboxes = self
@@ -58,6 +60,22 @@ impl<S: RuntimeStore> Runtime<S> {
             consumers: built,
             scheduler,
         })
+    }
+
+    fn check_options(&self) -> Result<(), &'static str> {
+        let relay = self.relay.clone().unwrap_or_default();
+        relay.check()?;
+        let has_only_a_source = matches!(self.broker, Broker::Source(_)) && self.targets.is_empty();
+        check_settings([
+            (
+                self.stop_timeout <= Duration::from_hours(1),
+                "`stop_timeout` must be at most an hour",
+            ),
+            (
+                relay.keep_confirmed.is_none() || !has_only_a_source,
+                "this broker cannot tell which events it has lost: remove `keep_confirmed`",
+            ),
+        ])
     }
 
     fn describe(

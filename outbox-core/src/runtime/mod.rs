@@ -9,6 +9,7 @@ mod handled;
 mod maintenance;
 mod periodic;
 mod registration;
+mod rename;
 mod running;
 mod start;
 mod stop;
@@ -85,6 +86,9 @@ pub enum RuntimeError {
     /// A consumer is not valid.
     #[error(transparent)]
     Consumer(#[from] ConsumerError),
+    /// A setting is out of range, or cannot apply. The text names it.
+    #[error("{0}")]
+    Setting(&'static str),
     /// A schedule is not valid.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
@@ -108,6 +112,9 @@ pub enum RuntimeError {
     /// A stream, a durable consumer or a permission is missing, has wrong settings, or belongs to another database.
     #[error("the runtime cannot use its broker")]
     Broker(#[from] BrokerError),
+    /// The server that was passed to [`Running::serve`] has returned an error.
+    #[error("the server has failed")]
+    Server(#[source] crate::error::BoxError),
     /// The runtime's task ended unexpectedly. This is a bug in outbox.
     #[error("the runtime ended unexpectedly: {0}")]
     Ended(String),
@@ -184,7 +191,7 @@ impl<S: RuntimeStore> Runtime<S> {
 
     /// The maximum duration of a stop.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
-        self.stop_timeout = timeout.min(Duration::from_hours(1));
+        self.stop_timeout = timeout;
         self
     }
 

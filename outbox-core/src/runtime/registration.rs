@@ -10,6 +10,7 @@ use super::{
     conflict::{self, BrokerConflict},
     consumer_watch::ConsumerWatch,
     copy::find_foreign_reader,
+    rename,
 };
 use crate::{
     Health,
@@ -35,11 +36,18 @@ pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
+    /// The consumers that can have a new name.
+    may_be_new: Vec<String>,
 }
 
 impl<S: RuntimeStore> Registration<S> {
-    pub(super) fn new(bus: &Bus<S>, description: ProcessDescription) -> Self {
+    pub(super) fn new(
+        bus: &Bus<S>,
+        description: ProcessDescription,
+        may_be_new: Vec<String>,
+    ) -> Self {
         Self {
+            may_be_new,
             id: Uuid::now_v7(),
             bus: bus.clone(),
             description,
@@ -53,6 +61,15 @@ impl<S: RuntimeStore> Registration<S> {
         broker: &Broker,
     ) -> Result<Option<RuntimeError>, StoreError> {
         let (store, service) = (self.bus.store(), self.bus.service());
+        let processes = store.processes().await?;
+        if let Err(error) = rename::check(
+            service,
+            &self.description.consumers,
+            &self.may_be_new,
+            &processes,
+        ) {
+            return Ok(Some(error.into()));
+        }
         if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
             return Ok(Some(error.into()));
         }
@@ -73,12 +90,20 @@ impl<S: RuntimeStore> Registration<S> {
     /// Sends heartbeats, and reports the problems that the other entries and the broker show.
     pub(super) async fn maintain(self, broker: Broker, health: Health) {
         let mut watch = ConsumerWatch::new(broker, self.description.consumers.clone());
-        let mut conflict = None;
+        let (mut conflict, mut abandoned) = (None, None);
         let (mut sent, mut sent_at) = (ProcessStatus::default(), Instant::now());
         loop {
             sleep(SAMPLE_EVERY).await;
             watch.observe(self.bus.store(), &health).await;
-            health.service_problems(watch.problems.iter().chain(&conflict).cloned().collect());
+            health.service_problems(
+                watch
+                    .problems
+                    .iter()
+                    .chain(&conflict)
+                    .chain(&abandoned)
+                    .cloned()
+                    .collect(),
+            );
             let status = health.sample();
             let interval = if differ(&status, &sent) {
                 Periods::current().early_heartbeat
@@ -99,6 +124,8 @@ impl<S: RuntimeStore> Registration<S> {
             sent = status;
             let error = self.conflict(&processes).map(|it| it.to_string());
             conflict = error.map(|error| Problem::BrokerConflict { error });
+            abandoned =
+                rename::abandoned(self.bus.service(), &self.description.consumers, &processes);
             let own = |process: &&Process| process.service == self.bus.service();
             let own: Vec<_> = processes.iter().filter(own).collect();
             watch.set_processes(&own);

@@ -1,23 +1,25 @@
 //! A running runtime.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Runtime, RuntimeError,
     stop::{ShutdownReport, Signals},
 };
-use crate::{Health, store::RuntimeStore, telemetry::Chain};
+use crate::{Health, error::BoxError, store::RuntimeStore, telemetry::Chain};
 
 /// How long a start waits for a database and a broker. They are waited for in the background afterwards.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The relay and the consumers, running in the background.
-///
-/// [`until_signal`](Self::until_signal), [`until`](Self::until) and [`stop`](Self::stop) stop them gracefully: running
+/// [`serve`](Self::serve), [`until_signal`](Self::until_signal), [`until`](Self::until) and [`stop`](Self::stop) stop them gracefully: running
 /// handlers finish, all other messages return to the broker, and the relay releases its lease. So another process takes
 /// over at once.
 ///
@@ -28,6 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Running {
     health: Health,
     signals: Signals,
+    stop_timeout: Duration,
     task: AbortOnDropHandle<Result<ShutdownReport, RuntimeError>>,
 }
 
@@ -42,6 +45,7 @@ impl<S: RuntimeStore> Runtime<S> {
 impl Running {
     pub(super) async fn start<S: RuntimeStore>(runtime: Runtime<S>) -> Result<Self, RuntimeError> {
         let (health, signals) = (runtime.health(), Signals::default());
+        let stop_timeout = runtime.stop_timeout;
         let (started, has_started) = oneshot::channel();
         let running = {
             let (health, signals) = (health.clone(), signals.clone());
@@ -62,6 +66,7 @@ impl Running {
         let running = Self {
             health,
             signals,
+            stop_timeout,
             task: AbortOnDropHandle::new(tokio::spawn(running)),
         };
         match timeout(TIMEOUT, has_started).await {
@@ -80,21 +85,63 @@ impl Running {
         self.health.clone()
     }
 
-    /// Resolves when the runtime begins to stop. Use it to stop other parts of the program, such as an HTTP server:
+    /// Resolves when a stop begins. Use it to stop other parts of the program, such as the server in [`serve`](Self::serve).
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
+        self.signals.stopping.clone().cancelled_owned()
+    }
+
+    /// Runs an HTTP server until ctrl-c or SIGTERM. Then the server finishes its requests, and after that the runtime stops. So a request
+    /// that waits for a handler still gets its answer.
     ///
     /// ```no_run
     /// # async fn example(running: outbox_core::Running) -> Result<(), Box<dyn std::error::Error>> {
-    /// // let http = axum::serve(listener, app).with_graceful_shutdown(running.stopping());
-    /// # let http = async { running.stopping().await; Ok::<_, std::io::Error>(()) };
-    /// # let running: outbox_core::Running = todo!();
-    /// let http = tokio::spawn(http.into_future());
-    /// let stopped = running.until_signal().await;
-    /// let _ = tokio::time::timeout(std::time::Duration::from_secs(5), http).await; // for requests that still run
-    /// stopped?;
+    /// // let server = axum::serve(listener, app).with_graceful_shutdown(running.stopping());
+    /// # let server = async { Ok::<_, std::io::Error>(()) };
+    /// running.serve(server).await?;
     /// # Ok(()) }
     /// ```
-    pub fn stopping(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        self.signals.stop.clone().cancelled_owned()
+    ///
+    /// The requests get two fifths of the runtime's `stop_timeout`, by default 10 s. The runtime also stops if the server ends without a signal.
+    ///
+    /// # Errors
+    ///
+    /// [`RuntimeError::Server`] with the server's error. Otherwise as [`until_signal`](Self::until_signal).
+    pub async fn serve<E: Into<BoxError>>(
+        self,
+        server: impl IntoFuture<Output = Result<(), E>>,
+    ) -> Result<ShutdownReport, RuntimeError> {
+        let (signals, limit) = (self.signals.clone(), self.stop_timeout * 2 / 5);
+        let listening = async {
+            signal().await;
+            tracing::info!("stopping: running requests and handlers finish first");
+            signals.began.get_or_init(Instant::now);
+            signals.stopping.cancel();
+            signal().await;
+            tracing::warn!("second signal: running handlers are cancelled");
+            signals.hurry.cancel();
+            std::future::pending().await
+        };
+        let serving = async {
+            let overdue = async {
+                signals.stopping.cancelled().await;
+                let _ = timeout(limit, signals.hurry.cancelled()).await;
+                tracing::warn!(
+                    "the server has not finished its requests in time; see `stop_timeout`"
+                );
+            };
+            let served = tokio::select! {
+                biased;
+                served = server.into_future() => served.map_err(|error| RuntimeError::Server(error.into())),
+                () = overdue => Ok(()),
+            };
+            let report = self.stop().await?;
+            served.map(|()| report)
+        };
+        tokio::select! {
+            biased;
+            never = listening => never,
+            ended = serving => ended,
+        }
     }
 
     /// Waits for ctrl-c or SIGTERM, then stops gracefully. A second signal cancels running handlers.
@@ -104,19 +151,8 @@ impl Running {
     /// [`RuntimeError`], if the database or the broker could not be reached at the start, and the runtime later finds
     /// that something is missing or not valid.
     pub async fn until_signal(self) -> Result<ShutdownReport, RuntimeError> {
-        let hurry = self.signals.hurry.clone();
-        let _listening = AbortOnDropHandle::new(tokio::spawn({
-            let stop = self.signals.stop.clone();
-            async move {
-                signal().await;
-                tracing::info!("stopping: running handlers finish first");
-                stop.cancel();
-                signal().await;
-                tracing::warn!("second signal: running handlers are cancelled");
-                hurry.cancel();
-            }
-        }));
-        self.ended().await
+        let no_server = self.stopping().map(Ok::<_, Infallible>);
+        self.serve(no_server).await
     }
 
     /// Waits for `shutdown`, then stops gracefully.

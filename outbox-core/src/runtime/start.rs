@@ -15,7 +15,7 @@ use super::{
     stop::{ShutdownReport, Signals, Started},
 };
 use crate::{
-    broker::{Broker, ConsumerSpec},
+    broker::{Broker, ConsumerSpec, PublishingBroker},
     consumer::{Built, DatabaseWatch, Group, SharedConsumerStatus},
     error::StoreErrorKind,
     pauses::Pauses,
@@ -62,7 +62,11 @@ impl<S: RuntimeStore> Runtime<S> {
         self.health.running(true);
         let store = self.bus.store();
         self.health.set_target(self.bus.target());
-        let registration = Registration::new(&self.bus, description);
+        tracing::info!(service = self.bus.service(), broker = %self.broker.describe(), relay = self.relay.is_some(), "the runtime starts");
+        let may_be_new = specs(&consumers, |it| it.settings.may_be_new)
+            .into_iter()
+            .map(|it| it.name);
+        let registration = Registration::new(&self.bus, description, may_be_new.collect());
         let pauses = Pauses::default();
         let database = self.health.database();
         let broker = self.broker;

@@ -1,6 +1,9 @@
 //! Stops a runtime: first the consumers, then the relays.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use tokio::{
     task::{JoinError, JoinSet},
@@ -24,12 +27,28 @@ pub struct ShutdownReport {
 }
 
 /// The signals that a runtime gets from outside.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Signals {
+    /// The program's server stops. `stop` follows, or implies it.
+    pub(super) stopping: CancellationToken,
+    /// The stop's time-out counts from this time.
+    pub(super) began: Arc<OnceLock<Instant>>,
     /// Stop gracefully.
     pub(super) stop: CancellationToken,
     /// Wait for nothing any more.
     pub(super) hurry: CancellationToken,
+}
+
+impl Default for Signals {
+    fn default() -> Self {
+        let stop = CancellationToken::new();
+        Self {
+            stopping: stop.child_token(),
+            began: Arc::default(),
+            stop,
+            hurry: CancellationToken::new(),
+        }
+    }
 }
 
 /// The parts of a started runtime. Dropping them ends their tasks.
@@ -64,7 +83,7 @@ impl<S: RuntimeStore> Started<S> {
             }
         };
         self.health.running(false);
-        let began = Instant::now();
+        let began = *signals.began.get_or_init(Instant::now);
         let within = |time: Duration| async move {
             tokio::select! {
                 () = sleep_until(began + time) => {}

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::recurring::{Recurring, ScheduleError};
 use crate::{
     bus::{Bus, Provenance, PublishOptions},
-    message::{envelope::TraceContext, event::IntegrationEvent},
+    message::{envelope::TraceContext, event::IntegrationEvent, headers, wire},
     name,
     store::Store,
     telemetry::Chain,
@@ -33,6 +33,7 @@ pub struct Schedule {
     name: String,
     expression: String,
     time_zone: String,
+    without_overlap: bool,
 }
 
 impl Schedule {
@@ -45,6 +46,7 @@ impl Schedule {
             name: name.into(),
             expression: expression.into(),
             time_zone: "UTC".to_owned(),
+            without_overlap: false,
         }
     }
 
@@ -53,6 +55,18 @@ impl Schedule {
     /// The rules come from the host's time zone database. A host without one uses the copy in the program.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = name.into();
+        self
+    }
+
+    /// Lets each consumer handle one period at a time, across its processes. Of the periods that wait, a consumer handles only the latest
+    /// one that it has received. Default: each period is handled, and periods can overlap.
+    ///
+    /// A later period also replaces one that waits for a retry, but not a replayed dead letter. Each run begins half a second later.
+    /// A consumer that runs [on every instance](crate::Consumer::on_every_instance) still handles each period.
+    ///
+    /// The runtime refuses an event with an ordering key, because an ordered consumer would not see the later periods.
+    pub const fn without_overlap(mut self) -> Self {
+        self.without_overlap = true;
         self
     }
 
@@ -68,7 +82,18 @@ impl Schedule {
         // The periods are no part of the trace in which the runtime is built.
         let options = PublishOptions::new().trace(TraceContext::new(None, None));
         let record = bus.prepare().record(event, options, &Provenance::none());
-        let record = record.map_err(|error| refuse(error.to_string()))?;
+        let mut record = record.map_err(|error| refuse(error.to_string()))?;
+        if self.without_overlap {
+            if record.key.is_some() {
+                let why = "`without_overlap` needs an event without an ordering key";
+                return Err(refuse(why.to_owned()));
+            }
+            headers::push_line(
+                &mut record.headers,
+                &format!("ce-{}", wire::EXCLUSIVE_SCHEDULE),
+                &self.name,
+            );
+        }
         let targets = bus.targets_of(&record.subject);
         let targets = targets.map_err(|error| refuse(Chain(&error).to_string()))?;
         let text: [&str; 8] = [

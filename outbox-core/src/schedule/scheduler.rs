@@ -15,6 +15,7 @@ use super::{
 use crate::{
     bus::Bus,
     error::StoreError,
+    message::wire,
     problem::Problem,
     store::{Process, RuntimeStore, StoredSchedule},
     telemetry::{Chain, OutageLog, one_line},
@@ -75,6 +76,16 @@ impl<S: RuntimeStore> Scheduler<S> {
     pub(crate) async fn start(&self) {
         let settled = async { while self.reconcile().await.is_ok_and(|pause| pause.is_zero()) {} };
         let _ = timeout(START_TIMEOUT, settled).await;
+        let now = self
+            .bus
+            .hooks()
+            .clock
+            .as_ref()
+            .map_or_else(SystemTime::now, |now| now());
+        for schedule in &self.schedules {
+            let next_period = (schedule.after)(now).and_then(wire::rfc3339);
+            tracing::info!(schedule = schedule.name, next_period, "the schedule starts");
+        }
     }
 
     /// Calls `report` with the current problems.

@@ -155,8 +155,9 @@ pub enum Pool {
 /// `bus.publish` asks for it, so that an event cannot be written outside a transaction. With SeaORM, the bound
 /// `outbox::InTransaction` includes this trait, and also allows queries.
 #[diagnostic::on_unimplemented(
-    message = "publishing needs an open transaction, but `{Self}` is not one",
-    label = "not an open transaction",
+    message = "publishing needs an open transaction of SeaORM, but `{Self}` is not one",
+    label = "expected a `DatabaseTransaction`, or the result of `bus.begin()`",
+    note = "a transaction of sqlx does not work: use `bus.begin()`, and run your SQL with `tx.execute_raw(..)`",
     note = "in a handler, take `tx: &DatabaseTransaction` and write `cx.publish(tx, &event)`",
     note = "elsewhere begin one: `let tx = bus.begin().await?; bus.publish(&tx, &event).await?; tx.commit().await?;`",
     note = "in generic code, use the bound `outbox::InTransaction` instead of `ConnectionTrait`"

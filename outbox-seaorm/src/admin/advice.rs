@@ -188,8 +188,8 @@ impl Advice {
                 Show(View::Consumer(consumer.clone())),
             ),
             Problem::ConsumerLag { consumer, .. } => (
-                "The consumer reports no error. Check whether its handlers have become slower, or more messages arrive. Raise its \
-                 concurrency, or start more processes.",
+                "Check whether its handlers are slow or reach their `timeout`, or more messages arrive. Unless it has a `rate_limit`, \
+                 raise its concurrency, or start more processes.",
                 Show(View::Consumer(consumer.clone())),
             ),
             _ => ("Read the logs of the processes.", Show(View::Processes)),

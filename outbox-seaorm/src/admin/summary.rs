@@ -14,6 +14,8 @@ use outbox_core::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::dead_letter::read;
+
 /// A dead letter without its headers and payload. All texts are on one line, and have no control characters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -174,7 +176,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
 }
 
 pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
-    let envelope = wire::incoming(&letter.message, letter.origin.stored_at).ok();
+    let envelope = read::envelope(letter);
     DeadLetterSummary {
         id: DeadLetterId::Consumer(number),
         consumer: Some(one_line(&letter.consumer, 200)),

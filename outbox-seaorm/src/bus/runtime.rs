@@ -63,7 +63,7 @@ impl Runtime {
         Self(self.0.state(value))
     }
 
-    /// Sets the relay's options.
+    /// Sets the relay's options. Of this method and [`without_relay`](Self::without_relay), the later call counts.
     pub fn relay(self, options: RelayOptions) -> Self {
         Self(self.0.relay(options))
     }

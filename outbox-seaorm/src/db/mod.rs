@@ -14,6 +14,7 @@ mod handle;
 mod handler_transaction;
 pub(crate) mod packet;
 pub(crate) mod pools;
+pub(crate) mod public_access;
 pub(crate) mod retry;
 pub(crate) mod rollback;
 pub(crate) mod row_security;

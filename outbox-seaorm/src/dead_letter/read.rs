@@ -1,9 +1,11 @@
 //! Lists and counts the dead letters of a service.
 
 use outbox_core::{
+    Bytes, Envelope,
     broker::{DeadLetter, DeadReason, MessageQuery},
     error::StoreError,
     store::Backlog,
+    wire,
 };
 use sea_orm::{DbErr, Value};
 
@@ -145,4 +147,11 @@ pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreErr
     );
     let found = store.query(LIST, store.sql(&sql, vec![signed(number)]));
     Ok(!found.await?.is_empty())
+}
+
+/// The message of a letter. It has the stored id, because the `id` function of its handler can have replaced that of a CloudEvent.
+pub(crate) fn envelope(letter: &DeadLetter) -> Option<Envelope<Bytes>> {
+    let mut envelope = wire::incoming(&letter.message, letter.origin.stored_at).ok()?;
+    envelope.id = letter.message.id.unwrap_or(envelope.id);
+    Some(envelope)
 }

@@ -6,12 +6,11 @@ use outbox_core::{
     broker::{DeadLetter, Replayed},
     error::StoreError,
     store::MessageKey,
-    wire,
 };
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
 
-use super::copies;
+use super::{copies, read};
 use crate::{
     SeaOrm,
     db::{clock::time_micros, rows::signed, system_transaction::SystemTransaction},
@@ -120,8 +119,7 @@ impl<'a> Locked<'a> {
 }
 
 fn key(letter: &DeadLetter) -> Option<MessageKey> {
-    let message = wire::incoming(&letter.message, letter.origin.stored_at).ok()?;
-    Some(MessageKey::of(&message))
+    read::envelope(letter).as_ref().map(MessageKey::of)
 }
 
 /// The statements after which a copy of the message has no effect.

@@ -40,6 +40,7 @@ impl Store for SeaOrm {
         target: &str,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
+        self.check_connection("write events")?;
         // On MySQL, the answer may never come after a statement that was cancelled.
         let insert = insert::insert(self, tx, target, records);
         let done = self.connections.bounded(Duration::ZERO, insert).await;
@@ -52,6 +53,7 @@ impl Store for SeaOrm {
         targets: &[&str],
         record: &OutboxRecord,
     ) -> Result<(), StoreError> {
+        self.check_connection("write events")?;
         let timers = Timers::new(self, tx)?;
         let set: BoxFuture<'_, _> = Box::pin(timers.set(targets, record, true));
         let done = self.connections.bounded(Duration::ZERO, set).await;
@@ -64,6 +66,7 @@ impl Store for SeaOrm {
         tx: &DatabaseTransaction,
         timer: &TimerRef,
     ) -> Result<Cancellation, StoreError> {
+        self.check_connection("cancel a delayed event")?;
         let timers = Timers::new(self, tx)?;
         let cancel: BoxFuture<'_, _> = Box::pin(timers.cancel(timer));
         let done = self.connections.bounded(Duration::ZERO, cancel).await;

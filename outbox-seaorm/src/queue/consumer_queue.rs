@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use outbox_core::DeadKeyPolicy;
+use outbox_core::{DeadKeyPolicy, foreign::KeyFunctions};
 use sea_orm::{Statement, Value};
 
 use crate::{
@@ -23,6 +23,8 @@ pub(crate) struct Queue {
     pub(crate) ack_wait: Duration,
     /// Set if the messages of each key are delivered one after the other.
     pub(crate) order: Option<DeadKeyPolicy>,
+    /// The `key` functions of an ordered consumer, if it has any.
+    pub(crate) keys: Option<Arc<KeyFunctions>>,
 }
 
 impl Queue {
@@ -34,6 +36,7 @@ impl Queue {
             subjects: Arc::default(),
             ack_wait: Duration::ZERO,
             order: None,
+            keys: None,
         }
     }
 

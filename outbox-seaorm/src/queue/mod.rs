@@ -83,6 +83,7 @@ pub(crate) async fn subscribe(
     Ok(QueueSubscription::new(Queue {
         ack_wait: spec.ack_wait,
         order: spec.order,
+        keys: (spec.order.is_some() && !spec.keys.is_empty()).then(|| Arc::new(spec.keys.clone())),
         subjects: spec.subjects.as_slice().into(),
         ..Queue::named(store, store.service.qualify(&spec.name))
     }))

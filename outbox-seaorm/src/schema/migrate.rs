@@ -20,6 +20,7 @@ use crate::{
         error::{failed, refused},
         guard,
         pools::Role,
+        public_access,
         retry::retried,
         row_security,
         tables::Tables,
@@ -226,6 +227,10 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
     store.is_one_database(CHECK).await?;
+    // A catalog that cannot be read must not prevent the start.
+    for warning in public_access::warnings(store).await.unwrap_or_default() {
+        tracing::warn!("{warning}");
+    }
     let system = store.connections.acquire(Role::System).await;
     let system = system.map_err(|error| failed(CHECK, &error))?;
     match dialect

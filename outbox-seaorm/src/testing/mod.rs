@@ -9,11 +9,13 @@ use outbox_core::{
     store::{HeldFilter, HeldRow, SCHEDULE_PREFIX},
 };
 use sea_orm::DbErr;
+use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     admin::sql::handled,
-    db::{error::failed, rows::Row},
+    builder::SeaOrmBuilder,
+    db::{error::failed, pools::temporary::TemporaryTables, rows::Row},
     outbox::held,
     queue,
 };
@@ -43,6 +45,34 @@ pub struct Unfinished {
 }
 
 impl SeaOrm {
+    /// A store whose tables have a random prefix. They are dropped with its last clone.
+    ///
+    /// # Errors
+    ///
+    /// As [`SeaOrmBuilder::build`].
+    pub fn temporary(builder: SeaOrmBuilder) -> Result<Self, StoreError> {
+        let store = builder
+            .prefix(format!("test_{:08x}_", Uuid::new_v4().as_fields().0))
+            .build()?;
+        let names = store
+            .tables()
+            .all()
+            .map(|(table, _)| table.to_string())
+            .collect();
+        store.inner.temporary.get_or_init(|| TemporaryTables {
+            db: store.connections.user().clone(),
+            names,
+        });
+        Ok(store)
+    }
+
+    /// The prefix of the tables.
+    #[must_use]
+    pub fn table_prefix(&self) -> &str {
+        let held = &self.tables().held;
+        held.name.trim_end_matches(held.kind)
+    }
+
     /// The faults that a test has caused.
     #[must_use]
     pub fn faults(&self) -> &Faults {

@@ -141,21 +141,18 @@ async fn records_of_debezium_are_handled_like_those_of_the_relay() {
     );
     relay.stop().await.unwrap();
 
-    // `Debug` of an envelope leaves out the values.
+    // `Debug` of an envelope leaves out the values. The raw attributes can differ in their order, and in defaults.
     let in_full = |messages: &[Envelope<String>]| -> Vec<String> {
         let in_full = |it: &Envelope<String>| {
             let headers: Vec<_> = it.headers.iter().collect();
-            format!("{it:?} {:?} {} {headers:?}", it.key, it.content_type)
+            let cause = (&it.correlation_id, &it.causation_id, &it.trace);
+            let values = (&it.key, it.occurred_at, &it.content_type, &it.payload);
+            format!("{it:?} {cause:?} {values:?} {headers:?}")
         };
         messages.iter().map(in_full).collect()
     };
     for found in [&by_subject, &in_one_topic] {
-        assert!(
-            *found == expected,
-            "{:#?}\nshould be\n{:#?}",
-            in_full(found),
-            in_full(&expected)
-        );
+        assert_eq!(in_full(found), in_full(&expected));
     }
     let [caused, plain, full, scan, _] = &by_subject[..] else {
         panic!("{by_subject:?}");

@@ -163,7 +163,10 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
     };
     foreign::normalize(&mut received[3], &origin);
     assert_eq!(texts(&received), ["plain", "event", "", "7"]);
-    let keys: Vec<_> = received.iter().filter_map(|it| it.ordering_key()).collect();
+    let keys: Vec<_> = received
+        .iter()
+        .filter_map(|it| outbox_core::wire::ordering_key(it).unwrap())
+        .collect();
     assert_eq!(keys, ["a%20b%FF", "own", "tombstone", "structured"]);
     assert!(received.iter().all(|it| it.subject == scene.topic));
     assert_eq!(received[0].headers.get("tenant"), Some("a%0A%FF"));

@@ -1,5 +1,6 @@
 //! The formats and ids of messages.
 
+mod cloud_events;
 pub(super) mod codecs;
 pub(super) mod event_versions;
 pub(super) mod foreign;

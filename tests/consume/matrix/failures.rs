@@ -2,13 +2,20 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
-use outbox::IntegrationEvent;
+use outbox::{
+    IntegrationEvent,
+    admin::{MessageFilter, MessageState},
+};
+use outbox_tests::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::consume::{
-    cell::{Cell, Mode, matrix},
-    service::{RETRY_AFTER, Step, jobs, third_has},
-    world::World,
+use crate::{
+    consume::{
+        cell::{Cell, Mode, matrix},
+        service::{RETRY_AFTER, Step, jobs, third_has},
+        world::World,
+    },
+    support::shop::DEADLINE,
 };
 
 matrix!(
@@ -16,6 +23,7 @@ matrix!(
     a_message_dies_after_its_attempts_and_is_replayed,
     rejected_and_undecodable_messages_die_at_once,
     unavailable_waits_for_a_day_without_an_attempt,
+    a_requested_delay_holds,
     a_newer_version_waits_for_a_deploy,
     a_stop_and_a_broken_inbox_use_no_attempt,
 );
@@ -107,6 +115,47 @@ async fn unavailable_waits_for_a_day_without_an_attempt(cell: Cell) {
     world.probe.repair();
     world.replay(&letter).await;
     world.finish(running, 1..=4, &[]).await;
+}
+
+async fn a_requested_delay_holds(cell: Cell) {
+    let world = World::open(cell).await;
+    let jobs = jobs(6, |number| match number {
+        2 => vec![Step::UnavailableFor(RETRY_AFTER * 5)],
+        4 => vec![Step::RetryAfter],
+        _ => vec![],
+    });
+    world.publish(&jobs).await;
+    let running = world.start().await;
+    let calls = |number| world.probe.attempts(number).len();
+    // The clock stands still.
+    eventually("each job is done or waits", DEADLINE, async || {
+        let waiting = world
+            .admin()
+            .messages(MessageState::Retrying, &MessageFilter::default())
+            .await
+            .unwrap();
+        waiting.iter().filter(|it| it.error.is_some()).count() + world.effects().await.len() >= 6
+    })
+    .await;
+    assert!(
+        calls(2) <= 1 && calls(4) <= 1,
+        "{} and {} calls",
+        calls(2),
+        calls(4)
+    );
+
+    let began = world.clock.now();
+    world.until("three calls", async || calls(2) >= 3).await;
+    assert!(world.clock.now() > began + RETRY_AFTER * 9);
+    world.advance(Duration::from_hours(24)).await;
+    world
+        .until("the end", async || world.is_settled().await)
+        .await;
+    running.stop().await.unwrap();
+    world
+        .assert_result([1, 3, 5, 6], &["out-of-attempts", "unavailable"])
+        .await;
+    assert!(world.probe.attempts(2).iter().all(|attempt| *attempt == 1));
 }
 
 async fn a_newer_version_waits_for_a_deploy(cell: Cell) {

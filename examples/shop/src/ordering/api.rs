@@ -11,6 +11,7 @@ use axum::{
 };
 use outbox::Bus;
 use sea_orm::{ColumnTrait, DatabaseConnection, EntityTrait, QuerySelect};
+use tokio::time::{Instant, sleep};
 
 use super::{
     commands::{self, NewOrder},
@@ -28,6 +29,7 @@ pub(super) struct App {
 pub(super) fn routes(app: App) -> Router {
     Router::new()
         .route("/orders", get(count).post(place))
+        .route("/checkout", post(checkout))
         .route("/orders/{id}", get(show))
         .route("/orders/{id}/cancel", post(cancel))
         .with_state(app)
@@ -35,6 +37,25 @@ pub(super) fn routes(app: App) -> Router {
 
 async fn place(State(app): State<App>, Json(new): Json<NewOrder>) -> Result<Response, Failure> {
     let order = commands::place(&app.bus, new, app.grace_period).await?;
+    Ok((StatusCode::CREATED, Json(order)).into_response())
+}
+
+/// Places an order without a grace period, and waits for its outcome. If that takes too long, the answer is 202, and the order goes on.
+async fn checkout(State(app): State<App>, Json(new): Json<NewOrder>) -> Result<Response, Failure> {
+    // A stop gives requests 10 s.
+    let deadline = Instant::now() + Duration::from_secs(8);
+    let mut order = commands::place(&app.bus, new, Duration::ZERO).await?;
+    while order.status < Status::Paid {
+        if Instant::now() > deadline {
+            return Ok((StatusCode::ACCEPTED, Json(order)).into_response());
+        }
+        // The handlers can run in another process, so the table is asked.
+        sleep(Duration::from_millis(100)).await;
+        order = order::Entity::find_by_id(order.id)
+            .one(&app.db)
+            .await?
+            .unwrap_or(order);
+    }
     Ok((StatusCode::CREATED, Json(order)).into_response())
 }
 

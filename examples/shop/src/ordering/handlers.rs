@@ -78,12 +78,8 @@ async fn abandon(
     cx: Context,
 ) -> Result<(), HandlerError> {
     let order = advance(tx, &cx, event.order_id, Status::Declined).await?;
-    let abandoned = OrderAbandoned {
-        order_id: order.id,
-        item: order.item,
-        quantity: order.quantity,
-    };
-    cx.publish(tx, &abandoned).await?;
+    cx.publish(tx, &OrderAbandoned { order_id: order.id })
+        .await?;
     Ok(())
 }
 

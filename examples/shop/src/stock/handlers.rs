@@ -1,16 +1,22 @@
 //! Neither handler checks whether it has seen an order before. The inbox does that.
 
-use outbox::{Consumer, Context, HandlerError, handler, handlers};
+use outbox::{Consumer, Context, DeadKeyPolicy, HandlerError, handler, handlers};
 use sea_orm::{
-    ColumnTrait, DatabaseTransaction, DbErr, EntityTrait, ExprTrait, QueryFilter, QuerySelect,
-    sea_query::Expr,
+    ActiveModelTrait, ColumnTrait, DatabaseTransaction, DbErr, EntityTrait, ExprTrait, ModelTrait,
+    QueryFilter, QuerySelect, Set, sea_query::Expr,
 };
 
-use super::product::{Column, Entity};
+use super::{
+    product::{Column, Entity},
+    reservation,
+};
 use crate::events::{OrderAbandoned, OrderConfirmed, StockRefused, StockReserved};
 
 pub fn consumer() -> Consumer {
+    // Without the order, a release could overtake its reservation, and the pieces would stay reserved.
     handlers![reserve, release]
+        .ordered()
+        .on_dead_event(DeadKeyPolicy::Block)
 }
 
 #[handler(consumer = "reservations")]
@@ -31,6 +37,13 @@ pub async fn reserve(
         return Ok(());
     };
     add(tx, &item, -quantity).await?;
+    reservation::ActiveModel {
+        order_id: Set(order_id),
+        item: Set(item),
+        quantity: Set(quantity),
+    }
+    .insert(tx)
+    .await?;
     let cents = product.cents * i64::from(quantity);
     cx.publish(tx, &StockReserved { order_id, cents }).await?;
     Ok(())
@@ -38,7 +51,14 @@ pub async fn reserve(
 
 #[handler(consumer = "reservations")]
 pub async fn release(event: OrderAbandoned, tx: &DatabaseTransaction) -> Result<(), DbErr> {
-    add(tx, &event.item, event.quantity).await
+    if let Some(reserved) = reservation::Entity::find_by_id(event.order_id)
+        .one(tx)
+        .await?
+    {
+        add(tx, &reserved.item, reserved.quantity).await?;
+        reserved.delete(tx).await?;
+    }
+    Ok(())
 }
 
 async fn add(tx: &DatabaseTransaction, item: &str, pieces: i32) -> Result<(), DbErr> {

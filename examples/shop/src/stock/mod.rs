@@ -2,6 +2,7 @@
 
 pub mod handlers;
 pub mod product;
+pub mod reservation;
 
 use axum::{Json, Router, extract::State, routing::get};
 use sea_orm::{DatabaseConnection, EntityTrait, QueryOrder};

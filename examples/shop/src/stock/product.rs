@@ -18,9 +18,10 @@ pub struct Model {
 
 impl ActiveModelBehavior for ActiveModel {}
 
-/// Creates the table and its products if they are missing.
+/// Creates the tables and the products if they are missing.
 pub async fn create_catalog(db: &DatabaseConnection) -> Result<(), DbErr> {
     create_table(db, Entity).await?;
+    create_table(db, super::reservation::Entity).await?;
     let catalog = [("kettle", 4990, 1000), ("piano", 2_499_000, 3)];
     let products = catalog.map(|(name, cents, available)| ActiveModel {
         name: Set(name.to_owned()),

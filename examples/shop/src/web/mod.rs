@@ -45,6 +45,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let routes = Router::new()
         .route("/", get(Html(include_str!("page.html"))))
         .route("/orders", post(forward))
+        .route("/checkout", post(forward))
         .route("/orders/{id}/cancel", post(forward))
         .route("/orders/{id}/status", get(live::watch).with_state(live))
         .with_state(ordering);

@@ -1,6 +1,6 @@
 //! A customer with a browser at each web instance.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::{
     body::Body,
@@ -86,5 +86,20 @@ async fn watch(web: &str, order_id: i64) -> Vec<Status> {
             }
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Orders with a request that waits. Only a shop that is too slow answers before the payment.
+pub(super) async fn check_out(web: &str) {
+    let (order, began) = (
+        json!({ "item": "kettle", "quantity": 1, "card": "valid" }),
+        Instant::now(),
+    );
+    match post(&format!("{web}/checkout"), &order).await {
+        (StatusCode::ACCEPTED, _) => assert!(began.elapsed() >= Duration::from_secs(8)),
+        (status, order) => assert_eq!(
+            (status, &order["status"]),
+            (StatusCode::CREATED, &json!("paid"))
+        ),
     }
 }

@@ -23,6 +23,7 @@ use self::{
 async fn each_order_is_paid_once_although_each_service_is_killed() {
     let mut shop = Shop::start().await;
     let catalog = shop.rows("stock", product::Entity).await;
+    customer::check_out(&shop.webs()[0]).await;
     let closing = CancellationToken::new();
     let customers = tokio::spawn(send_customers(shop.webs(), closing.clone()));
 

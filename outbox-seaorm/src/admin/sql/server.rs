@@ -13,6 +13,7 @@ use crate::{
     db::{
         clock::time_micros,
         error::{DatabaseError, cause},
+        public_access,
     },
 };
 
@@ -28,6 +29,7 @@ pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
         .await?;
     let mut warnings = settings(store).await?;
     warnings.extend(clock(store).await?);
+    warnings.extend(public_access::warnings(store).await?);
     Ok(ServerInfo {
         version: version.unwrap_or_default(),
         warnings,

@@ -7,6 +7,8 @@ mod pool;
 pub(super) mod server_limits;
 mod session;
 mod settings;
+#[cfg(feature = "testing")]
+pub(crate) mod temporary;
 mod watchdog;
 
 use std::{

@@ -271,7 +271,7 @@ pub(crate) async fn read(
         Ok((
             seq,
             deliveries.try_into().unwrap_or(1),
-            message::read(row)?,
+            queue.with_key(message::read(row)?),
             store.inner.in_flight.clone(),
         ))
     });

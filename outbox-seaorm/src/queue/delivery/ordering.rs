@@ -8,7 +8,7 @@
 
 use std::collections::HashSet;
 
-use outbox_core::{broker::WireMessage, error::StoreError};
+use outbox_core::{broker::WireMessage, error::StoreError, foreign, wire};
 use sea_orm::Statement;
 
 use crate::{
@@ -19,15 +19,18 @@ use crate::{
         message,
         watermark::low_seq,
     },
+    state::stored::Stored,
 };
 
 const RELEASE: &str = "release messages that wait for their key";
 /// How many messages are looked through with one transaction, if most of them are blocked.
 const LOOK: i64 = 500;
+/// How many of them one statement reads, if `key` functions need their payloads.
+const PAYLOADS: i64 = 32;
 
 /// The number of a message's chain; `None` if it has no key. Two keys may have the same number: then they wait for each other.
 pub(crate) fn chain(consumer: &str, message: &WireMessage) -> Option<i64> {
-    Some(hash(&[consumer, message.ordering_key()?]).cast_signed())
+    Some(hash(&[consumer, &wire::ordering_key(message).ok()??]).cast_signed())
 }
 
 /// FNV-1a. All builds have to find the same number.
@@ -58,8 +61,12 @@ pub(crate) async fn advance(
     stored: i64,
 ) -> Result<Advance, StoreError> {
     let name = queue.name.as_ref();
+    let (columns, page) = match queue.keys {
+        Some(_) => (message::columns(&queue.store), PAYLOADS),
+        None => ("subject, headers".to_owned(), LOOK),
+    };
     let sql = format!(
-        "SELECT seq, subject, headers FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
+        "SELECT seq, {columns} FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
         queue.store.tables().queue_message
     );
     let room = usize::try_from(room).unwrap_or_default();
@@ -69,13 +76,16 @@ pub(crate) async fn advance(
     while free.len() < room && last < end {
         // More at a time if many are blocked.
         let missing = i64::try_from(room - free.len()).unwrap_or(LOOK);
-        let to = end.min(last + missing.max(last - delivered));
+        let to = end.min(last + missing.max(last - delivered).min(page));
         let values = vec![name.into(), (last + 1).into(), to.into()];
         let messages = tx.fetch(queue.store.sql(&sql, values), |row| {
-            let message = WireMessage {
-                subject: row.get("subject")?,
-                headers: message::headers(&row.get::<String>("headers")?),
-                ..WireMessage::default()
+            let message = match queue.keys {
+                Some(_) => queue.with_key(message::read(row)?).message,
+                None => WireMessage {
+                    subject: row.get("subject")?,
+                    headers: message::headers(&row.get::<String>("headers")?),
+                    ..WireMessage::default()
+                },
             };
             Ok((row.get::<i64>("seq")?, chain(name, &message)))
         });
@@ -186,5 +196,19 @@ impl Queue {
             self.store.now()
         );
         self.store.sql(&sql, values)
+    }
+
+    /// Applies the `key` function to a message of the broker in the database, whose relay does not have the function.
+    /// The transfer has applied it to the messages of other brokers.
+    pub(crate) fn with_key(&self, mut stored: Stored) -> Stored {
+        if let Some(keys) = self
+            .keys
+            .as_ref()
+            .filter(|_| stored.origin.stream == message::STREAM)
+        {
+            foreign::normalize(&mut stored.message, &stored.origin);
+            keys.apply(&mut stored.message, &stored.origin);
+        }
+        stored
     }
 }

@@ -53,4 +53,13 @@ fn layers() {
     let _ = handlers![ships].layer_in_transaction(RateLimitLayer::new(5, Duration::from_secs(1)));
 }
 
+async fn publishes_with_sqlx(bus: &Bus, tx: sea_orm::sqlx::Transaction<'_, sea_orm::sqlx::Postgres>, event: &OrderPlaced) {
+    let _ = bus.publish(&tx, event).await;
+}
+
+#[handler(consumer = "b")]
+async fn takes_the_state_of_axum(_: OrderPlaced, _: axum::extract::State<String>) -> Result<(), HandlerError> {
+    Ok(())
+}
+
 fn main() {}

@@ -22,7 +22,7 @@ const OVERDUE: Duration = Duration::from_secs(30);
 const CAPACITY: usize = 200_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Retries {
+pub(crate) struct Retries {
     waiting: HashMap<Uuid, Retry>,
     /// The sum of their costs.
     cost: Duration,
@@ -32,7 +32,7 @@ pub(super) struct Retries {
     /// A retry has succeeded since the last failure.
     retries_succeed: bool,
     last_failure: Option<(Instant, String)>,
-    pub(super) totals: Totals,
+    pub(crate) totals: Totals,
 }
 
 /// Counts since the start of the runtime.
@@ -43,21 +43,21 @@ pub(crate) struct Totals {
 }
 
 #[derive(Debug)]
-pub(super) struct Retry {
-    pub(super) failed_at: Instant,
+pub(crate) struct Retry {
+    pub(crate) failed_at: Instant,
     /// The broker redelivers the message so long after `failed_at`.
-    pub(super) delay: Duration,
+    pub(crate) delay: Duration,
     /// The result of [`Retries::least_delay`].
-    pub(super) paced: Duration,
+    pub(crate) paced: Duration,
     /// How long it took to run the failed attempt and to record it.
-    pub(super) cost: Duration,
-    pub(super) failures: u32,
+    pub(crate) cost: Duration,
+    pub(crate) failures: u32,
     /// The broker counts replays separately.
-    pub(super) replayed: bool,
+    pub(crate) replayed: bool,
 }
 
 impl Retry {
-    pub(super) fn after(delay: Duration) -> Self {
+    pub(crate) fn after(delay: Duration) -> Self {
         Self {
             failed_at: Instant::now(),
             delay,
@@ -74,13 +74,13 @@ impl Retry {
 }
 
 impl Retries {
-    pub(super) fn succeeded(&mut self, id: Uuid) {
+    pub(crate) fn succeeded(&mut self, id: Uuid) {
         self.failures_in_a_row = 0;
         self.retries_succeed |= self.waiting.contains_key(&id);
         self.remove(id);
     }
 
-    pub(super) fn failed(&mut self, error: &str) {
+    pub(crate) fn failed(&mut self, error: &str) {
         self.totals.failed += 1;
         if self.failures_in_a_row == 0 {
             self.failing_since = Some(SystemTime::now());
@@ -90,14 +90,14 @@ impl Retries {
     }
 
     /// An operator resumes a consumer when the cause of its failures is removed.
-    pub(super) const fn resumed(&mut self) {
+    pub(crate) const fn resumed(&mut self) {
         self.failures_in_a_row = 0;
     }
 
     /// The least delay with which retries use under two thirds of the consumer's time.
     ///
     /// Brokers deliver due retries before new messages. Without this delay, many retries would stop all new messages.
-    pub(super) fn least_delay(&self, concurrency: usize) -> Duration {
+    pub(crate) fn least_delay(&self, concurrency: usize) -> Duration {
         if self.waiting.len() <= concurrency {
             return Duration::ZERO;
         }
@@ -106,7 +106,7 @@ impl Retries {
     }
 
     /// Returns the delay for the broker.
-    pub(super) fn insert(&mut self, id: Uuid, mut retry: Retry) -> Duration {
+    pub(crate) fn insert(&mut self, id: Uuid, mut retry: Retry) -> Duration {
         self.retries_succeed = false;
         self.remove(id);
         retry.delay = retry.delay.max(retry.paced.min(PACING_STEP));
@@ -118,7 +118,7 @@ impl Retries {
         delay
     }
 
-    pub(super) fn add_cost(&mut self, id: Uuid, cost: Duration) {
+    pub(crate) fn add_cost(&mut self, id: Uuid, cost: Duration) {
         if let Some(retry) = self.waiting.get_mut(&id) {
             retry.cost += cost;
             self.cost += cost;
@@ -126,7 +126,7 @@ impl Retries {
     }
 
     /// The next step of a redelivered message's paced delay. `None` if the message can run.
-    pub(super) fn postpone(&mut self, id: Uuid) -> Option<Duration> {
+    pub(crate) fn postpone(&mut self, id: Uuid) -> Option<Duration> {
         let retry = self
             .waiting
             .get_mut(&id)
@@ -136,14 +136,14 @@ impl Retries {
         Some(step)
     }
 
-    pub(super) fn remove(&mut self, id: Uuid) {
+    pub(crate) fn remove(&mut self, id: Uuid) {
         if let Some(retry) = self.waiting.remove(&id) {
             self.cost -= retry.cost;
         }
     }
 
     /// Removes the messages that other processes have taken. At `empty_at`, the broker had no unsettled message.
-    pub(super) fn expire(&mut self, empty_at: Option<Instant>) {
+    pub(crate) fn expire(&mut self, empty_at: Option<Instant>) {
         self.waiting.retain(|_, retry| {
             let expected = retry.delay.saturating_add(retry.cost + OVERDUE);
             retry.failed_at.elapsed() < expected
@@ -154,7 +154,7 @@ impl Retries {
     }
 
     /// Reports that messages are stuck, or that all attempts fail.
-    pub(super) fn problem(&self, consumer: &str) -> Option<Problem> {
+    pub(crate) fn problem(&self, consumer: &str) -> Option<Problem> {
         let (at, error) = self.last_failure.as_ref()?;
         let stuck = self
             .waiting

@@ -1,11 +1,15 @@
 //! The status of a consumer.
 
+mod losses;
+pub(super) mod retries;
+mod running;
+
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
-use super::{
+use self::{
     losses::Losses,
     retries::{Retries, Totals},
     running::RunningCalls,

@@ -13,7 +13,7 @@ const REPORTED: Duration = Duration::from_mins(5);
 const BEHIND: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(crate) struct Losses {
     /// The messages that were skipped with less than [`REPORTED`] between them.
     count: u64,
     last: Option<(Instant, String)>,
@@ -23,13 +23,13 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    pub(super) fn skipped(&mut self, error: &str) {
+    pub(crate) fn skipped(&mut self, error: &str) {
         self.count = self.recent_error().map_or(0, |_| self.count) + 1;
         self.last = Some((Instant::now(), error.to_owned()));
     }
 
     /// The broker has `pending` undelivered messages.
-    pub(super) fn counted(&mut self, pending: u64) {
+    pub(crate) fn counted(&mut self, pending: u64) {
         let has_shrunk = pending < std::mem::replace(&mut self.pending, pending);
         let since = self.behind_since.unwrap_or_else(Instant::now);
         self.behind_since = (pending > 0 && !has_shrunk).then_some(since);
@@ -40,7 +40,7 @@ impl Losses {
         (at.elapsed() < REPORTED).then_some(error)
     }
 
-    pub(super) fn problem(&self, consumer: &str) -> Option<Problem> {
+    pub(crate) fn problem(&self, consumer: &str) -> Option<Problem> {
         let consumer = consumer.to_owned();
         if let Some(error) = self.recent_error() {
             let (count, error) = (self.count, error.clone());

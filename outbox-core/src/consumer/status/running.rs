@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(5);
 const MOST_LISTED: usize = 50;
 
 #[derive(Debug, Default)]
-pub(super) struct RunningCalls(Mutex<Calls>);
+pub(crate) struct RunningCalls(Mutex<Calls>);
 
 #[derive(Debug, Default)]
 struct Calls {
@@ -25,7 +25,7 @@ struct Calls {
 
 impl RunningCalls {
     /// Records a call until the result is dropped.
-    pub(super) fn enter(&self, message: &Message, timeout: Duration) -> RunningCall<'_> {
+    pub(crate) fn enter(&self, message: &Message, timeout: Duration) -> RunningCall<'_> {
         let call = (message.clone(), SystemTime::now(), timeout);
         let mut running = self.0.lock();
         running.next += 1;
@@ -35,7 +35,7 @@ impl RunningCalls {
     }
 
     /// The calls that have been running for long, the oldest first.
-    pub(super) fn long(&self, consumer: &str) -> Vec<RunningMessage> {
+    pub(crate) fn long(&self, consumer: &str) -> Vec<RunningMessage> {
         let running = self.0.lock();
         let calls = running.calls.values().take(MOST_LISTED);
         let long = calls.take_while(|(_, since, _)| since.elapsed().is_ok_and(|time| time > LONG));
@@ -56,7 +56,7 @@ impl RunningCalls {
     }
 }
 
-pub(super) struct RunningCall<'a> {
+pub(crate) struct RunningCall<'a> {
     all: &'a RunningCalls,
     number: u64,
 }
