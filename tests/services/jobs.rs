@@ -13,6 +13,7 @@ use outbox::{
     Broker, Consumer, Context, HandlerError, Running, Runtime, Schedule, State,
     admin::MessageFilter, handler, handlers,
 };
+use outbox_core::store::QueueStore;
 use outbox_tests::{Database, eventually};
 use parking_lot::Mutex;
 
@@ -247,6 +248,16 @@ async fn a_schedule_without_overlap_runs_only_its_latest_period(kind: Database, 
     publisher.stop().await.unwrap();
     eventually("the last period", SOON, async || {
         calls.periods.lock().last() == all.periods.lock().iter().max()
+    })
+    .await;
+    let broker = pair
+        .depot
+        .nats
+        .clone()
+        .map_or(pair.depot.bus.broker(), Broker::new);
+    eventually("no period waits", SOON, async || {
+        let consumers = pair.depot.bus.store().consumers(&broker).await.unwrap();
+        consumers.iter().all(|it| it.pending + it.ack_pending == 0)
     })
     .await;
     stop(running).await;
