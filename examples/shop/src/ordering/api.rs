@@ -49,7 +49,7 @@ async fn checkout(State(app): State<App>, Json(new): Json<NewOrder>) -> Result<R
         if Instant::now() > deadline {
             return Ok((StatusCode::ACCEPTED, Json(order)).into_response());
         }
-        // The handlers can run in another process, so the table is asked.
+        // The handlers can run in another process, so this request polls the table.
         sleep(Duration::from_millis(100)).await;
         order = order::Entity::find_by_id(order.id)
             .one(&app.db)
