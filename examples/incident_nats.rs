@@ -16,7 +16,7 @@ use std::{
 
 use outbox::{
     BoxError, Bus, IntegrationEvent, JetStream, RelayOptions, Running, StreamSpec,
-    admin::{Action, Component, TargetOverview},
+    admin::{Action, Component},
     handler, handlers,
 };
 use sea_orm::{ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, DbErr, raw_sql};
@@ -154,8 +154,14 @@ impl Incident {
             sleep(Duration::from_millis(100)).await;
         }
         place(&bus, ORDERS / 2..ORDERS).await?;
-        let is_empty = |target: &TargetOverview| target.backlog.pending == 0;
-        while !admin.overview().await.targets.first().is_some_and(is_empty) {
+        // Waits until the runtime has counted these orders in the stream.
+        let counted = || {
+            raw_sql!(
+                Sqlite,
+                "SELECT 1 FROM outbox_loss WHERE checkpoint LIKE '%\"last_sequence\":100,%'"
+            )
+        };
+        while db.query_one_raw(counted()).await?.is_none() {
             sleep(Duration::from_millis(100)).await;
         }
         // The power fails before the last minute is on the disk.

@@ -83,8 +83,8 @@ pub mod extract {
 /// The state of a runtime in this process.
 pub mod health {
     pub use outbox_core::{
-        ConsumerState, ConsumerStatus, Health, HealthReport, Problem, RelayState, RelayStatus,
-        Severity, ShutdownReport, Trend, broker::ConsumerBacklog, store::RunningMessage,
+        ConsumerState, ConsumerStatus, Health, HealthReport, Problem, ProblemKind, RelayState,
+        RelayStatus, Severity, ShutdownReport, broker::ConsumerBacklog, store::RunningMessage,
     };
 }
 

@@ -2,6 +2,9 @@
 groups:
   - name: outbox
     rules:
+      # A person must act: see `outbox check`
+      - { alert: OutboxHasProblems, expr: "max by (code) (outbox_problems) > 0" }
+      - { alert: OperationsFail, for: 10m, expr: "sum by (operation) (rate(outbox_operation_failures_total[5m])) > 0" }
       # The backlog grows
       - { alert: OutboxIsLate, for: 2m, expr: "max by (target) (outbox_oldest_pending_age_seconds) > 60" }
       - { alert: OutboxHasNoRelay, for: 1m, expr: "max by (target) (outbox_relay_leader) < 1 or absent(outbox_relay_leader)" }

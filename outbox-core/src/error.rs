@@ -261,7 +261,7 @@ impl StoreError {
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.kind {
-            StoreErrorKind::Unavailable => "the database cannot be reached",
+            StoreErrorKind::Unavailable => "no connection to the database, or no answer",
             StoreErrorKind::Busy => "the database is busy or found a deadlock",
             StoreErrorKind::TransactionLost => {
                 "the transaction had already ended, and nothing was committed"

@@ -25,6 +25,7 @@ pub mod periods;
 pub mod serde_time;
 
 mod bus;
+mod calls;
 mod component;
 mod consumer;
 #[cfg(feature = "sea-orm")]
@@ -65,7 +66,7 @@ pub use middleware::{
 };
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
-pub use problem::{Problem, Severity, Trend};
+pub use problem::{Problem, ProblemKind, Severity};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
 pub use runtime::{BrokerConflict, Running, Runtime, RuntimeError, ShutdownReport};
 #[cfg(feature = "cron")]
@@ -79,12 +80,12 @@ pub use store::{Cancellation, OpenTx, Store, TimerRef};
 pub mod internal {
     pub use crate::{
         bus::TestHooks,
-        health::expiry,
+        health::{expiry, loss},
         name::check as check_name,
-        problem::{STUCK_FAILURES, STUCK_TIME},
+        problem::{retries, stage},
         runtime::HandledMessages,
-        telemetry::{Chain, one_line},
-        text::{counted, rough},
+        telemetry::Chain,
+        text::{counted, one_line, rough},
     };
 }
 

@@ -21,7 +21,7 @@ pub struct Periods {
     pub inactive: Duration,
     /// How long a start waits for the heartbeat of an unknown reader. A runtime that cannot send one stops reading.
     pub copy_check: Duration,
-    /// How often a runtime observes the consumers that are behind, or without a process.
+    /// How often a runtime looks for losses, and counts the messages of consumers without a process.
     pub consumer_watch: Duration,
     /// How often the leader's process measures the backlog of the outbox.
     pub outbox_backlog: Duration,
@@ -47,16 +47,16 @@ pub struct Periods {
     pub replication_retry: Duration,
     /// Our connections are closed after they were not needed for so long.
     pub idle_connection: Duration,
-    /// A message is a problem after so long in a backlog that does not shrink.
-    pub falling_behind: Duration,
-    /// A message is a problem after so long in any backlog of a consumer.
-    pub consumer_lag: Duration,
-    /// A consumer whose handlers run is reported after so long without a handled message.
-    pub stalled: Duration,
+    /// An operation that has failed for so long needs a person. A relay or a consumer without any work for so long stands still.
+    pub failing: Duration,
+    /// Such an operation has recovered when it has not failed for so long. Longer than the pause between two tries.
+    pub recovery: Duration,
+    /// Work that has waited for so long is late.
+    pub late: Duration,
+    /// An ordered consumer is reported after it has waited so long for an earlier delivery.
+    pub gap: Duration,
     /// How often the consumers ping their database while it works.
     pub database_ping: Duration,
-    /// A handler is a problem after it has run for so long, or for half of its time-out.
-    pub slow_handler: Duration,
     /// How much earlier than the computed time a durable starts, if older messages would be handled twice. Clocks differ.
     pub start_margin: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
@@ -84,11 +84,11 @@ impl Periods {
         source_check: Duration::from_secs(10),
         replication_retry: Duration::from_secs(10),
         idle_connection: Duration::from_secs(15),
-        falling_behind: Duration::from_secs(20),
-        consumer_lag: Duration::from_secs(60),
-        stalled: Duration::from_secs(10),
+        failing: Duration::from_secs(30),
+        recovery: Duration::from_secs(15),
+        late: Duration::from_secs(60),
+        gap: Duration::from_secs(10),
         database_ping: Duration::from_secs(20),
-        slow_handler: Duration::from_secs(60),
         start_margin: Duration::from_secs(60),
         settle: Duration::from_secs(30),
     };
@@ -120,16 +120,15 @@ mod tests {
         let it = Periods::DEFAULT;
         let times = [
             it.silent,
-            it.inactive + it.heartbeat,
+            it.inactive + it.consumer_watch,
             it.consumer_watch + it.early_heartbeat,
             it.outbox_backlog + it.early_heartbeat,
             it.consumer_backlog + it.early_heartbeat,
             it.settings_check + it.early_heartbeat,
-            it.stream_watch + it.consumer_backlog + it.early_heartbeat,
-            it.falling_behind + it.heartbeat,
-            it.stalled + it.heartbeat,
-            it.consumer_lag,
-            it.slow_handler,
+            it.stream_watch + it.consumer_backlog + it.failing + it.early_heartbeat,
+            it.failing + it.heartbeat,
+            it.gap + it.consumer_backlog + it.failing + it.early_heartbeat,
+            it.late,
             it.queue_repair,
         ];
         for time in times {

@@ -19,3 +19,25 @@ pub fn rough(duration: Duration) -> String {
         seconds => format!("{} days", seconds / 86_400),
     }
 }
+
+/// `text` on one line: control and bidirectional characters escaped, at most `limit` characters.
+#[must_use]
+pub fn one_line(text: &str, limit: usize) -> String {
+    let mut out = String::with_capacity(text.len().min(limit));
+    for (count, character) in text.chars().enumerate() {
+        if count >= limit {
+            out.push('…');
+            break;
+        }
+        match character {
+            '\n' => out.push_str("\\n"),
+            c if c.is_control()
+                || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}') =>
+            {
+                out.extend(c.escape_unicode());
+            }
+            c => out.push(c),
+        }
+    }
+    out
+}

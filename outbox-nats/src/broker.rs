@@ -5,8 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use outbox_core::broker::{
     Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
     DeliveryHandle, FoundMessage, History, Inspect, Instance, IntoBroker, MessageQuery, Owner,
-    Publisher, PublishingBroker, ServerInfo, StartAt, StreamPosition, SubscribingBroker,
-    Subscription, async_trait,
+    Publisher, PublishingBroker, ServerInfo, StartAt, StreamChange, StreamPosition, StreamWindow,
+    SubscribingBroker, Subscription, async_trait,
 };
 use serde_json::Value;
 
@@ -20,6 +20,7 @@ use crate::{
         permissions,
         progress::{merge, of_durable, progress},
         search::find,
+        stream_change::stream_change,
         streams::{event_streams, has_consumer},
         warnings::losses,
     },
@@ -381,6 +382,10 @@ impl Inspect for JetStream {
             reads,
         )
         .await
+    }
+
+    async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError> {
+        stream_change(&self.inner.api, &self.inner.positions, since).await
     }
 }
 

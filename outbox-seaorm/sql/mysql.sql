@@ -401,14 +401,15 @@ SELECT t.component, t.service, t.entry FROM `outbox_pause` AS t WHERE 1 = 0;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_pause', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_pause' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS `outbox_expiry` (
+CREATE TABLE IF NOT EXISTS `outbox_loss` (
     consumer VARCHAR(255) NOT NULL PRIMARY KEY,
-    checkpoint TEXT NOT NULL,
+    checkpoint MEDIUMTEXT NOT NULL,
+    reason TEXT,
     lost BIGINT NOT NULL,
     lost_at DATETIME(6)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
-COMMENT = 'outbox (messaging library): how many messages the broker has deleted before a consumer handled them.';
+COMMENT = 'outbox (messaging library): messages that the broker has deleted before a consumer handled them.';
 
-SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM `outbox_expiry` AS t WHERE 1 = 0;
+SELECT t.consumer, t.checkpoint, t.reason, t.lost, t.lost_at FROM `outbox_loss` AS t WHERE 1 = 0;
 
-INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_expiry', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_expiry' AND version = 1);
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_loss', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_loss' AND version = 1);

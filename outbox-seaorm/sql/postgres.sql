@@ -449,15 +449,16 @@ COMMENT ON TABLE "outbox_pause" IS 'outbox (messaging library): paused consumers
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_expiry" (
+CREATE TABLE IF NOT EXISTS "outbox_loss" (
     consumer TEXT COLLATE "C" NOT NULL PRIMARY KEY,
     checkpoint TEXT NOT NULL,
+    reason TEXT,
     lost BIGINT NOT NULL,
     lost_at TIMESTAMPTZ(6)
 );
 
-SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM "outbox_expiry" AS t WHERE 1 = 0;
+SELECT t.consumer, t.checkpoint, t.reason, t.lost, t.lost_at FROM "outbox_loss" AS t WHERE 1 = 0;
 
-COMMENT ON TABLE "outbox_expiry" IS 'outbox (messaging library): how many messages the broker has deleted before a consumer handled them.';
+COMMENT ON TABLE "outbox_loss" IS 'outbox (messaging library): messages that the broker has deleted before a consumer handled them.';
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_expiry', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_expiry' AND version = 1);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_loss', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_loss' AND version = 1);

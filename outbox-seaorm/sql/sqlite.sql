@@ -393,13 +393,14 @@ SELECT t.component, t.service, t.entry FROM "outbox_pause" AS t WHERE 1 = 0;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_pause', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_pause' AND version = 1);
 
-CREATE TABLE IF NOT EXISTS "outbox_expiry" (
+CREATE TABLE IF NOT EXISTS "outbox_loss" (
     consumer TEXT NOT NULL PRIMARY KEY,
     checkpoint TEXT NOT NULL,
+    reason TEXT,
     lost INTEGER NOT NULL,
     lost_at INTEGER
 ) STRICT;
 
-SELECT t.consumer, t.checkpoint, t.lost, t.lost_at FROM "outbox_expiry" AS t WHERE 1 = 0;
+SELECT t.consumer, t.checkpoint, t.reason, t.lost, t.lost_at FROM "outbox_loss" AS t WHERE 1 = 0;
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_expiry', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_expiry' AND version = 1);
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_loss', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_loss' AND version = 1);

@@ -274,7 +274,6 @@ impl SeaOrmBuilder {
                 message_retention: self.message_retention,
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
-                source_problems: parking_lot::Mutex::default(),
                 notifier: Notifier::default(),
                 coalesced: parking_lot::Mutex::default(),
                 renewals: OnceLock::new(),

@@ -24,7 +24,7 @@ use crate::{
     db::{Db, batches::Batches, error::refused, guard, service::Service},
     state::{
         handled_counts::HandledCounts, in_flight::InFlight, notifier::Notifier,
-        ready::Subscriptions, source_problems::Problems,
+        ready::Subscriptions,
     },
 };
 
@@ -73,8 +73,6 @@ pub(crate) struct Inner {
     pub(crate) held: AtomicU64,
     /// Those to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
-    /// By the lease of the transfer. A loss is still reported after the consumer has subscribed again.
-    pub(crate) source_problems: Mutex<HashMap<String, Problems>>,
     pub(crate) notifier: Notifier,
     /// One per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,

@@ -79,7 +79,7 @@ pub(crate) enum Command {
     Pause(Pause),
     /// Resume a consumer or a relay
     Resume(Pause),
-    /// End the report that messages of a consumer have expired
+    /// End the report that a consumer has lost messages
     AcknowledgeLoss(ConsumerChange),
     /// Delete a consumer that is no longer in the code: its pending messages, its position and its inbox
     RemoveConsumer(ConsumerChange),

@@ -11,7 +11,7 @@ use super::{
     problems,
     session::Session,
 };
-use crate::causes::with_causes;
+use crate::{causes::with_causes, health::ProblemKind};
 
 pub(crate) async fn run(session: &Session<'_>) -> Status {
     let Session { admin, out, .. } = session;
@@ -21,7 +21,10 @@ pub(crate) async fn run(session: &Session<'_>) -> Status {
         problems::show(session, problem);
     }
     // Each further request would wait for its time-out.
-    if problems::check_known(&found).is_err() {
+    let is_blocked = found
+        .iter()
+        .any(|it| it.kind() == ProblemKind::DatabaseWait && !it.is_notice());
+    if is_blocked || problems::check_known(&found).is_err() {
         return Status::ProblemsFound;
     }
     let unchecked = |error| vec![format!("cannot be checked: {}", with_causes(&error))];
@@ -33,16 +36,16 @@ pub(crate) async fn run(session: &Session<'_>) -> Status {
         ("server-settings", &settings),
     ] {
         for text in warnings {
-            out.json(&json!({ "code": code, "severity": "warning", "summary": text }));
-            out.line(warning(code) + plain(format!(": {text}")));
+            out.json(&json!({ "code": code, "severity": "notice", "summary": text }));
+            out.line(warning(code) + plain(format!(" (notice): {text}")));
         }
     }
-    if !found.is_empty() {
+    if found.iter().any(|it| !it.is_notice()) {
         return Status::ProblemsFound;
     }
-    match permissions.is_empty() && settings.is_empty() {
+    match found.is_empty() && permissions.is_empty() && settings.is_empty() {
         true => note(good("no problems")),
-        false => note("no problems now, but read the warnings above"),
+        false => note("no problems now, but read the notices above"),
     }
     Status::Success
 }

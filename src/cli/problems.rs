@@ -1,6 +1,6 @@
 //! Prints problems with their advice.
 
-use outbox_core::{Problem, Severity};
+use outbox_core::Problem;
 use serde_json::{Value, json};
 
 use super::{
@@ -12,14 +12,13 @@ use super::{
     },
     session::Session,
 };
-use crate::admin::Advice;
+use crate::{admin::Advice, health::ProblemKind};
 
 /// The problem's own fields, and what people are told.
 pub(crate) fn to_json(problem: &Problem, program: &str) -> Value {
     let advice = Advice::of(problem);
     let mut object = json!({
-        "summary": problem.summary(),
-        "severity": problem.severity(),
+
         "advice": advice.text,
         "command": command_line(program, &advice.step),
     });
@@ -30,9 +29,10 @@ pub(crate) fn to_json(problem: &Problem, program: &str) -> Value {
 }
 
 pub(crate) fn code(problem: &Problem) -> Text {
-    match problem.severity() {
-        Severity::Late | Severity::Paused => warning(problem.code()),
-        _ => bad(problem.code()),
+    if problem.is_notice() {
+        warning(problem.code())
+    } else {
+        bad(problem.code())
     }
 }
 
@@ -42,7 +42,14 @@ pub(crate) fn show(session: &Session<'_>, problem: &Problem) {
         .since()
         .map(|at| format!(", since {} ({})", format::time(at), format::relative(at)));
     out.line(
-        code(problem) + plain(": ") + bold(problem.summary()) + dim(since.unwrap_or_default()),
+        code(problem)
+            + plain(if problem.is_notice() {
+                " (notice): "
+            } else {
+                ": "
+            })
+            + bold(problem.summary())
+            + dim(since.unwrap_or_default()),
     );
     if let Some(error) = problem.error().filter(|error| !error.is_empty()) {
         out.line(format!("    error: {error}"));
@@ -53,12 +60,12 @@ pub(crate) fn show(session: &Session<'_>, problem: &Problem) {
 
 /// Fails if a part of the state could not be read.
 pub(crate) fn check_known(problems: &[Problem]) -> Result<(), Error> {
-    for problem in problems {
-        let code = match problem {
-            Problem::Schema { .. } => "schema",
-            Problem::Database { .. } => "database",
-            Problem::Broker { .. } => "broker",
-            Problem::Unknown { .. } => "unknown",
+    for problem in problems.iter().filter(|it| !it.is_notice()) {
+        let code = match problem.kind() {
+            ProblemKind::Schema => "schema",
+            ProblemKind::Database => "database",
+            ProblemKind::Broker => "broker",
+            ProblemKind::Unknown => "unknown",
             _ => continue,
         };
         return Err(Error::new(code, problem.to_string()));

@@ -9,7 +9,7 @@ use super::{
     error::Error,
     output::{Output, note, text::dim},
 };
-use crate::admin::Admin;
+use crate::{admin::Admin, health::ProblemKind};
 
 pub(crate) struct Session<'a> {
     pub(crate) admin: Admin,
@@ -42,9 +42,12 @@ impl Session<'_> {
             // The failed connection is the reason for these.
             overview
                 .problems
-                .retain(|problem| !matches!(problem, Problem::Unknown { .. }));
-            let error = error.message.clone();
-            overview.problems.insert(0, Problem::Broker { error });
+                .retain(|problem| problem.kind() != ProblemKind::Unknown);
+            overview.problems.push(
+                Problem::new(ProblemKind::Broker, "the broker cannot be read")
+                    .with_error(&*error.message),
+            );
+            overview.problems = Problem::rank(overview.problems);
         }
         overview
     }

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     admin::{AdminError, AuditEntry, Overview},
     causes::with_causes,
-    health::Problem,
+    health::{Problem, ProblemKind},
 };
 
 /// The entries of the navigation.
@@ -29,7 +29,7 @@ use crate::{
 pub(super) enum Section {
     Overview,
     DeadLetters,
-    Held,
+    Messages,
     Consumers,
     Processes,
     AuditLog,
@@ -140,10 +140,8 @@ impl Frame {
         self.overview
             .problems
             .iter()
-            .find_map(|problem| match problem {
-                Problem::Database { error } | Problem::Schema { error } => Some(&**error),
-                _ => None,
-            })
+            .find(|it| matches!(it.kind(), ProblemKind::Database | ProblemKind::Schema))?
+            .error()
     }
 
     /// Loads a page, and renders it or its error.
@@ -163,17 +161,17 @@ impl Frame {
     pub(super) fn render(&self, page: &Page) -> Response {
         let problems = self.overview.problems.iter();
         let mut gaps =
-            problems.filter(|it| matches!(it, Problem::Unknown { .. } | Problem::Broker { .. }));
+            problems.filter(|it| matches!(it.kind(), ProblemKind::Unknown | ProblemKind::Broker));
         let gap = gaps.next().filter(|_| page.section != Section::Overview);
         let body = html! {
-            div #page.calm[self.overview.problems.is_empty()] {
+            div #page.calm[self.overview.problems.iter().all(Problem::is_notice)] {
                 (self.header(page))
                 @if let Some(entry) = &self.done { div #outcome.notice role="status" { p { (audit::outcome(entry)) } } }
                 @if let Some(problem) = gap {
                     div #incomplete.notice {
                         p {
                             i.mark.stuck {} " This page can be incomplete. "
-                            a href=(self.urls().to("/")) { (prose(&capitalized(&problem.summary()))) } "."
+                            a href=(self.urls().to("/")) { (prose(&capitalized(problem.summary()))) } "."
                         }
                     }
                 }
@@ -206,12 +204,7 @@ impl Frame {
                 "Dead letters",
                 Some(totals::dead_letters(overview)),
             ),
-            (
-                Section::Held,
-                "/messages",
-                "Held",
-                Some(totals::all_held(overview)),
-            ),
+            (Section::Messages, "/messages", "Messages", None),
             (Section::Consumers, "/consumers", "Consumers", None),
             (Section::Processes, "/processes", "Processes", None),
             (Section::AuditLog, "/audit-log", "Audit log", None),

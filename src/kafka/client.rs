@@ -1,6 +1,13 @@
 //! The callbacks of all clients, and threads for the calls of librdkafka that block.
 
-use std::{ops::Deref, sync::Arc, thread};
+use std::{
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+};
 
 use outbox_core::broker::BrokerError;
 use rdkafka::{
@@ -10,10 +17,7 @@ use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
     types::RDKafkaConfRes,
 };
-use tokio::{
-    sync::{oneshot, watch},
-    time::Instant,
-};
+use tokio::sync::{oneshot, watch};
 
 use super::settings::Settings;
 
@@ -21,7 +25,7 @@ impl Settings {
     /// Creates a client. It connects in the background.
     pub(super) fn create<T>(
         &self,
-        group: Option<&str>,
+        overrides: &[(&str, &str)],
         context: &Context,
     ) -> Result<Detached<T>, BrokerError>
     where
@@ -30,8 +34,8 @@ impl Settings {
         // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
         openssl_sys::init();
         let mut config = self.config.clone();
-        if let Some(group) = group {
-            config.set("group.id", group);
+        for (name, value) in overrides {
+            config.set(*name, *value);
         }
         let created = config.create_with_context(context.clone());
         created.map(Detached::new).map_err(|error| {
@@ -64,8 +68,8 @@ pub(super) struct Outage {
 pub(super) struct Context {
     settings: Arc<Settings>,
     pub(super) outage: watch::Sender<Outage>,
-    /// When a consumer last found that its offset no longer exists, and librdkafka's description.
-    pub(super) reset: watch::Sender<Option<(Instant, String)>>,
+    /// A consumer has found that its offset no longer exists, and the store has not looked for a loss since.
+    pub(super) has_reset: Arc<AtomicBool>,
 }
 
 impl Context {
@@ -73,7 +77,7 @@ impl Context {
         Self {
             settings: Arc::clone(settings),
             outage: watch::Sender::default(),
-            reset: watch::Sender::default(),
+            has_reset: Arc::default(),
         }
     }
 
@@ -87,10 +91,13 @@ impl Context {
 
     /// Describes a failed call. A time-out does not say why, so the last error of a connection is added.
     pub(super) fn explain(&self, error: &KafkaError) -> String {
-        let code = error.rdkafka_error_code();
+        let code = match error {
+            KafkaError::AdminOp(code) => Some(*code),
+            other => other.rdkafka_error_code(),
+        };
         let error = code.map_or_else(|| error.to_string(), |code| code.to_string());
         match self.outage.borrow().reason.as_str() {
-            "" => error,
+            reason if reason.is_empty() || error.contains("Broker: ") => error,
             reason => format!("{error}, after {reason}"),
         }
     }
@@ -105,7 +112,7 @@ impl ClientContext for Context {
                 detail = message,
                 "Kafka no longer has the next records of a consumer; it continues with the oldest record"
             );
-            self.reset.send_replace(Some((Instant::now(), message)));
+            self.has_reset.store(true, Ordering::Relaxed);
         } else {
             tracing::debug!(facility, "librdkafka: {message}");
         }

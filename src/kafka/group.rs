@@ -1,8 +1,15 @@
 //! Reads and sets the offsets of a consumer group, without being a member. The calls block.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind, SourceBacklog};
+use outbox_core::{
+    broker::{BrokerError, BrokerErrorKind, SourceBacklog},
+    periods::Periods,
+};
 use parking_lot::Mutex;
 use rdkafka::{
     Offset, TopicPartitionList,
@@ -15,6 +22,7 @@ use uuid::Uuid;
 
 use super::{
     client::{Context, Detached},
+    offsets::{Offsets, Partition},
     settings::Settings,
 };
 
@@ -23,13 +31,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 /// A broker that is down makes the count wait for this time.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long health reports that unread records were deleted.
-const REPORT_LOSS: Duration = Duration::from_hours(1);
 
 /// The start of an offset's metadata. The installation id follows.
 const OWNER: &str = "outbox-installation=";
 
 type Client = BaseConsumer<Context>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Members {
+    Counted(u32),
+    /// A member has `group.protocol=consumer`, so it is not outbox.
+    Foreign,
+    /// The server does not describe groups, or not to this user.
+    Unknown,
+}
 
 pub(super) struct Group {
     name: String,
@@ -37,7 +52,11 @@ pub(super) struct Group {
     /// The group's sources use it, too.
     pub(super) context: Context,
     client: Mutex<Option<Arc<Detached<Client>>>>,
-    members: Mutex<Option<(Instant, Option<u32>)>>,
+    /// Since when each offset has been the next unread one.
+    waiting_since: Mutex<HashMap<(String, i32, u64), Instant>>,
+    /// A client with `read_committed`, while an offset does not move.
+    stable: Mutex<Option<Detached<Client>>>,
+    members: Mutex<Option<(Instant, Members)>>,
     /// The metadata of each committed offset. It names the installation that has the records.
     pub(super) owner: Mutex<String>,
 }
@@ -50,11 +69,13 @@ impl Group {
             settings,
             client: Mutex::default(),
             members: Mutex::default(),
+            waiting_since: Mutex::default(),
+            stable: Mutex::default(),
             owner: Mutex::default(),
         }
     }
 
-    /// Refuses offsets that another installation has committed.
+    /// Refuses offsets that another installation has committed, and a member that is not outbox.
     pub(super) fn claim(
         &self,
         topics: &BTreeSet<String>,
@@ -73,12 +94,17 @@ impl Group {
             return Err(BrokerError::configuration(format!(
                 "the Kafka consumer group `{}` belongs to another database, and each database would get only a part of the records. \
                  Use another service name or cluster. If this database replaces the other one, reset the group's offsets, for example \
-                 with `kafka-consumer-groups.sh --reset-offsets --shift-by 0 --all-topics --execute`",
-                self.name
+                 with `{}`",
+                self.name,
+                self.reset_command("--all-topics --shift-by 0")
             )));
         }
         *self.owner.lock() = own;
-        Ok(())
+        let members = self.call("find the members", |client| {
+            Ok(self.members(client, &partitions(client, topics)?.0))
+        })?;
+        self.intruder(members)
+            .map_or(Ok(()), |text| Err(BrokerError::configuration(text)))
     }
 
     /// Commits the end of each partition, if the group has no offset.
@@ -89,11 +115,14 @@ impl Group {
             if let Some(code) = codes.find(|code| *code != Code::UnknownTopicOrPartition) {
                 return Err(KafkaError::MetadataFetch(code));
             }
-            if partitions.count() == 0 || has_offsets(client, &partitions)? {
+            if partitions.count() == 0 || offsets(client, &partitions)?.has_committed() {
                 return Ok(());
             }
             let ends = offsets_at(client, &partitions, Offset::End)?;
             numbers(&ends)?;
+            ends.elements()
+                .iter_mut()
+                .for_each(|it| it.set_metadata(&*self.owner.lock()));
             client.commit(&ends, CommitMode::Sync)
         })
     }
@@ -102,20 +131,34 @@ impl Group {
     pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         let has_expired = self.call("read the offsets", |client| {
             let (partitions, _) = partitions(client, topics)?;
-            Ok(!has_offsets(client, &partitions)? && pending(client, &partitions)? > 0)
+            offsets(client, &partitions).map(|it| !it.has_committed() && it.pending() > 0)
         });
         match has_expired? {
             false => Ok(()),
             true => Err(BrokerError::configuration(format!(
                 "Kafka has forgotten the offsets of the consumer group `{0}`, and old records could have their effects again. Set the offsets \
-                 to a time shortly before the first unhandled record: `kafka-consumer-groups.sh --group {0} --reset-offsets --all-topics \
-                 --to-datetime TIME --execute`",
-                self.name
+                 to a time shortly before the first unhandled record: `{1}`. TIME is in UTC, such as 2030-01-31T12:00:00.000",
+                self.name,
+                self.reset_command(&format!(
+                    "--topic {} --to-datetime TIME",
+                    Vec::from_iter(topics.iter().map(String::as_str)).join(" --topic ")
+                ))
             ))),
         }
     }
 
-    pub(super) fn backlog(&self, topics: &BTreeSet<String>) -> Result<SourceBacklog, BrokerError> {
+    fn reset_command(&self, arguments: &str) -> String {
+        let (servers, name) = (self.settings.servers.join(","), &self.name);
+        format!(
+            "kafka-consumer-groups.sh --bootstrap-server {servers} --group {name} --reset-offsets {arguments} --execute"
+        )
+    }
+
+    pub(super) fn backlog(
+        &self,
+        topics: &BTreeSet<String>,
+        checkpoint: Option<&str>,
+    ) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
             let (partitions, unreadable) = partitions(client, topics)?;
             let unreadable = unreadable.first().map(|(topic, code)| {
@@ -128,11 +171,23 @@ impl Group {
                     self.name
                 )
             });
+            let (offsets, members) = (
+                offsets(client, &partitions)?,
+                self.members(client, &partitions),
+            );
+            let unreadable = unreadable.or(self.open_transaction(&offsets));
+            let (pending, (checkpoint, loss)) = (offsets.pending(), offsets.compare(checkpoint));
+            let readers = match members {
+                Members::Counted(count) => Some(count),
+                _ => None,
+            };
             Ok(SourceBacklog {
-                pending: pending(client, &partitions)?,
-                readers: self.members(client),
+                pending,
+                readers,
                 is_missing: false,
-                problem: self.loss().or(unreadable),
+                problem: self.intruder(members).or(unreadable),
+                loss,
+                checkpoint,
             })
         })
     }
@@ -148,7 +203,7 @@ impl Group {
     }
 
     pub(super) async fn delete(&self) -> Result<(), BrokerError> {
-        let admin: Detached<AdminClient<Context>> = self.settings.create(None, &self.context)?;
+        let admin: Detached<AdminClient<Context>> = self.settings.create(&[], &self.context)?;
         let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
         let results = admin.delete_groups(&[&self.name], &options).await;
         let code = match results {
@@ -159,15 +214,6 @@ impl Group {
             None | Some(Code::GroupIdNotFound) => Ok(()),
             Some(code) => Err(self.failed("delete the offsets", &KafkaError::AdminOp(code))),
         }
-    }
-
-    fn loss(&self) -> Option<String> {
-        let reset = self.context.reset.borrow().clone();
-        let (_, detail) = reset.filter(|(at, _)| at.elapsed() < REPORT_LOSS)?;
-        Some(format!(
-            "Kafka has deleted records before `{}` read them: publish them again, and raise the topic's retention ({detail})",
-            self.name
-        ))
     }
 
     pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
@@ -195,7 +241,12 @@ impl Group {
         let client = match &mut *self.client.lock() {
             Some(client) => Arc::clone(client),
             empty @ None => {
-                let client = self.settings.create(Some(&self.name), &self.context)?;
+                // It reads no records. With `read_committed`, it would not count those behind an open transaction.
+                let overrides = [
+                    ("group.id", &*self.name),
+                    ("isolation.level", "read_uncommitted"),
+                ];
+                let client = self.settings.create(&overrides, &self.context)?;
                 Arc::clone(empty.insert(Arc::new(client)))
             }
         };
@@ -210,19 +261,71 @@ impl Group {
         result.map_err(|error| self.failed(action, &error))
     }
 
-    /// `None` if the server does not describe groups, or not to this user.
-    fn members(&self, client: &Client) -> Option<u32> {
-        let known = *self.members.lock();
-        if let Some((_, count)) = known.filter(|(at, _)| at.elapsed() < COUNT_EVERY) {
-            return count;
+    /// Finds a partition that has stood at its last stable offset for a minute. Other partitions can hide that from the store.
+    fn open_transaction(&self, offsets: &Offsets) -> Option<String> {
+        let mut known = self.waiting_since.lock();
+        let since = |place| {
+            known
+                .remove_entry(&place)
+                .unwrap_or((place, Instant::now()))
+        };
+        *known = offsets.waiting().map(since).collect();
+        let (mut late, client) = (TopicPartitionList::new(), self.stable.lock().take());
+        let mut next = Vec::new();
+        for ((topic, id, offset), _) in known
+            .iter()
+            .filter(|(_, at)| at.elapsed() > Periods::current().late)
+        {
+            late.add_partition(topic, *id);
+            next.push((
+                format!("partition {id} of the Kafka topic `{topic}`"),
+                *offset,
+            ));
         }
-        let list = client.fetch_group_list(Some(&self.name), COUNT_TIMEOUT);
-        let count = list.ok().and_then(|list| {
-            let members = list.groups().iter().map(|group| group.members().len());
-            u32::try_from(members.sum::<usize>()).ok()
-        });
-        *self.members.lock() = Some((Instant::now(), count));
-        count
+        drop(known);
+        next.first()?;
+        let client = client.or_else(|| self.settings.create(&[], &self.context).ok())?;
+        let stable = numbers(&offsets_at(&client, &late, Offset::End).ok()?).ok()?;
+        *self.stable.lock() = Some(client);
+        let ((partition, _), _) = next
+            .iter()
+            .zip(stable)
+            .find(|((_, next), stable)| stable.is_some_and(|it| it <= *next))?;
+        Some(format!(
+            "the records in {partition} wait for a producer's open transaction"
+        ))
+    }
+
+    fn intruder(&self, members: Members) -> Option<String> {
+        (members == Members::Foreign).then(|| format!(
+        "another program is in the Kafka consumer group `{}`, and takes a part of its records; give that program another `group.id`", self.name))
+    }
+
+    fn members(&self, client: &Client, partitions: &TopicPartitionList) -> Members {
+        let known = *self.members.lock();
+        if let Some((_, members)) = known.filter(|(at, _)| at.elapsed() < COUNT_EVERY) {
+            return members;
+        }
+        let members = match client.fetch_group_list(Some(&self.name), COUNT_TIMEOUT) {
+            // The old request lists a group of the new protocol, and describes it as dead.
+            Ok(list) if list.groups().iter().any(|it| it.state() == "Dead") => {
+                match has_members(client, partitions) {
+                    Ok(true) => Members::Foreign,
+                    Ok(false) => Members::Counted(0),
+                    Err(_) => Members::Unknown,
+                }
+            }
+            Ok(list) => list
+                .groups()
+                .iter()
+                .map(|it| it.members().len())
+                .sum::<usize>()
+                .try_into()
+                .map_or(Members::Unknown, Members::Counted),
+            Err(_) => Members::Unknown,
+        };
+        *self.members.lock() = Some((Instant::now(), members));
+        members
     }
 }
 
@@ -253,28 +356,40 @@ fn committed(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<To
     }
 }
 
-fn has_offsets(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<bool> {
-    Ok(numbers(&committed(client, partitions)?)?
-        .iter()
-        .any(Option::is_some))
-}
-
-/// Counts the records after the committed offsets.
-fn pending(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<u64> {
+fn offsets(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<Offsets> {
+    let mut offsets = Offsets::default();
     if partitions.count() == 0 {
-        return Ok(0);
+        return Ok(offsets);
     }
-    let next = numbers(&committed(client, partitions)?)?;
+    // In this order, a record that is read and then deleted in between is no loss.
     let starts = numbers(&offsets_at(client, partitions, Offset::Beginning)?)?;
+    let group = committed(client, partitions)?;
     let ends = numbers(&offsets_at(client, partitions, Offset::End)?)?;
-    let firsts = next
-        .into_iter()
-        .zip(starts)
-        .map(|(next, start)| next.max(start));
-    let counts = firsts
-        .zip(ends)
-        .map(|(first, end)| end.unwrap_or(0).saturating_sub(first.unwrap_or(0)));
-    Ok(counts.sum())
+    for ((it, committed), (start, end)) in group
+        .elements()
+        .iter()
+        .zip(numbers(&group)?)
+        .zip(starts.into_iter().zip(ends))
+    {
+        let is_foreign = committed.is_some() && !it.metadata().starts_with(OWNER);
+        let partition = start.zip(end).map(|(start, end)| {
+            (
+                it.partition(),
+                Partition {
+                    start,
+                    committed,
+                    is_foreign,
+                    end,
+                },
+            )
+        });
+        offsets
+            .0
+            .entry(it.topic().to_owned())
+            .or_default()
+            .extend(partition);
+    }
+    Ok(offsets)
 }
 
 /// Asks each leader once for the first or last offsets of its partitions.
@@ -295,4 +410,13 @@ fn numbers(list: &TopicPartitionList) -> KafkaResult<Vec<Option<u64>>> {
     partitions
         .map(|it| it.error().map(|()| number(it.offset())))
         .collect()
+}
+
+/// Commits the group's offsets unchanged. Kafka refuses that from outside while the group has members.
+fn has_members(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<bool> {
+    match client.commit(&committed(client, partitions)?, CommitMode::Sync) {
+        // Kafka soon deletes a group that has neither offsets nor members.
+        Err(KafkaError::ConsumerCommit(Code::UnknownMemberId | Code::NoOffset)) => Ok(true),
+        result => result.map(|()| false),
+    }
 }

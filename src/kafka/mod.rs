@@ -1,7 +1,9 @@
 //! The broker Kafka, and its settings.
 
 mod client;
+mod compaction;
 mod group;
+mod offsets;
 mod record;
 mod session;
 mod settings;
@@ -25,10 +27,7 @@ use self::{
 };
 
 /// A Kafka cluster as the broker. Cheap to clone.
-///
-/// **Experimental.** It has not run against Apache Kafka. Its tests run against the mock cluster of librdkafka 2.16. Those without
-/// faults have run against tansu 0.6.0 with an earlier publisher, and passed except for a rebalance that tansu does not finish. A successful SASL login
-/// is not tested.
+/// Tested with Apache Kafka 4.3.0, and with the mock cluster of librdkafka 2.16.
 ///
 /// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is
 /// the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the database.
@@ -113,6 +112,7 @@ impl fmt::Debug for Kafka {
 pub struct KafkaBuilder {
     settings: Vec<(String, String)>,
     topics: Vec<(String, Vec<String>)>,
+    compacted: BTreeSet<String>,
 }
 
 impl KafkaBuilder {
@@ -138,6 +138,14 @@ impl KafkaBuilder {
         self
     }
 
+    /// Lets the relay publish to a topic whose `cleanup.policy` has `compact`. By default, the events of such a topic wait in the outbox.
+    ///
+    /// Compaction deletes all but the last event of each ordering key, even if a consumer has not read them. outbox cannot report that.
+    pub fn allow_compaction(mut self, topic: impl Into<String>) -> Self {
+        self.compacted.insert(topic.into());
+        self
+    }
+
     /// Connects. `servers` is one `host:port`, or several separated by commas.
     ///
     /// If no broker answers within 4 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying, and its health
@@ -149,7 +157,11 @@ impl KafkaBuilder {
     /// not allowed, a topic's name is illegal, or the filters of two topics overlap.
     pub async fn connect(self, servers: impl Into<String>) -> Result<Kafka, BrokerError> {
         let kafka = Kafka {
-            settings: Arc::new(Settings::new(&servers.into(), self.settings)?),
+            settings: Arc::new(Settings::new(
+                &servers.into(),
+                self.settings,
+                self.compacted,
+            )?),
             topics: Arc::new(Topics::new(self.topics)?),
             groups: Arc::default(),
         };
@@ -171,6 +183,7 @@ impl fmt::Debug for KafkaBuilder {
         f.debug_struct("KafkaBuilder")
             .field("settings", &names)
             .field("topics", &self.topics)
+            .field("compacted", &self.compacted)
             .finish()
     }
 }

@@ -8,14 +8,19 @@ use outbox_core::{
     broker::{BrokerError, FailureKind, PublishRequest, PublishRequests, Session, WireMessage},
     subject,
 };
+use parking_lot::Mutex;
 use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
     producer::{FutureProducer, FutureRecord, Producer, PurgeConfig},
 };
-use tokio::{sync::RwLock, time::sleep};
+use tokio::{
+    sync::RwLock,
+    time::{Instant, sleep},
+};
 
 use super::{
     client::{Context, Detached, blocking},
+    compaction::CompactionCheck,
     record,
     settings::Settings,
     topics::{NAME_RULE, Topics},
@@ -26,12 +31,19 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The shortest time between two such requests.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 
+/// If records time out for so long, the producer is replaced. librdkafka can keep the leader of a deleted topic for the
+/// next topic of that name (its issue 4898).
+const REPLACE_AFTER: Duration = Duration::from_secs(15);
+
 pub(super) struct KafkaSession {
     topics: Arc<Topics>,
     context: Context,
     producer: Arc<Detached<FutureProducer<Context>>>,
     /// Its writer has the only record in flight.
     batches: RwLock<()>,
+    compaction: CompactionCheck,
+    /// When the present series of time-outs began, and the time and the reason of the last one.
+    timeouts: Mutex<Option<(Instant, Instant, String)>>,
 }
 
 impl Session for KafkaSession {
@@ -45,7 +57,10 @@ impl Session for KafkaSession {
             // An error can have come since the first probe.
             outage.mark_changed();
             while outage.changed().await.is_ok() {
-                self.probe().await?;
+                // The first request can go to the one broker that is down.
+                if self.probe(false).await.is_err() {
+                    self.probe(true).await?;
+                }
                 sleep(PROBE_PAUSE).await;
             }
             Ok(())
@@ -75,16 +90,23 @@ impl KafkaSession {
     ) -> Result<Self, BrokerError> {
         let context = Context::new(&settings);
         let session = Self {
-            producer: Arc::new(settings.create(None, &context)?),
+            producer: Arc::new(settings.create(&[], &context)?),
+            compaction: CompactionCheck::new(settings)?,
+            timeouts: Mutex::default(),
             topics,
             context,
             batches: RwLock::default(),
         };
-        session.probe().await.map(|()| session)
+        session.probe(true).await.map(|()| session)
     }
 
-    /// Checks that the producer works, and that a broker answers.
-    async fn probe(&self) -> Result<(), BrokerError> {
+    /// Checks that the producer works, and that a broker answers. With `fail_fast`, it does not wait while no broker is connected.
+    async fn probe(&self, fail_fast: bool) -> Result<(), BrokerError> {
+        if let Some((first, last, reason)) = &*self.timeouts.lock()
+            && *last - *first > REPLACE_AFTER
+        {
+            return Err(BrokerError::unavailable(reason));
+        }
         if let Some((code, _)) = self.producer.client().fatal_error() {
             return Err(BrokerError::unavailable(format!(
                 "the producer for Kafka has failed: {code}"
@@ -95,23 +117,24 @@ impl KafkaSession {
             producer
                 .client()
                 .fetch_metadata(None, PROBE_TIMEOUT)
-                .is_ok()
+                .map(drop)
         });
-        tokio::select! {
-            answer = answer => if answer? {
-                self.context.answered();
-                return Ok(());
-            },
-            _ = outage.wait_for(|it| it.is_total) => {}
-        }
-        let outage = outage.borrow();
+        let answer = tokio::select! {
+            answer = answer => answer?,
+            _ = outage.wait_for(|it| it.is_total), if fail_fast => Err(KafkaError::MetadataFetch(Code::AllBrokersDown)),
+        };
+        let Err(error) = answer else {
+            self.context.answered();
+            return Ok(());
+        };
+        let (error, outage) = (self.context.explain(&error), outage.borrow());
         Err(match outage.is_refusal {
             true => BrokerError::configuration(format!(
                 "the login to Kafka failed: {}; check the `security.protocol`, `sasl.*` and `ssl.*` settings",
                 outage.reason
             )),
             false => {
-                BrokerError::unavailable(format!("no broker of Kafka answers. {}", outage.reason))
+                BrokerError::unavailable(format!("cannot read the metadata of Kafka: {error}"))
             }
         })
     }
@@ -127,6 +150,12 @@ impl KafkaSession {
             );
             return request.fail(FailureKind::Rejected, why);
         };
+        let refusal = self.compaction.refusal(&topic).await;
+        if let Some((kind, why)) =
+            refusal.unwrap_or_else(|error| Some(self.failure(&topic, &error)))
+        {
+            return request.fail(kind, why);
+        }
         let batch = self.batches.read().await;
         let mut sent = self.send(&topic, message).await;
         drop(batch);
@@ -137,7 +166,12 @@ impl KafkaSession {
         }
         match sent {
             Ok(()) => request.confirm(topic),
-            Err((kind, why)) => request.fail(kind, why),
+            Err((kind, why)) => {
+                if kind == FailureKind::Unroutable {
+                    self.compaction.forget(&topic);
+                }
+                request.fail(kind, why);
+            }
         }
     }
 
@@ -174,7 +208,26 @@ impl KafkaSession {
                 format!("the Kafka topic `{topic}` refuses this user; grant the right Write"),
             ),
             // Also a time-out. The relay would blame the record if other partitions of its subject answer.
-            _ => {
+            code => {
+                if matches!(
+                    code,
+                    Some(
+                        Code::MessageTimedOut
+                            | Code::NotLeaderForPartition
+                            | Code::UnknownPartition
+                    )
+                ) {
+                    let mut timeouts = self.timeouts.lock();
+                    // The relay can pause for a minute between two tries.
+                    let series = timeouts
+                        .take()
+                        .filter(|(_, last, _)| last.elapsed() < REPLACE_AFTER * 8);
+                    *timeouts = Some((
+                        series.map_or_else(Instant::now, |it| it.0),
+                        Instant::now(),
+                        refused.clone(),
+                    ));
+                }
                 // Starts a probe, which finds an outage or a fatal error.
                 self.context.outage.send_modify(|_| {});
                 (FailureKind::Unavailable, refused)

@@ -1,10 +1,12 @@
 //! The properties of librdkafka: defaults, those that the guarantees need, and the user's.
 
+use std::collections::BTreeSet;
+
 use outbox_core::broker::BrokerError;
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
 /// The user can change these.
-const DEFAULTS: [(&str, &str); 12] = [
+const DEFAULTS: [(&str, &str); 13] = [
     ("client.id", "outbox"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "1000"),
@@ -16,6 +18,8 @@ const DEFAULTS: [(&str, &str); 12] = [
     ("topic.metadata.propagation.max.ms", "2000"),
     // The relay sends one event per key at a time, so each wait limits the rate of a key.
     ("linger.ms", "1"),
+    // They end before `message.timeout.ms`, so that a failure has the error of the broker. The relay tries again.
+    ("retries", "4"),
     // As long as the lease of the process that reads a consumer.
     ("session.timeout.ms", "10000"),
     ("heartbeat.interval.ms", "1000"),
@@ -74,11 +78,17 @@ const SECRET: [&str; 5] = ["password", "passphrase", "secret", "pem", ".config"]
 pub(super) struct Settings {
     pub(super) servers: Vec<String>,
     pub(super) config: ClientConfig,
+    /// The topics that may be compacted.
+    pub(super) compacted: BTreeSet<String>,
     secrets: Vec<String>,
 }
 
 impl Settings {
-    pub(super) fn new(servers: &str, given: Vec<(String, String)>) -> Result<Self, BrokerError> {
+    pub(super) fn new(
+        servers: &str,
+        given: Vec<(String, String)>,
+        compacted: BTreeSet<String>,
+    ) -> Result<Self, BrokerError> {
         let servers: Vec<_> = servers.split(',').map(|it| it.trim().to_owned()).collect();
         if servers.iter().any(|it| it.is_empty() || it.contains('@')) {
             return Err(BrokerError::configuration(
@@ -108,6 +118,7 @@ impl Settings {
             match name.as_str() {
                 // Two names of one property would be applied in a random order.
                 "queue.buffering.max.ms" => config.set("linger.ms", value),
+                "message.send.max.retries" => config.set("retries", value),
                 _ => config.set(name, value),
             };
         }
@@ -117,6 +128,7 @@ impl Settings {
         Ok(Self {
             servers,
             config,
+            compacted,
             secrets,
         })
     }

@@ -3,7 +3,12 @@
 //! A rebalance needs no code. Each owner of a partition starts at the committed offset, and all records before that offset are
 //! in the database. So a record can come twice, and never before an earlier one of its partition.
 
-use std::{collections::HashMap, fmt, mem, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    fmt, mem,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, StreamExt};
 use outbox_core::broker::{
@@ -43,8 +48,9 @@ pub(super) struct KafkaSource {
 impl KafkaSource {
     pub(super) fn open(kafka: &Kafka, spec: &SourceSpec) -> Result<Self, BrokerError> {
         let group = kafka.group(&spec.name);
-        let consumer: Detached<StreamConsumer<_>> =
-            kafka.settings.create(Some(&spec.name), &group.context)?;
+        let consumer: Detached<StreamConsumer<_>> = kafka
+            .settings
+            .create(&[("group.id", &spec.name)], &group.context)?;
         let topics = kafka.topics.of_consumer(spec);
         let topics: Vec<_> = topics.iter().map(String::as_str).collect();
         let subscribed = consumer.subscribe(&topics);
@@ -72,6 +78,10 @@ impl SourceBroker for Kafka {
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        self.group(&spec.name)
+            .context
+            .has_reset
+            .store(false, Ordering::Relaxed);
         if spec.idle_for > Some(SHORTEST_EXPIRY) {
             self.on_group(spec, Group::refuse_expired).await?;
         }
@@ -87,7 +97,11 @@ impl SourceBroker for Kafka {
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
-        self.on_group(spec, Group::backlog).await
+        let checkpoint = spec.checkpoint.clone();
+        self.on_group(spec, move |group, topics| {
+            group.backlog(topics, checkpoint.as_deref())
+        })
+        .await
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
@@ -138,6 +152,10 @@ impl Source for KafkaSource {
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {
+        // The old offsets show the loss. They stay until the store has recorded it.
+        if self.group.context.has_reset.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let failed = |error| self.group.failed("commit the offsets", &error);
         // The position is also after skipped records and transaction markers. It has only the partitions that this member owns.
         let mut position = self.consumer.position().map_err(failed)?.to_topic_map();

@@ -1,6 +1,7 @@
 //! The settings of a connection.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -24,6 +25,8 @@ const HEARTBEAT: u16 = 10;
 #[must_use]
 pub struct RabbitMqBuilder {
     exchange: Option<String>,
+    existing_topology: bool,
+    queues: BTreeMap<String, String>,
     root_certificates: Vec<PathBuf>,
     client_certificate: Option<(PathBuf, PathBuf)>,
 }
@@ -51,6 +54,22 @@ impl RabbitMqBuilder {
         self
     }
 
+    /// Uses the exchange, the queues and the bindings that RabbitMQ's operators have created. A queue can be a quorum queue or a classic one.
+    /// The user then needs no permission `configure`. By default, outbox declares them.
+    ///
+    /// outbox checks only that the exchange and the queues exist. It cannot check their bindings, their durability, their limits of
+    /// deliveries, length and age, their single active consumer, or which database owns a queue.
+    pub const fn existing_topology(mut self) -> Self {
+        self.existing_topology = true;
+        self
+    }
+
+    /// The queue of a consumer. `consumer` is `{service}.{consumer}`, such as `shop.mails`. Default: `{exchange}.{service}.{consumer}`.
+    pub fn queue(mut self, consumer: impl Into<String>, name: impl Into<String>) -> Self {
+        self.queues.insert(consumer.into(), name.into());
+        self
+    }
+
     /// Trusts the certificate authorities in a PEM file, in addition to those of the system. Needs `amqps://`.
     pub fn root_certificates(mut self, path: impl Into<PathBuf>) -> Self {
         self.root_certificates.push(path.into());
@@ -67,7 +86,7 @@ impl RabbitMqBuilder {
         self
     }
 
-    /// Connects, and creates the exchange if it is missing.
+    /// Connects, and creates the exchange if it is missing. With [`existing_topology`](Self::existing_topology), a missing exchange is an error.
     ///
     /// `url` is an [AMQP URI](https://www.rabbitmq.com/docs/uri-spec), such as `amqp://user:password@host:5672/vhost`, or
     /// `amqps://..` for TLS. Percent-encode special characters in the user and the password. `?heartbeat=30` changes the heartbeat
@@ -77,16 +96,29 @@ impl RabbitMqBuilder {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the URL or a certificate is if the server refuses the credentials or the virtual host, or if
+    /// [`BrokerError`] if the URL or a certificate is invalid, if two consumers have one queue,
+    /// if the server refuses the credentials or the virtual host, or if
     /// the exchange cannot be declared.
     pub async fn connect(self, url: impl Into<String>) -> Result<RabbitMq, BrokerError> {
         let uri = parse(&url.into())?;
+        let mut names = BTreeSet::new();
+        if let Some((consumer, name)) = self
+            .queues
+            .iter()
+            .find(|(consumer, name)| !consumer.contains('.') || !names.insert(*name))
+        {
+            return Err(BrokerError::configuration(format!(
+                "`.queue({consumer:?}, {name:?})` needs `{{service}}.{{consumer}}`, and a queue that no other consumer has"
+            )));
+        }
         let exchange = self.exchange.as_deref().unwrap_or("events");
         let broker = RabbitMq {
             endpoint: Arc::new(Endpoint {
                 exchange: short_string("the exchange", exchange)
                     .map_err(BrokerError::configuration)?,
                 tls: self.tls(&uri)?,
+                is_passive: self.existing_topology,
+                queues: self.queues,
                 uri,
             }),
             control: Arc::default(),

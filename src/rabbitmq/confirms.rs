@@ -64,7 +64,7 @@ impl Confirms {
             } else if answered.is_ack == Some(true) {
                 request.confirm(Arc::clone(&self.exchange));
             } else {
-                let why = "a queue in RabbitMQ is full or has no leader";
+                let why = "a queue in RabbitMQ has refused the event (`basic.nack`); the server names neither the queue nor a reason";
                 request.fail(FailureKind::Unavailable, why);
             }
         }

@@ -1,6 +1,6 @@
 //! Opens and closes connections, and describes their errors.
 
-use std::{io, ops::Deref, time::Duration};
+use std::{collections::BTreeMap, io, ops::Deref, time::Duration};
 
 use futures_util::FutureExt;
 use lapin::{
@@ -29,6 +29,10 @@ pub(super) struct Endpoint {
     pub(super) uri: AMQPUri,
     pub(super) tls: OwnedTLSConfig,
     pub(super) exchange: ShortString,
+    /// Others own the topology, so declarations only check that an object exists.
+    pub(super) is_passive: bool,
+    /// The queues that do not have the default name, by consumer.
+    pub(super) queues: BTreeMap<String, String>,
 }
 
 impl Endpoint {
@@ -43,6 +47,7 @@ impl Endpoint {
     pub(super) async fn declare_exchange(&self, channel: &Channel) -> lapin::Result<()> {
         let options = ExchangeDeclareOptions {
             durable: true,
+            passive: self.is_passive,
             ..ExchangeDeclareOptions::default()
         };
         let (name, arguments) = (self.exchange.clone(), FieldTable::default());
@@ -61,11 +66,21 @@ impl Endpoint {
 
     /// `action` continues the words "cannot ..".
     pub(super) fn error(&self, action: &str, error: &lapin::Error) -> BrokerError {
+        let says = |text| error.to_string().contains(text);
         let advice = match (reply_code(error), error.kind()) {
-            (Some(ACCESS_REFUSED), _) => "check the user, its password and its permissions",
+            (Some(ACCESS_REFUSED), _) if says("configure access") && !self.is_passive => {
+                "grant the permissions, or use `RabbitMq::builder().existing_topology()`"
+            }
+            (Some(ACCESS_REFUSED), _) if says("access to") => "grant the permissions",
+            (Some(ACCESS_REFUSED), _) if says("Login") => "check the user and its password",
+            (Some(NOT_FOUND), _)
+                if self.is_passive && (says("no queue") || says("no exchange")) =>
+            {
+                "with `existing_topology()`, RabbitMQ's operators must create it"
+            }
             (Some(NOT_ALLOWED), _) => "check the virtual host, and the user's permissions for it",
-            (Some(PRECONDITION_FAILED), _) => {
-                "if it exists with other settings, delete it or choose another name"
+            (Some(PRECONDITION_FAILED), _) if says("inequivalent") => {
+                "it has other settings than outbox declares. If they are intended, use `RabbitMq::builder().existing_topology()`"
             }
             (_, ErrorKind::IOError(io)) if io.kind() == io::ErrorKind::InvalidData => {
                 "check the certificates, and that the port has TLS"

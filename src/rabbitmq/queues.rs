@@ -21,14 +21,21 @@ use super::{
 
 impl RabbitMq {
     fn queue(&self, consumer: &str) -> Result<ShortString, BrokerError> {
-        let name = format!("{}.{consumer}", self.endpoint.exchange);
+        let name = self
+            .endpoint
+            .queues
+            .get(consumer)
+            .cloned()
+            .unwrap_or_else(|| format!("{}.{consumer}", self.endpoint.exchange));
         short_string(&format!("the name of the queue `{name}`"), &name)
             .map_err(BrokerError::configuration)
     }
 
     /// The exchange that records which database owns a consumer.
     fn owner_marker(&self, consumer: &str) -> Result<ShortString, BrokerError> {
-        self.queue(&format!("{consumer}.owner"))
+        let name = format!("{}.owner", self.queue(consumer)?);
+        short_string(&format!("the name of the exchange `{name}`"), &name)
+            .map_err(BrokerError::configuration)
     }
 
     /// Runs an operation on a new channel. `action` is a verb, for errors.
@@ -71,9 +78,25 @@ impl RabbitMq {
 
 #[async_trait]
 impl SourceBroker for RabbitMq {
+    fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        if self.endpoint.is_passive {
+            tracing::info!(
+                %queue,
+                bindings = Vec::from_iter(keys.iter().map(ShortString::as_str)).join(" "),
+                "with `existing_topology()`, outbox cannot check the queue's bindings, durability, delivery limit, limits of length \
+                 and age, single active consumer, or which database is its owner"
+            );
+        }
+        Ok(())
+    }
+
     /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange. So an unused
     /// exchange has the installation id in that argument.
     async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
+        if self.endpoint.is_passive {
+            return Ok(());
+        }
         let (queue, marker) = (self.queue(&spec.name)?, self.owner_marker(&spec.name)?);
         let mut arguments = FieldTable::default();
         let owner = AMQPValue::LongString(format!("{queue}.{installation}").into());
@@ -104,12 +127,24 @@ impl SourceBroker for RabbitMq {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
         let declare = |channel: Channel, queue: ShortString| async move {
             self.endpoint.declare_exchange(&channel).await?;
-            let options = QueueDeclareOptions {
-                passive: spec.exists,
-                ..QueueDeclareOptions::durable()
+            let declare = |passive| {
+                channel.queue_declare(
+                    queue.clone(),
+                    QueueDeclareOptions {
+                        passive,
+                        ..QueueDeclareOptions::durable()
+                    },
+                    queue_arguments(),
+                )
             };
-            let declared = channel.queue_declare(queue.clone(), options, queue_arguments());
-            declared.await?;
+            if spec.exists || self.endpoint.is_passive {
+                declare(true).await?;
+            }
+            if self.endpoint.is_passive {
+                return Ok(());
+            }
+            // Only this form compares the arguments. Somebody can have replaced the queue.
+            declare(false).await?;
             for key in keys {
                 let (queue, exchange) = (queue.clone(), self.endpoint.exchange.clone());
                 let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
@@ -133,11 +168,14 @@ impl SourceBroker for RabbitMq {
             pending: queue.as_ref().map_or(0, |it| it.message_count().into()),
             readers: Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count)),
             is_missing: queue.is_none(),
-            problem: None,
+            ..SourceBacklog::default()
         })
     }
 
     async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        if self.endpoint.is_passive {
+            return Ok(());
+        }
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
         let unbind = |channel: Channel, queue: ShortString| async move {
             for key in keys {
@@ -151,6 +189,9 @@ impl SourceBroker for RabbitMq {
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
+        if self.endpoint.is_passive {
+            return Ok(());
+        }
         let queue = self.queue(name)?;
         let marker = self.owner_marker(name)?;
         let delete = |channel: Channel, queue| async move {

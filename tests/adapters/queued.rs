@@ -216,7 +216,7 @@ async fn a_backlog_stays_in_the_broker_and_is_counted() {
     service.publish("a", 0..JOBS).await;
     let cli = Cli::new(&service.db.url);
     let inactive = "no process runs consumer `worker`, which has an unknown number of messages";
-    cli.says("check", 3, inactive).await;
+    cli.says("status", 0, inactive).await;
 
     // The handlers wait. So the test does not depend on their speed.
     let running = service.start(handlers![work]).await;

@@ -60,8 +60,15 @@ async fn await_problems(running: &Running, down: &[&str]) {
         let mut problems = sentences(&running.health().report());
         // Other tests share the database server.
         problems.retain(|problem| !problem.contains("the server's `max_connections`"));
-        let names = |(problem, target): (&String, &&str)| problem.contains(&format!("`{target}`"));
-        match problems.len() == down.len() && problems.iter().zip(down).all(names) {
+        let names = |problem: &String, target: &&str| problem.contains(&format!("`{target}`"));
+        let are_named = down
+            .iter()
+            .all(|target| problems.iter().any(|it| names(it, target)));
+        match are_named
+            && problems
+                .iter()
+                .all(|it| down.iter().any(|target| names(it, target)))
+        {
             true => Ok(()),
             false => Err(format!("{problems:?}")),
         }

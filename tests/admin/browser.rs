@@ -96,8 +96,9 @@ async fn a_broken_deploy_is_repaired_in_a_browser_behind_nginx() {
     assert!(
         title(&browser)
             .await
-            .contains("shipping fails on every message")
+            .contains("30 messages could not be handled")
     );
+    browser.sees("times in a row").await;
     browser.click("Pause shipping").await;
     browser.click("Pause consumer shipping").await;
     browser.sees("shipping is paused by ann").await;

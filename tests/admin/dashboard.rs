@@ -738,6 +738,7 @@ async fn the_overview_is_not_calm_while_a_message_retries() {
         Err(HandlerError::retry("the bank is closed"))
     }
 
+    outbox_tests::set_periods(|periods| periods.late = Duration::from_hours(1));
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
     let (relay, consumer) = (
         shop.relay(),

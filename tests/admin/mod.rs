@@ -7,6 +7,7 @@ mod dashboard;
 mod held_events;
 #[cfg(feature = "all")]
 mod incidents;
+mod losses;
 mod pausing;
 mod problems;
 mod replays;

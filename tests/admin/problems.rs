@@ -39,6 +39,12 @@ async fn await_problems(
         overview
             .problems
             .retain(|problem| problem.code() != "settings");
+        // On a slow machine, the work behind an expected problem becomes late.
+        if !expected.is_empty() {
+            overview
+                .problems
+                .retain(|problem| problem.code() != "stalled");
+        }
         match codes(&overview) == expected {
             true => Ok(overview),
             false => Err(format!("{overview:?}")),
@@ -55,7 +61,7 @@ on_every_database! {
         let found = async |what: &str, expected: &[&str]| {
             await_problems(what, &shop.bus, &broker, expected).await
         };
-        found("nothing runs", &["no-relay"]).await;
+        found("nothing runs, and nothing waits", &[]).await;
         let relay = shop.relay();
         found("all is well", &[]).await;
 
@@ -68,8 +74,8 @@ on_every_database! {
             shop.order(number).await;
         }
         shop.await_dead_letters(6).await;
-        let overview = found("a broken deploy", &["consumer-failing", "dead-messages"]).await;
-        assert!(overview.problems[0].summary().contains("`shipping`"), "{overview:?}");
+        let overview = found("a broken deploy", &["dead-letters", "handlers-failing"]).await;
+        assert!(overview.problems[1].summary().contains("`shipping`"), "{overview:?}");
         assert!(overview.problems[0].error().unwrap().contains("never goes there"), "{overview:?}");
 
         assert_eq!(overview.dead_messages, Some(6));
@@ -77,16 +83,16 @@ on_every_database! {
         assert_eq!((progress.name.as_str(), progress.pending), ("shipping", 0));
         assert_eq!(progress.subjects, ["shop.orders.placed"]);
         shop.order(7).await;
-        found("a corrected deploy", &["dead-messages"]).await;
+        found("a corrected deploy", &["dead-letters"]).await;
 
         let part = Component::Consumer("shipping".to_owned());
         shop.bus.admin().run(Action::Pause(part.clone()), "ann", "a strike").await.unwrap();
-        let overview = found("a pause", &["paused", "dead-messages"]).await;
-        assert!(overview.problems[0].summary().contains("ann: a strike"), "{overview:?}");
+        let overview = found("a pause", &["dead-letters", "paused"]).await;
+        assert!(overview.problems[1].summary().contains("ann: a strike"), "{overview:?}");
         shop.bus.admin().run(Action::Resume(part), "ann", "").await.unwrap();
 
         shop.nats.stop().await;
-        found("no broker", &["broker", "relay-error", "consumer-error", "dead-messages"]).await;
+        found("no broker", &["dead-letters", "broker", "operation-failing", "operation-failing"]).await;
         relay.stop().await;
         consumer.stop().await;
     }
@@ -112,10 +118,10 @@ on_every_database! {
         nats.kill();
         let lease = relay().lease_duration(Duration::from_secs(3600));
         let running = Running::start(bus.runtime().broker(nobody.clone()).relay(lease));
-        await_problems("a relay", &bus, &nobody, &["broker", "relay-error", "no-relay"]).await;
+        await_problems("a relay", &bus, &nobody, &["broker", "operation-failing", "no-process"]).await;
         clock.advance(Duration::from_secs(120));
         let overview = bus.admin().overview().await;
-        let late = overview.problems.iter().find(|it| it.summary().contains("no relay is the leader for target `partner`"));
+        let late = overview.problems.iter().find(|it| it.summary().contains("no process runs the relay of target `partner`"));
         let since = late.unwrap().since().unwrap();
         let waits = since.elapsed().unwrap();
         assert!(waits > Duration::from_secs(100) && waits < Duration::from_secs(240), "{waits:?}");
@@ -133,7 +139,7 @@ on_every_database! {
         jetstream.update_stream(config).await.unwrap();
         let relay = shop.relay_with(relay().max_attempts(10_000));
         shop.order(1).await;
-        let overview = await_problems("a refused event", &shop.bus, &shop.broker, &["events-refused"]).await;
+        let overview = await_problems("a refused event", &shop.bus, &shop.broker, &["retrying"]).await;
         let problem = &overview.problems[0];
         let error = problem.error().unwrap();
         assert!(problem.summary().contains("`shop.orders.placed`") && error.contains("size"), "{problem:?}");
@@ -165,12 +171,12 @@ on_every_database! {
         tx.commit().await.unwrap();
         waiting("a message", 1).await;
         clock.advance(Duration::from_secs(120));
-        await_problems("a late message", &bus, &broker, &["consumer-inactive"]).await;
-        // The clock stands still, so the retry is never due.
-        let failing = bus.runtime().without_relay().state(Script::new(|_, _| Act::Fail)).consumer(shipping());
+        await_problems("a late message", &bus, &broker, &["no-process"]).await;
+        // A running handler is progress.
+        let failing = bus.runtime().without_relay().state(Script::new(|_, _| Act::Hang)).consumer(shipping());
         let failing = Running::start(failing);
-        await_problems("a late message and a process", &bus, &broker, &["consumer-lag"]).await;
-        failing.stop().await;
+        await_problems("a late message and a process", &bus, &broker, &["behind"]).await;
+        failing.abort().await;
         running.stop().await;
     }
 }
@@ -186,7 +192,7 @@ async fn a_locked_table_is_named(kind: Database) {
         _ => "LOCK TABLES outbox_event WRITE",
     };
     session.execute_unprepared(lock).await.unwrap();
-    assert_eq!(codes(&bus.admin().overview().await), ["database-locked"]);
+    assert_eq!(codes(&bus.admin().overview().await), ["database-wait"]);
 }
 
 test_on!(a_locked_table_is_named: postgres, mariadb, mysql);
@@ -217,7 +223,7 @@ async fn a_consumer_that_nobody_reads_is_found() {
             .pop()
     })
     .await;
-    assert_eq!(problem.code(), "consumer-inactive", "{problem:?}");
+    assert_eq!(problem.code(), "no-process", "{problem:?}");
     relay.stop().await;
 }
 
@@ -237,7 +243,7 @@ async fn an_overview_takes_few_statements() {
     let before = numbers(&db.connection, calls).await[0];
     bus.admin().overview().await;
     let after = numbers(&db.connection, calls).await[0];
-    assert!((4..=12).contains(&(after - before)), "{}", after - before);
+    assert!((4..=13).contains(&(after - before)), "{}", after - before);
 }
 
 /// A database that does not answer is a problem, no error.

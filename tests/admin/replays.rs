@@ -142,7 +142,7 @@ on_every_database! {
 
         assert!(admin.replay(MessageFilter::default()).await.unwrap());
         let problems = admin.overview().await.problems;
-        assert!(problems.iter().any(|it| it.code() == "consumer-inactive"), "{problems:?}");
+        assert!(problems.iter().any(|it| it.code() == "no-process"), "{problems:?}");
     }
 
     /// Two people start the same replay.

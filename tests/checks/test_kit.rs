@@ -100,7 +100,7 @@ async fn a_test_that_cannot_settle_says_why() {
     assert!(matches!(error, TestError::Unsettled(_)), "{error}");
     let text = error.to_string();
     assert!(
-        text.contains("1 events wait in the outbox") && text.contains("no relay is the leader"),
+        text.contains("1 events wait in the outbox") && text.contains("no process runs the relay"),
         "{text}"
     );
 }

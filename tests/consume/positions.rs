@@ -72,7 +72,7 @@ on_every_database! {
         stream.pause_consumer("shop_shipping", hour).await.unwrap();
         eventually("a problem", DEADLINE, async || {
             let problems = sentences(&consumer.health.report());
-            let paused = |problem: &String| problem.contains("`shipping` cannot work: it is paused at the broker");
+            let paused = |problem: &String| problem.contains("`shipping` cannot read its messages: it is paused at the broker");
             if problems.iter().any(paused) { Ok(()) } else { Err(format!("{problems:?}")) }
         })
         .await;

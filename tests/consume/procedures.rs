@@ -180,7 +180,7 @@ async fn each_process_of_a_consumer_reports_a_lost_broker() {
     ];
     world.nats.as_ref().unwrap().server.kill();
     for running in &processes {
-        until_problem(running, "cannot reach its broker").await;
+        until_problem(running, "cannot count its messages in the broker").await;
     }
     for running in processes {
         running.stop().await.unwrap();

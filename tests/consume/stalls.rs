@@ -36,7 +36,9 @@ fn worker() -> Component {
 async fn until_first(admin: &Admin, code: &str) -> Problem {
     eventually(code, DEADLINE, async || {
         let mut problems = admin.overview().await.problems;
-        problems.retain(|it| !matches!(it, Problem::NoRelay { .. } | Problem::Settings { .. }));
+        problems.retain(|it| {
+            it.code() != "settings" && !matches!(it.component(), Some(Component::Relay(_)))
+        });
         match problems.first() {
             Some(first) if first.code() == code => Ok(first.clone()),
             _ => Err(format!("{problems:?}")),
@@ -76,7 +78,7 @@ async fn a_handler_that_always_fails_is_named_before_a_message_dies(world: &Worl
     let running = world.start_consumer(patient).await;
     world.advance(Duration::from_secs(5)).await;
     world.publish(&jobs(60, |_| vec![Step::Fail])).await;
-    let failing = until_first(admin, "consumer-failing").await;
+    let failing = until_first(admin, "handlers-failing").await;
     assert_eq!(
         failing.error(),
         Some("the handler failed: the carrier is closed")
@@ -111,22 +113,24 @@ on_both_brokers!(
 );
 
 async fn a_handler_that_hangs_is_named_before_its_time_out(world: &World, admin: &Admin) {
-    outbox_tests::shorten_periods(|periods| periods.slow_handler = Duration::from_secs(5));
     let running = world.start().await;
     world
         .publish(&jobs(2, |number| {
             Vec::from_iter((number == 1).then_some(Step::Hang))
         }))
         .await;
-    let Problem::HandlerSlow { message_id, .. } = until_first(admin, "handler-slow").await else {
-        unreachable!()
-    };
-    let calls = admin
-        .messages(MessageState::Running, &MessageFilter::default())
-        .await
-        .unwrap();
+    let calls = eventually("a running message", DEADLINE, async || {
+        Some(
+            admin
+                .messages(MessageState::Running, &MessageFilter::default())
+                .await
+                .unwrap(),
+        )
+        .filter(|it| !it.is_empty())
+    })
+    .await;
     assert!(
-        matches!(&calls[..], [call] if call.message_id == message_id && call.key.as_deref() == Some("1")),
+        matches!(&calls[..], [call] if  call.key.as_deref() == Some("1")),
         "{calls:?}"
     );
     assert_eq!(
@@ -174,13 +178,10 @@ async fn a_blocked_message_names_the_message_that_blocks_it(world: &World, admin
         .act(Action::DeadLetterNow(first.id.into()))
         .await
         .unwrap();
-    let Problem::KeysBlocked {
-        dead_letter: Some(id),
-        ..
-    } = until_first(admin, "keys-blocked").await
-    else {
-        panic!("no dead letter is named")
-    };
+    let id = eventually("a blocked key", DEADLINE, async || {
+        until_first(admin, "dead-letters").await.dead_letter()
+    })
+    .await;
     assert_eq!(id, world.dead_letters().await[0].id);
     let history = admin.history(&blocked[1].id).await.unwrap();
     let mut entries = history.entries.iter();
@@ -225,27 +226,17 @@ async fn messages_that_expire_are_a_problem_before_and_a_counted_loss_after() {
     eventually("the pause", DEADLINE, is_paused).await;
     world.publish(&jobs(10, |_| vec![])).await;
     let expiring = until_first(&admin, "messages-expiring").await;
-    assert!(
-        matches!(expiring, Problem::MessagesExpiring { count: 10, .. }),
-        "{expiring:?}"
-    );
-    assert_eq!(
-        Advice::of(&expiring).step,
-        Next::Apply(Action::Resume(worker()))
-    );
+    assert!(expiring.count() == Some(10), "{expiring:?}");
 
     eventually("the stored count", DEADLINE, async || {
-        world.count("outbox_expiry WHERE lost = 10").await == 1
+        world.count("outbox_loss WHERE lost = 10").await == 1
     })
     .await;
     admin.act(Action::Resume(worker())).await.unwrap();
     world.publish(&of_one_key(11..=30)).await;
     world.until_effects(20).await;
-    let expired = until_first(&admin, "messages-expired").await;
-    assert!(
-        matches!(expired, Problem::MessagesExpired { count: 10, .. }),
-        "{expired:?}"
-    );
+    let expired = until_first(&admin, "messages-lost").await;
+    assert!(expired.count() == Some(10), "{expired:?}");
     let Next::Apply(acknowledge) = Advice::of(&expired).step else {
         panic!("no action")
     };

@@ -250,9 +250,14 @@ impl World {
     pub(super) async fn settle(&self, running: &Running) {
         self.until("all messages are settled", async || self.is_settled().await)
             .await;
-        eventually("clean health", DEADLINE, async || match problems(running) {
-            problems if problems.is_empty() => Ok(()),
-            problems => Err(problems.join("; ")),
+        eventually("clean health", DEADLINE, async || {
+            // Recent failures stay a notice, even if their messages are settled.
+            let mut report = running.health().report();
+            report
+                .problems
+                .retain(|it| !(it.is_notice() && it.code() == "handlers-failing"));
+            let problems = own_problems(&report);
+            problems.is_empty().then_some(()).ok_or(problems.join("; "))
         })
         .await;
     }
@@ -374,7 +379,11 @@ impl World {
 
 /// The problems in health, except the connection limit of the server that all tests share.
 pub(super) fn problems(running: &Running) -> Vec<String> {
-    let mut problems = sentences(&running.health().report());
+    own_problems(&running.health().report())
+}
+
+fn own_problems(report: &outbox::health::HealthReport) -> Vec<String> {
+    let mut problems = sentences(report);
     problems.retain(|problem| !problem.contains("the server's `max_connections`"));
     problems
 }

@@ -29,9 +29,10 @@ const SHORT: Periods = Periods {
     source_check: Duration::from_secs(2),
     replication_retry: Duration::from_secs(2),
     idle_connection: Duration::from_secs(5),
-    falling_behind: Duration::from_secs(8),
-    consumer_lag: Duration::from_secs(24),
-    stalled: Duration::from_secs(5),
+    failing: Duration::from_secs(8),
+    recovery: Duration::from_secs(3),
+    late: Duration::from_secs(16),
+    gap: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
     ..Periods::DEFAULT
 };

@@ -340,26 +340,26 @@ async fn a_schedule_that_does_not_continue_is_a_problem() {
     eventually("the cause", DEADLINE, async || {
         [health(), overview().await]
             .into_iter()
-            .all(|problems| says(problems, "schedule-stalled", "denied"))
+            .all(|problems| says(problems, "operation-failing", "denied"))
     })
     .await;
     sql("DROP TRIGGER deny").await;
     eventually("the recovery", DEADLINE, async || {
-        !says(health(), "schedule-stalled", "")
+        !says(health(), "operation-failing", "")
     })
     .await;
 
     // The service is down, and another relay publishes the last period.
     running.stop().await.unwrap();
-    assert!(!says(overview().await, "schedule-stalled", ""));
+    assert!(!says(overview().await, "no-process", "`nightly`"));
     service.clock.set(at("06-03T03:02"));
     assert_eq!(service.published().await, ["06-02T03:00", "06-03T03:00"]);
-    assert!(says(overview().await, "schedule-stalled", "`nightly`"));
+    assert!(says(overview().await, "no-process", "`nightly`"));
 
     // Its process was killed a minute ago, and had no other work.
     sql("UPDATE outbox_process SET stopped_at = NULL, heartbeat_at = heartbeat_at - 60000000")
         .await;
-    assert!(says(overview().await, "process-silent", ""));
+    assert!(says(overview().await, "no-process", "no heartbeat"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

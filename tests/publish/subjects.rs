@@ -1,14 +1,12 @@
 //! Subjects with fields, from `publish` to the broker.
 
-use outbox::{
-    Bus, IntegrationEvent, JetStream, SeaOrm, StreamSpec, error::PublishErrorKind, health::Problem,
-};
+use outbox::{Bus, IntegrationEvent, JetStream, SeaOrm, StreamSpec, error::PublishErrorKind};
 use outbox_tests::{Database, NatsServer, TestDatabase, count_messages, eventually};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    support::recorder::Metrics,
-    support::shop::{DEADLINE, numbers},
+use crate::support::{
+    recorder::Metrics,
+    shop::{DEADLINE, numbers},
 };
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -94,9 +92,13 @@ async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
     stored(1).await;
     eventually("a problem for each event", DEADLINE, async || {
         let problems = running.health().report().problems.into_iter();
-        let subjects = problems.filter_map(|problem| match problem {
-            Problem::SubjectUnavailable { subject, .. } => Some(subject),
-            _ => None,
+        let subjects = problems.filter_map(|problem| {
+            Some(
+                problem
+                    .summary()
+                    .strip_suffix("` is unavailable and its events wait")?[1..]
+                    .to_owned(),
+            )
         });
         match Vec::from_iter(subjects) {
             found if found == ["shop.*.orders.placed", "shop.mails.sent"] => Ok(()),

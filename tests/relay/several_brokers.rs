@@ -116,7 +116,7 @@ on_every_database! {
         assert_eq!(shop.count(rows).await, ORDERS);
         eventually("health names the broker that is unavailable", DEADLINE, async || {
             let problems = sentences(&running.health.report());
-            let told = matches!(&problems[..], [problem] if problem.contains("`backup`"));
+            let told = !problems.is_empty() && problems.iter().all(|it| it.contains("`backup`"));
             if told { Ok(()) } else { Err(format!("{problems:?}")) }
         })
         .await;

@@ -161,7 +161,7 @@ on_every_database! {
         let running = Running::start(bus.runtime().broker(shop.broker.clone()).relay(crate::support::shop::relay()));
         eventually("it is told", DEADLINE, async || {
             let problems = sentences(&running.health.report());
-            let told = problems.iter().any(|problem| problem.contains("`analytics`") && problem.contains("no relay"));
+            let told = problems.iter().any(|problem| problem.contains("`analytics`") && problem.contains("no process"));
             if told { Ok(()) } else { Err(format!("{problems:?}")) }
         })
         .await;
@@ -375,7 +375,15 @@ fn the_monitoring_files_know(metrics: &Metrics) {
         let labels = labels.map(|(label, _)| label.to_owned());
         known.entry(name.to_owned()).or_default().extend(labels);
     }
-    // It exists when a consumer has been paused.
+    // These exist after a problem, and after a pause.
+    known.insert(
+        "outbox_problems".to_owned(),
+        BTreeSet::from(["code".to_owned()]),
+    );
+    known.insert(
+        "outbox_operation_failures_total".to_owned(),
+        BTreeSet::from(["operation".to_owned()]),
+    );
     known.insert(
         "outbox_consumer_paused".to_owned(),
         BTreeSet::from(["consumer".to_owned()]),
@@ -551,3 +559,66 @@ async fn no_payload_is_logged_at_trace(kind: Database) {
 }
 
 test_on!("current_thread", no_payload_is_logged_at_trace: postgres, mariadb, mysql, sqlite);
+
+#[tokio::test]
+async fn operations_that_keep_failing_are_metrics_and_problems() {
+    let metrics = Metrics::default();
+    let _metrics = metrics::set_default_local_recorder(&metrics);
+    let (log, _log) = Log::of_this_thread(LevelFilter::WARN);
+    let db = Database::Sqlite.fresh().await;
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let deny = "CREATE TRIGGER deny BEFORE INSERT ON outbox_event BEGIN SELECT RAISE(ABORT, 'denied'); END";
+    db.connection.execute_unprepared(deny).await.unwrap();
+    let publish = async || {
+        let tx = bus.begin().await.unwrap();
+        bus.publish(
+            &tx,
+            &OrderPlaced {
+                number: 1,
+                customer: None,
+            },
+        )
+        .await
+        .unwrap_err();
+    };
+    for _ in 0..5 {
+        publish().await;
+    }
+    metrics
+        .are(&[(
+            r#"outbox_operation_failures_total{operation="publish"}"#,
+            5.0,
+        )])
+        .unwrap();
+    assert_eq!(
+        log.lines()
+            .iter()
+            .filter(|it| it.contains("`publish` has failed") && it.contains("denied"))
+            .count(),
+        1
+    );
+
+    let running = bus.runtime().start().await.unwrap();
+    db.connection
+        .execute_unprepared("DROP TABLE outbox_dead_letter")
+        .await
+        .unwrap();
+    eventually("both problems", DEADLINE, async || {
+        publish().await;
+        let problems = running.health().report().problems;
+        let is_error = |text| {
+            problems
+                .iter()
+                .any(|it| !it.is_notice() && it.to_string().contains(text))
+        };
+        is_error("`publish` has failed")
+            && is_error("counting the dead letters fails")
+            && metrics
+                .values()
+                .get(r#"outbox_problems{code="operation-failing"}"#)
+                >= Some(&2.0)
+    })
+    .await;
+    running.stop().await.unwrap();
+}

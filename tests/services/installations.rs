@@ -147,7 +147,7 @@ async fn a_copy_with_the_same_name_is_refused_while_the_original_runs() {
     execute(&copy.connection, an_hour_later).await;
     let staging = Service::new("shop", &copy, Some(&jetstream(&server, None).await)).await;
     let error = chain(&staging.refusal(handlers![confirm]).await);
-    assert!(error.contains("probably a copy"), "{error}");
+    assert!(error.contains("If this database is a copy"), "{error}");
     shop.place(0..10).await;
     shop.await_mails(0..10).await;
     stop([running]).await;

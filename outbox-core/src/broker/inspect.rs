@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{BrokerError, ConsumerProgress};
+use super::{BrokerError, ConsumerProgress, StreamChange, StreamWindow};
 use crate::message::{
     wire::encode,
     wire_message::{ORDERING_KEY, StreamPosition},
@@ -137,4 +137,11 @@ pub trait Inspect: Send + Sync {
         publishes: &[String],
         reads: &[(String, String)],
     ) -> Result<Vec<String>, BrokerError>;
+
+    /// Compares a stream with an earlier observation.
+    ///
+    /// # Errors
+    ///
+    /// [`BrokerError`] if the broker is unavailable.
+    async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError>;
 }

@@ -22,7 +22,7 @@ pub use self::{
     error::{BrokerError, BrokerErrorKind},
     identity::{BrokerInfo, Owner},
     inspect::{FoundMessage, Inspect, MessageQuery, ServerInfo},
-    progress::{ConsumerProgress, StreamWindow},
+    progress::{ConsumerProgress, StreamChange, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},
     source::{Source, SourceBacklog, SourceBroker, SourceSpec},

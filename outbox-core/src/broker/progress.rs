@@ -29,23 +29,29 @@ pub struct ConsumerProgress {
     pub oldest: Option<Duration>,
     /// Whether a process asks for messages. `None` if that is not known.
     pub read: Option<bool>,
-    /// `None` if the broker keeps each message until the consumer has acknowledged it.
+    /// One per stream. Empty if the broker keeps each message until the consumer has acknowledged it.
     #[serde(skip)]
-    pub window: Option<StreamWindow>,
+    pub windows: Vec<StreamWindow>,
 }
 
 /// A consumer's backlog in a stream that deletes old messages. Replayed dead letters do not count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct StreamWindow {
+    /// The stream's name.
+    pub stream: String,
+    /// When the stream was created, in microseconds since 1970 by the server's clock.
+    pub created: i64,
+    /// When its last message was stored, in the same unit.
+    pub last_stored: i64,
     /// Changes when the counts of two windows cannot be compared: the consumer was created again, or has other subjects.
     pub generation: String,
     /// After this time the stream deletes a message. `None` if it has no age limit.
-    #[serde(skip)]
     pub max_age: Option<Duration>,
     /// The age of the oldest message that is not acknowledged.
-    #[serde(skip)]
     pub oldest: Option<Duration>,
+    /// Whether an acknowledgement can delete a message from the stream.
+    pub deletes_handled: bool,
     /// The sequence of the stream's first message.
     pub first_sequence: u64,
     /// The last sequence that the stream has given.
@@ -56,4 +62,18 @@ pub struct StreamWindow {
     pub pending: u64,
     /// Messages that are delivered and not acknowledged.
     pub ack_pending: u64,
+}
+
+/// What has become of the stream of an earlier [`StreamWindow`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "broker adapters build it")]
+pub enum StreamChange {
+    /// It continues with the messages that it had.
+    Continued,
+    /// The server does not find it. A server that starts can give this answer, too.
+    Missing,
+    /// It was created again.
+    Recreated,
+    /// It has lost its last messages.
+    Truncated,
 }

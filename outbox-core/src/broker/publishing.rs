@@ -58,6 +58,11 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
         let _ = subject;
         None
     }
+
+    /// Why there is no [connection](Self::connection), in the words of the client or the server. The default is `None`.
+    fn outage(&self) -> Option<PublishFailure> {
+        None
+    }
 }
 
 /// The broker's confirmation that it has stored a message.

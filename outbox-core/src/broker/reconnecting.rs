@@ -145,6 +145,10 @@ impl Publisher for ReconnectingPublisher {
         self.state.has_changed().ok()?;
         self.state.borrow().as_ref().ok().copied()
     }
+
+    fn outage(&self) -> Option<PublishFailure> {
+        self.state.borrow().clone().err()
+    }
 }
 
 async fn run<S: Session, F: Future<Output = Result<S, BrokerError>>>(

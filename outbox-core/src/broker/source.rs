@@ -26,8 +26,8 @@ pub trait SourceBroker: PublishingBroker {
         Ok(())
     }
 
-    /// Records that the consumer belongs to the database with this [installation id](super::Owner::installation). Each runtime calls it
-    /// at its start, before [`declare`](Self::declare). The default records nothing.
+    /// Records that the consumer belongs to the database with this [installation id](super::Owner::installation). The store calls it before
+    /// [`declare`](Self::declare), whenever reading begins. The default records nothing.
     ///
     /// # Errors
     ///
@@ -40,7 +40,8 @@ pub trait SourceBroker: PublishingBroker {
 
     /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.
     ///
-    /// Each runtime calls it at its start. The process that reads the consumer repeats it every 10 s.
+    /// Each runtime calls it at its start. The process that reads the consumer repeats it before each `open`, and every 10 s.
+    /// So this is the place to refuse settings that can lose messages.
     ///
     /// # Errors
     ///
@@ -129,11 +130,13 @@ pub struct SourceSpec {
     /// The [backlog](SourceBacklog::is_missing) has just found the consumer. `declare` must then fail instead of creating it, so that a
     /// deletion in between is reported.
     pub exists: bool,
-    /// How long ago the consumer last handled a message. Only the first `declare` of a subscription gets it, and only if the consumer has
+    /// How long ago the consumer last handled a message. Only a `declare` before reading begins gets it, and only if the consumer has
     /// read one of the subjects from this broker before.
     ///
     /// The inbox forgets old messages. So a broker that has forgotten the consumer meanwhile must not deliver them again.
     pub idle_for: Option<Duration>,
+    /// The last [checkpoint](SourceBacklog::checkpoint) that the store has recorded. It can be that of another kind of broker.
+    pub checkpoint: Option<String>,
 }
 
 /// The messages and readers of one consumer in a [`SourceBroker`].
@@ -149,4 +152,9 @@ pub struct SourceBacklog {
     pub is_missing: bool,
     /// Why the consumer misses messages although no call fails, such as a missing topic. Health shows it.
     pub problem: Option<String>,
+    /// What the broker has deleted since the [checkpoint](SourceSpec::checkpoint), perhaps before the consumer read it. The store
+    /// records the loss before its next call of `declare`, and reports it until an operator acknowledges it.
+    pub loss: Option<String>,
+    /// The state that the next call needs to find a loss, in any format.
+    pub checkpoint: Option<String>,
 }

@@ -135,6 +135,7 @@ impl<S: Store> BusBuilder<S> {
                 hooks: self.hooks,
                 prepare: Arc::new(prepare),
                 signals,
+                calls: Arc::default(),
                 id: uuid::Uuid::new_v4(),
                 budget: std::sync::OnceLock::new(),
             }),

@@ -18,12 +18,8 @@ use futures_util::{FutureExt, future::BoxFuture};
 use uuid::Uuid;
 
 use self::routes::Routes;
-pub(crate) use self::{
-    prepare::{MAX_KEY, Prepare},
-    provenance::Provenance,
-};
-pub(crate) use crate::wake::signal::{Seen, Signal, Written};
 use crate::{
+    calls::Calls,
     error::{PublishError, StoreError, StoreErrorKind},
     message::event::IntegrationEvent,
     store::{
@@ -32,6 +28,12 @@ use crate::{
     },
     wake::signal::{Outlet, Signals},
 };
+
+pub(crate) use self::{
+    prepare::{MAX_KEY, Prepare},
+    provenance::Provenance,
+};
+pub(crate) use crate::wake::signal::{Seen, Signal, Written};
 pub use builder::BusBuilder;
 pub use hooks::TestHooks;
 pub use options::PublishOptions;
@@ -53,6 +55,7 @@ struct Inner<S> {
     store: S,
     prepare: Arc<Prepare>,
     signals: Signals,
+    calls: Arc<Calls>,
     id: BusId,
     hooks: TestHooks,
     budget: OnceLock<ConnectionBudget>,
@@ -139,6 +142,17 @@ impl<S: Store> Bus<S> {
         &self.inner.hooks
     }
 
+    pub(crate) fn calls(&self) -> &Arc<Calls> {
+        &self.inner.calls
+    }
+
+    fn publishing<'a, T: Send + 'a>(
+        &'a self,
+        work: impl Future<Output = Result<T, PublishError>> + Send + 'a,
+    ) -> Publishing<'a, T> {
+        Publishing::new(async move { self.calls().publish.start().end(work.await) })
+    }
+
     pub(crate) fn id(&self) -> BusId {
         self.inner.id
     }
@@ -207,7 +221,7 @@ impl<S: Store> Bus<S> {
         });
         let records: Result<Vec<_>, _> = records.collect();
         let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
-        Publishing::new(async move {
+        self.publishing(async move {
             let records = records?;
             self.insert(open, notifies, &records).await?;
             Ok(records.iter().map(|record| record.id).collect())
@@ -226,7 +240,11 @@ impl<S: Store> Bus<S> {
             match &timer {
                 // No event of the caller has such a name.
                 TimerRef::Name(name) if !timer_name::is_allowed(name) => Ok(Cancellation::TooLate),
-                _ => self.store().cancel_timer(open?, &timer).await,
+                _ => self
+                    .calls()
+                    .cancel
+                    .start()
+                    .end(self.store().cancel_timer(open?, &timer).await),
             }
         }
         .boxed()
@@ -239,7 +257,7 @@ impl<S: Store> Bus<S> {
         record: Result<OutboxRecord, PublishError>,
     ) -> Publishing<'a> {
         let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
-        Publishing::new(async move {
+        self.publishing(async move {
             let record = record?;
             if record.delay.is_some() {
                 let set = self.set_timer(open, &record).await;
@@ -309,7 +327,11 @@ impl<S: Store> Bus<S> {
     /// Begins a transaction for your own statements and for `publish`.
     pub async fn begin(&self) -> Result<S::Transaction, StoreError> {
         let written = Written::since_now(self.outlets().map(|outlet| &outlet.signal));
-        Ok(UnitOfWork::begin(self.store(), written).await?.into())
+        Ok(
+            UnitOfWork::begin(self.store(), written, Arc::clone(self.calls()))
+                .await?
+                .into(),
+        )
     }
 
     /// Runs `work` in a transaction.

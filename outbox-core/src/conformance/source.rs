@@ -17,9 +17,13 @@ use crate::{
 const TAKEOVER: Duration = Duration::from_secs(90);
 
 impl<B: SourceBroker> Setup<B> {
+    fn consumer(&self) -> String {
+        unique(&format!("{}.c", self.prefix))
+    }
+
     async fn declare(&self) -> SourceSpec {
         let spec = SourceSpec {
-            name: unique("shop.c"),
+            name: self.consumer(),
             subjects: vec![self.subject()],
             start: StartAt::Beginning,
             ordered: true,
@@ -150,7 +154,7 @@ pub async fn a_second_source_keeps_the_order<B: SourceBroker>(setup: Setup<B>) {
 pub async fn each_consumer_gets_its_subjects<B: SourceBroker>(setup: Setup<B>) {
     let (billing, shipping) = (setup.declare().await, setup.declare().await);
     let cancelled = SourceSpec {
-        name: unique("shop.c"),
+        name: setup.consumer(),
         subjects: vec![format!("{}.orders.cancelled", setup.prefix)],
         ..billing.clone()
     };
@@ -173,7 +177,7 @@ pub async fn each_consumer_gets_its_subjects<B: SourceBroker>(setup: Setup<B>) {
 /// The backlog counts the messages that wait. An unknown consumer has none.
 pub async fn the_backlog_is_known<B: SourceBroker>(setup: Setup<B>) {
     let unknown = SourceSpec {
-        name: unique("shop.c"),
+        name: setup.consumer(),
         ..setup.declare().await
     };
     let backlog = setup.broker.backlog(&unknown).await.expect("a backlog");

@@ -9,7 +9,8 @@ use crate::{
     handler::{HandlerErrorKind, MissingVersions, marked_kind},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
     store::Store,
-    telemetry::{Chain, one_line},
+    telemetry::Chain,
+    text::one_line,
 };
 
 /// The longest error text that is kept, in characters.

@@ -9,44 +9,49 @@ use crate::{periods::Periods, policy::Backoff, store::Store, telemetry::OutageLo
 
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
 
-/// Shared by all consumers of a runtime: while the database is down they stop pulling.
+/// Shared by all consumers of a runtime: while the database is down they stop pulling. The value is the reason.
 #[derive(Debug, Clone)]
-pub(crate) struct DatabaseWatch(Arc<watch::Sender<bool>>);
+pub(crate) struct DatabaseWatch(Arc<watch::Sender<Option<String>>>);
 
 impl Default for DatabaseWatch {
     fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(true)))
+        Self(Arc::new(watch::Sender::new(None)))
     }
 }
 
 impl DatabaseWatch {
     /// A connection outside the handlers' pool failed.
-    pub(crate) fn down(&self) {
+    pub(crate) fn down(&self, reason: impl std::fmt::Display) {
         self.0
-            .send_if_modified(|works| std::mem::replace(works, false));
+            .send_if_modified(|known| known.replace(reason.to_string()).is_none());
+    }
+
+    /// Why the consumers wait.
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.0.borrow().clone()
     }
 
     /// It answered.
     pub(crate) fn up(&self) {
-        self.0.send_replace(true);
+        self.0.send_replace(None);
     }
 
     /// Whether it can be reached, as far as is known.
     pub(crate) fn works(&self) -> bool {
-        *self.0.borrow()
+        self.0.borrow().is_none()
     }
 
     /// Waits until it can be reached.
     pub(crate) async fn until_up(&self) {
         let mut watch = self.0.subscribe();
         // The sender lives as long as `self`.
-        let _ = watch.wait_for(|works| *works).await;
+        let _ = watch.wait_for(Option::is_none).await;
     }
 
     /// Waits until it cannot be reached.
     pub(crate) async fn until_down(&self) {
         let mut watch = self.0.subscribe();
-        let _ = watch.wait_for(|works| !*works).await;
+        let _ = watch.wait_for(Option::is_some).await;
     }
 
     /// Asks a database that is down until it answers, for as long as `stop` is not cancelled.
@@ -55,14 +60,14 @@ impl DatabaseWatch {
         let mut outage = OutageLog::new("the consumers' database");
         loop {
             tokio::select! {
-                down = watch.wait_for(|works| !*works) => if down.is_err() { return },
+                down = watch.wait_for(Option::is_some) => if down.is_err() { return },
                 () = stop.cancelled() => return,
                 // A heartbeat now and then: a connection that is cut for being idle must not
                 // look like an outage at the next failure.
                 () = sleep(Periods::current().database_ping) => {}
             }
             while let Err(error) = store.ping().await {
-                self.down();
+                self.down(crate::telemetry::Chain(&error));
                 outage.failed("consumers", &error);
                 tokio::select! {
                     () = sleep(RETRY.delay(outage.failures())) => {}

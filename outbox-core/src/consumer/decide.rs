@@ -52,6 +52,16 @@ pub(super) enum FailureClass {
     Fatal(DeadReason),
 }
 
+impl FailureClass {
+    /// Whether the handler expects this wait, so that health does not count it as a failure.
+    pub(super) const fn is_wait(self) -> bool {
+        matches!(
+            self,
+            Self::Unavailable(Some(_)) | Self::GroupDelayed(_) | Self::MissingVersions(_)
+        )
+    }
+}
+
 /// The limits of one handler.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {

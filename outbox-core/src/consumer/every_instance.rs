@@ -33,7 +33,7 @@ impl<S: RuntimeStore> Shared<S> {
     /// Gives a message up in this process. The caller acknowledges it.
     pub(super) fn report_skipped(&self, flight: &InFlight, error: &str) {
         let (consumer, origin) = (&self.settings.name, &flight.delivered.origin);
-        self.status.losses().skipped(error);
+        self.status.instance().skipped(error);
         tracing::error!(
             %consumer, stream = %origin.stream, sequence = origin.sequence,
             subject = %telemetry::short(&flight.delivered.message.subject), error,

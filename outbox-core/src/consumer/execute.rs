@@ -74,7 +74,7 @@ impl<S: RuntimeStore> Shared<S> {
                 }
                 Err(error) => {
                     let (reason, log) = (DeadReason::Undecodable, AttemptLog::default());
-                    self.retries().failed(&error.to_string());
+                    self.retries().failed(Duration::ZERO, &error.to_string());
                     self.dead_letter(flight, None, reason, error.to_string(), log)
                         .await;
                 }
@@ -156,10 +156,10 @@ impl<S: RuntimeStore> Shared<S> {
         let progress = Progress::new(handler.options.timeout, self.connections.clone());
         progress.state().fetch_permit = fetch_permit;
         let message = &group.first()?.message;
-        let running = self
-            .status
-            .running()
-            .enter(message, handler.options.timeout);
+        let running =
+            self.status
+                .running()
+                .enter(message, handler.options.timeout, Arc::clone(&progress));
         let result = self.call(&mut group, handler, &progress).await;
         drop(running);
         let wait = match result.as_ref().map_err(|failure| failure.class) {

@@ -82,6 +82,7 @@ impl<S: RuntimeStore> Fetcher<S> {
             Kind::Replays => REPLAY_CONCURRENCY,
         });
         let name = Arc::clone(&self.shared.settings.name);
+        self.shared.status.mark_active();
         while !stop.is_cancelled() {
             self.wait_while_paused(stop).await;
             let opened = match subscription.take() {
@@ -158,10 +159,17 @@ impl<S: RuntimeStore> Fetcher<S> {
                     break Ok(Ended::Stopped);
                 }
                 () = &mut paused => break Ok(Ended::Paused),
-                () = backlog.due(), if self.kind == Kind::Messages => backlog.ask(subscription, name, &shared.status),
+                () = backlog.due(), if self.kind == Kind::Messages => {
+                    // Each delivery in flight has a clone.
+                    if Arc::strong_count(permits) > 1 {
+                        shared.status.mark_active();
+                    }
+                    backlog.ask(subscription, name, &shared.status);
+                }
                 fetched = collector.next(subscription, available), if available > 0 => match fetched {
                     Ok(groups) => {
                         outage.worked(name);
+                        shared.status.mark_active();
                         for group in groups {
                             self.tasks.spawn(execute(Arc::clone(shared), group, Arc::clone(permits), permits.fetch()));
                         }
@@ -238,6 +246,7 @@ impl Pause {
 impl Drop for Pause {
     fn drop(&mut self) {
         self.tell(false);
+        self.status.mark_active();
         let mut by = None;
         self.status.update(|status| by = status.paused_by.take());
         if by.is_some() {
@@ -295,8 +304,11 @@ impl BacklogReport {
             status.update(|status| status.broker_error = error);
             if let Ok(pending) = pending {
                 telemetry::consumer_pending(&consumer, pending);
+                if pending.pending == 0 {
+                    status.mark_active();
+                }
                 status.update(|status| status.backlog = Some(pending));
-                status.losses().counted(pending.pending);
+                status.instance().counted(pending.pending);
             }
         })));
     }

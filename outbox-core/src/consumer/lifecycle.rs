@@ -65,8 +65,8 @@ impl Group {
             tasks: TaskTracker::new(),
         };
         // The first question opens the connection that tells outages from handlers' own mistakes.
-        if store.ping().await.is_err() {
-            database.down();
+        if let Err(error) = store.ping().await {
+            database.down(Chain(&error));
         }
         let timeouts = consumers
             .iter()

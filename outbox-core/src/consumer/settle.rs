@@ -18,7 +18,8 @@ use crate::{
     middleware::{MessageOutcome, TransactionEnded},
     policy::Backoff,
     store::{AttemptEnd, AttemptLog, Charge, MessageKey, Recorded, RetryNote, RuntimeStore},
-    telemetry::{self, Chain, one_line, short},
+    telemetry::{self, Chain, short},
+    text::one_line,
 };
 
 /// The delay after a dead letter could not be stored.
@@ -97,12 +98,17 @@ impl<S: RuntimeStore> Shared<S> {
         cost: Duration,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            match failure.class {
+                FailureClass::Cancelled | FailureClass::Outage => {}
+                class if class.is_wait() => self.retries().waits(&failure.text),
+                _ => self.retries().failed(cost, &failure.text),
+            }
             if self.settings.every_instance {
                 return self.fail_locally(attempt, failure).await;
             }
             let (flight, class, began) = (attempt.flight, failure.class, Instant::now());
             if class == FailureClass::Outage {
-                self.database.down();
+                self.database.down(&failure.text);
             }
             let log = self.finish(attempt, failure).await;
             let Some(log) = log.filter(|_| class != FailureClass::Cancelled) else {
@@ -212,11 +218,24 @@ impl<S: RuntimeStore> Shared<S> {
             // These are retried within milliseconds at first, so a few of them are no problem.
             _ => (attempt.flight.deliveries() / 3, Duration::ZERO),
         };
+        let (failures, since) = match class {
+            // Both begin again when the entity makes progress.
+            FailureClass::MissingVersions(_) => (log.waits, log.waiting_since),
+            FailureClass::Failed(_) | FailureClass::TimedOut => (log.attempts, log.first_failed_at),
+            class => (
+                if class.is_wait() { 0 } else { failures },
+                log.first_failed_at,
+            ),
+        };
         let replayed = attempt.message.replayed;
         retries.insert(
             attempt.log_id(),
             Retry {
                 failures,
+                age: since
+                    .zip(log.last_failed_at)
+                    .and_then(|(first, last)| last.duration_since(first).ok())
+                    .unwrap_or_default(),
                 cost,
                 paced,
                 replayed,
@@ -248,9 +267,7 @@ impl<S: RuntimeStore> Shared<S> {
         if let Some(handler) = self.settings.handler(&message.envelope) {
             telemetry::handled(consumer, handler.route.label(), result, 1);
         }
-        if failure.class != F::Outage {
-            self.retries().failed(&failure.text);
-        }
+
         tracing::warn!(
             %consumer, message_id = %message.envelope.id, event_type = one_line(event_type, 200),
             subject = short(&message.envelope.subject), attempt = message.attempt,
@@ -342,7 +359,7 @@ impl<S: RuntimeStore> Shared<S> {
                     "a dead letter could not be stored; the message stays in its stream and is retried"
                 );
                 let delay = DEAD_LETTER_RETRY.delay(flight.deliveries());
-                self.retries().failed(&error);
+                self.retries().failed(Duration::ZERO, &error);
                 let retry = Retry {
                     failures: u32::MAX,
                     replayed: letter.replays > 0,

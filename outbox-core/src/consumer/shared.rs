@@ -116,8 +116,8 @@ impl<S: Store> Shared<S> {
                     failures += 1;
                     report.set(Some(Chain(&error).to_string()));
                     tracing::debug!(consumer = %self.settings.name, error = %Chain(&error), failures, "a statement of the attempt log failed; trying again");
-                    if Box::pin(self.store.ping()).await.is_err() {
-                        self.database.down();
+                    if let Err(error) = Box::pin(self.store.ping()).await {
+                        self.database.down(Chain(&error));
                     }
                     tokio::select! {
                         () = sleep(AFTER_OUTAGE.delay(failures).min(Duration::from_secs(2))) => {}

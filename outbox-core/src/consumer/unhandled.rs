@@ -8,7 +8,8 @@ use crate::{
     message::envelope::Envelope,
     policy::Backoff,
     store::{Process, RuntimeStore},
-    telemetry::{Chain, one_line},
+    telemetry::Chain,
+    text::one_line,
 };
 
 /// The delay before another process gets the message.

@@ -1,6 +1,9 @@
 //! The health of a runtime in this process.
 
 pub mod expiry;
+pub mod loss;
+mod operations;
+mod outbox;
 mod report;
 mod samples;
 

@@ -1,25 +1,23 @@
 //! Health of a runtime, for probes and alerts.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::samples::Samples;
+use super::{operations, outbox::Measured, samples::Samples};
 use crate::{
-    consumer::{ConsumerState, ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
-    periods::Periods,
-    problem::Problem,
+    calls::Calls,
+    consumer::{ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
+    problem::{Debounce, Problem, ProblemKind},
     relay::{RelayState, RelayStatus, SharedStatus},
-    store::{Backlog, Component, ProcessStatus, RunningMessage},
-    text::rough,
+    store::{Backlog, Component, ProcessStatus},
+    telemetry,
 };
-
-/// An event that has waited longer than this is a problem, and so is a backlog that was last measured longer ago.
-const LATE: Duration = Duration::from_secs(60);
 
 /// A handle that reports the health of a runtime. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +26,7 @@ pub struct Health(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     database: DatabaseWatch,
+    calls: Arc<Calls>,
     state: Mutex<State>,
 }
 
@@ -42,25 +41,17 @@ struct State {
     /// The relays of the runtime's other targets.
     targets: BTreeMap<String, SharedStatus>,
     consumers: Vec<SharedConsumerStatus>,
-    /// The backlog of the runtime's own target.
-    own: Option<Measured>,
-    /// The backlogs of the store's other targets.
-    others: BTreeMap<String, Measured>,
+    /// The backlog of each target of the store.
+    backlogs: BTreeMap<String, Measured>,
     dead_letters: Option<u64>,
-    /// The problems that the runtime has found in its settings.
-    settings: Vec<Problem>,
-    database_setting: Option<String>,
-    /// Problems of the whole service, which the database and the broker show.
-    service: Vec<Problem>,
-    schedules: Vec<Problem>,
+    /// The problems that background tasks have found, per task.
+    found: BTreeMap<String, Vec<Problem>>,
+    /// The background tasks that fail now.
+    failures: BTreeMap<&'static str, Option<Problem>>,
+    debounce: Debounce,
+    /// The gauges that were set, so that they return to 0.
+    gauges: BTreeMap<ProblemKind, u32>,
     samples: Samples,
-}
-
-/// A backlog, and when it was measured.
-#[derive(Debug)]
-struct Measured {
-    backlog: Backlog,
-    at: Instant,
 }
 
 /// The health of a runtime.
@@ -73,7 +64,8 @@ pub struct HealthReport {
     /// Whether the runtime runs and its database can be reached. A broker outage does not change this, because events
     /// wait in the outbox.
     pub ready: bool,
-    /// The problems that this process sees, the most urgent first. Dead letters are not among them. The
+    /// The problems that this process sees, the most urgent first. Some are only [notices](Problem::is_notice).
+    /// Dead letters are among them only if they block a key. The
     /// operators' overview has the problems of all processes.
     pub problems: Vec<Problem>,
     /// The relay, if this runtime has one.
@@ -92,10 +84,17 @@ pub struct HealthReport {
 }
 
 impl Health {
+    pub(crate) fn new(calls: Arc<Calls>) -> Self {
+        Self(Arc::new(Inner {
+            calls,
+            ..Inner::default()
+        }))
+    }
+
     /// Returns the current health. This reads memory only, and does not wait for the database or the broker.
     #[must_use]
     pub fn report(&self) -> HealthReport {
-        let state = self.lock();
+        let mut state = self.lock();
         let relay = state.relay.as_ref().map(SharedStatus::get);
         let consumers: Vec<_> = state
             .consumers
@@ -106,24 +105,40 @@ impl Health {
         let targets: BTreeMap<_, _> = targets
             .map(|(name, relay)| (name.clone(), relay.get()))
             .collect();
-        let mut problems = state.problems();
-        let mut database = self.0.database.works();
-        if !database {
-            let error = "it cannot be reached; consumers are paused".to_owned();
-            problems.push(Problem::Database { error });
+        let outage = self.0.database.reason();
+        let database = outage.is_none()
+            && relay.iter().all(|it| it.store_error.is_none())
+            && consumers.iter().all(|it| it.store_error.is_none());
+
+        let mut problems = Vec::from_iter(state.consumers.iter().flat_map(|it| it.problems()));
+        let mut failures = Vec::from_iter(consumers.iter().filter_map(operations::of_consumer));
+        // In an outage, all background tasks fail with the same error.
+        if database && failures.is_empty() {
+            failures.extend(state.failures.values().flatten().cloned());
         }
-        if let Some(relay) = &relay {
-            database &= relay.store_error.is_none();
-            problems.extend(problems_of_relay(&state.target, relay));
+        failures.extend(outage.map(|why| Problem::failure("the runtime is not ready", &why)));
+        for (target, relay) in relay.iter().map(|it| (&state.target, it)).chain(&targets) {
+            failures.extend(operations::of_relay(target, relay));
+            let paused = |by| Problem::paused(Component::Relay(target.clone()), by);
+            problems.extend(relay.paused_by.as_deref().map(paused));
         }
-        for (target, relay) in &targets {
-            problems.extend(problems_of_relay(target, relay));
+        for (target, backlog) in &state.backlogs {
+            problems.extend(backlog.problem(target));
         }
-        for consumer in &consumers {
-            database &= consumer.store_error.is_none();
-            problems.extend(problems_of_consumer(consumer));
+        problems.extend(state.debounce.update(Instant::now(), &failures));
+        problems.extend(self.0.calls.problems());
+        problems.extend(state.found.values().flatten().cloned());
+        if !state.running {
+            let summary = if state.failure.is_some() {
+                "the runtime could not start"
+            } else {
+                "the runtime is not running"
+            };
+            problems.push(
+                Problem::new(ProblemKind::NoProcess, summary).with_error(state.failure.as_deref()),
+            );
         }
-        problems.sort();
+        let (problems, own) = (Problem::rank(problems), state.backlogs.get(&state.target));
         let live = state.running;
         HealthReport {
             live,
@@ -132,8 +147,8 @@ impl Health {
             relay,
             targets,
             consumers,
-            backlog: state.own.as_ref().map(|own| own.backlog.clone()),
-            backlog_age: state.own.as_ref().map(|own| own.at.elapsed()),
+            backlog: own.map(|own| own.backlog.clone()),
+            backlog_age: own.map(|own| own.at.elapsed()),
             dead_letters: state.dead_letters,
         }
     }
@@ -142,19 +157,29 @@ impl Health {
     pub(crate) fn sample(&self) -> ProcessStatus {
         let report = self.report();
         let mut state = self.lock();
-        let totals: Vec<_> = state.consumers.iter().map(|it| it.totals()).collect();
-        for (consumer, totals) in report.consumers.iter().zip(totals) {
+        let mut idle = BTreeSet::new();
+        for (consumer, shared) in report.consumers.iter().zip(state.consumers.clone()) {
+            idle.extend(shared.is_idle().then(|| consumer.name.clone()));
             // A paused consumer does not count its backlog.
             let backlog = consumer.backlog.filter(|_| !consumer.paused);
             let pending = backlog.map_or(0, |it| it.pending + it.ack_pending);
             state.samples.pending(Some(&consumer.name), pending);
-            state.samples.totals(&consumer.name, totals);
+            state.samples.totals(&consumer.name, shared.totals());
         }
         let pending = report.backlog.map_or(0, |backlog| backlog.pending);
         state.samples.pending(None, pending);
+        state.gauges.values_mut().for_each(|count| *count = 0);
+        for problem in report.problems.iter().filter(|it| !it.is_notice()) {
+            *state.gauges.entry(problem.kind()).or_default() += 1;
+        }
+        state
+            .gauges
+            .iter()
+            .for_each(|(kind, count)| telemetry::problems(&kind.code(), *count));
         let running = report.consumers.into_iter().flat_map(|it| it.running);
         ProcessStatus {
             problems: report.problems,
+            idle,
             running: running.collect(),
             samples: state.samples.last_hour(),
             subjects: report.relay.map(|it| it.subjects).unwrap_or_default(),
@@ -207,200 +232,39 @@ impl Health {
         relay.is_some_and(|relay| relay.state == RelayState::Leader)
     }
 
-    /// The backlog of the runtime's own target.
-    pub(crate) fn backlog(&self, backlog: Backlog) {
-        self.lock().own = Some(Measured::now(backlog));
-    }
-
-    /// The backlog of another target of the store.
-    pub(crate) fn backlog_of(&self, target: &str, backlog: Backlog) {
-        let measured = Measured::now(backlog);
-        self.lock().others.insert(target.to_owned(), measured);
+    pub(crate) fn backlog(&self, target: &str, backlog: Backlog, is_paused: bool) {
+        let mut state = self.lock();
+        let own = state.relay.as_ref().filter(|_| state.target == target);
+        let relay = own.or(state.targets.get(target)).map(SharedStatus::get);
+        let last = state.backlogs.get(target);
+        let measured = Measured::after(last, backlog, relay.as_ref(), is_paused);
+        state.backlogs.insert(target.to_owned(), measured);
     }
 
     pub(crate) fn dead_letters(&self, count: Option<u64>) {
         self.lock().dead_letters = count;
     }
 
-    pub(crate) fn database_setting(&self, problem: Option<String>) {
-        let before = std::mem::replace(&mut self.lock().database_setting, problem.clone());
-        if let (None, Some(problem)) = (before, problem) {
-            tracing::warn!("{problem}");
-        }
-    }
-
-    pub(crate) fn service_problems(&self, problems: Vec<Problem>) {
-        let before = std::mem::replace(&mut self.lock().service, problems.clone());
-        for problem in problems {
-            if before
-                .iter()
-                .all(|old| old.identity() != problem.identity())
-            {
+    /// Replaces the problems that a background task has found, and logs the new ones.
+    pub(crate) fn set_found(&self, task: &str, problems: impl IntoIterator<Item = Problem>) {
+        let problems = Vec::from_iter(problems);
+        let before = self.lock().found.insert(task.to_owned(), problems.clone());
+        let logged = || before.iter().flatten().filter(|it| !it.is_notice());
+        for problem in problems.iter().filter(|it| !it.is_notice()) {
+            if !logged().any(|old| old.is_same(problem)) {
                 tracing::warn!("{problem}");
             }
         }
     }
 
-    pub(crate) fn schedule_problems(&self, problems: Vec<Problem>) {
-        self.lock().schedules = problems;
-    }
-
-    pub(crate) fn wrong_setting(&self, error: String) {
-        self.lock().settings.push(Problem::Settings { error });
+    /// Records the result of a background task, whose name begins a sentence.
+    pub(crate) fn set_error(&self, task: &'static str, error: Option<String>) {
+        let failure = error.map(|it| Problem::failure(format!("{task} fails"), &it).about(task));
+        self.lock().failures.insert(task, failure);
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
         self.0.state.lock()
-    }
-}
-
-impl State {
-    /// The problems of the runtime itself and of the backlogs.
-    fn problems(&self) -> Vec<Problem> {
-        let mut problems = [self.service.as_slice(), &self.settings, &self.schedules].concat();
-        let limit = self.database_setting.clone();
-        problems.extend(limit.map(|error| Problem::Settings { error }));
-        if !self.running {
-            let error = self.failure.clone();
-            problems.push(Problem::NotRunning { error });
-        }
-        if let Some(Measured { backlog, at }) = &self.own {
-            if at.elapsed() > LATE && self.running {
-                problems.push(Problem::Unknown {
-                    what: "the outbox".to_owned(),
-                    error: format!(
-                        "its backlog could not be measured for {}",
-                        rough(at.elapsed())
-                    ),
-                });
-            }
-            problems.extend(lag(&self.target, backlog));
-        }
-        let others = self.others.iter();
-        let without_relay = others.filter(|(_, other)| other.backlog.relay.is_none());
-        problems.extend(without_relay.filter_map(|(target, other)| lag(target, &other.backlog)));
-        problems
-    }
-}
-
-fn lag(target: &str, backlog: &Backlog) -> Option<Problem> {
-    let age = backlog.oldest_age.filter(|age| *age > LATE)?;
-    let (target, since) = (target.to_owned(), SystemTime::now().checked_sub(age));
-    Some(match backlog.relay {
-        Some(_) => Problem::OutboxLag { target, since },
-        None => Problem::NoRelay {
-            target,
-            error: None,
-            since,
-        },
-    })
-}
-
-fn problems_of_consumer(status: &ConsumerStatus) -> Vec<Problem> {
-    let (name, backlog) = (|| status.name.clone(), status.backlog.unwrap_or_default());
-    let with = |text: &str, error: &Option<String>| Some(format!("{text}: {}", error.as_ref()?));
-    let errors = [
-        match &status.state {
-            ConsumerState::Failing(error) => Some(error.clone()),
-            _ => None,
-        },
-        with("it cannot reach its broker", &status.broker_error),
-        with("it cannot read one of its streams", &status.stream_error),
-        with("it cannot write to its database", &status.store_error),
-        with("it cannot read its replays", &status.replay_error),
-        backlog.paused_for.map(|time| {
-            let time = rough(time);
-            format!(
-                "it is paused at the broker for another {time}; `nats consumer resume` resumes it"
-            )
-        }),
-    ];
-    let errors = errors.into_iter().flatten();
-    let mut problems: Vec<_> = errors
-        .map(|error| Problem::ConsumerError {
-            consumer: name(),
-            error,
-        })
-        .collect();
-    problems.extend(paused(
-        Component::Consumer(name()),
-        status.paused_by.as_ref(),
-    ));
-    problems.extend(status.failures.clone());
-    problems.extend(status.isolated.first().map(|id| Problem::MessageIsolated {
-        consumer: name(),
-        message_id: *id,
-    }));
-    let is_slow = |call: &&RunningMessage| {
-        call.since.elapsed().unwrap_or_default()
-            > Periods::current().slow_handler.min(call.timeout / 2)
-    };
-    problems.extend(
-        status
-            .running
-            .iter()
-            .find(is_slow)
-            .map(|call| Problem::HandlerSlow {
-                consumer: name(),
-                message_id: call.message_id,
-                since: Some(call.since),
-            }),
-    );
-    problems.extend((backlog.blocked_keys > 0).then(|| Problem::KeysBlocked {
-        consumer: Some(name()),
-        count: backlog.blocked_keys,
-        dead_letter: None,
-    }));
-    problems
-}
-
-fn problems_of_relay(target: &str, relay: &RelayStatus) -> Vec<Problem> {
-    let has_lost_broker = !relay.broker_connected || relay.broker_error.is_some();
-    let is_cut_off = relay.state == RelayState::Leader && has_lost_broker;
-    let cut_off = "the relay's broker cannot be reached; events wait in the outbox";
-    let problem = relay.problem.as_deref().or(is_cut_off.then_some(cut_off));
-    let errors = [
-        (relay.store_error.as_ref()).map(|error| format!("the relay's database: {error}")),
-        problem.map(|problem| match &relay.broker_error {
-            Some(error) => format!("{problem}: {error}"),
-            None => problem.to_owned(),
-        }),
-    ];
-    let errors = errors
-        .into_iter()
-        .flatten()
-        .map(|error| Problem::RelayError {
-            target: target.to_owned(),
-            error,
-        });
-    let unavailable = relay.unavailable.iter().cloned();
-    let unavailable = unavailable.map(|(subject, error)| Problem::SubjectUnavailable {
-        target: target.to_owned(),
-        subject,
-        error,
-    });
-    let paused = paused(
-        Component::Relay(target.to_owned()),
-        relay.paused_by.as_ref(),
-    );
-    errors.chain(unavailable).chain(paused).collect()
-}
-
-fn paused(component: Component, by: Option<&String>) -> Option<Problem> {
-    Some(Problem::Paused {
-        component,
-        by: by?.clone(),
-        error: None,
-        since: None,
-    })
-}
-
-impl Measured {
-    fn now(backlog: Backlog) -> Self {
-        Self {
-            backlog,
-            at: Instant::now(),
-        }
     }
 }
 

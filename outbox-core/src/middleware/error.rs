@@ -8,7 +8,7 @@ use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{HandlerError, HandlerErrorKind},
     message::envelope::Envelope,
-    telemetry::one_line,
+    text::one_line,
 };
 
 /// The error of a handler or of the inbox. Layers get it in a [`BoxError`]: use `downcast_ref`.

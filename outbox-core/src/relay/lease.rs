@@ -26,7 +26,7 @@ const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration
 const LAST_STATEMENTS: Duration = Duration::from_secs(3);
 /// A database that is silent for so long is a problem.
 const SILENCE: Duration = Duration::from_secs(5);
-const BROKER_UNAVAILABLE: &str = "the relay cannot reach its broker; events wait in the outbox";
+const BROKER_UNAVAILABLE: &str = "it has no connection, and lets another process try";
 
 /// The result of [`Relay::dispatch_batch`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -313,7 +313,9 @@ async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &Cancellation
                 "the relay cannot open a publisher: {}",
                 telemetry::Chain(&error)
             );
-            relay.status.update(|status| status.problem = Some(text));
+            relay
+                .status
+                .update(|status| (status.problem, status.broker_error) = (Some(text), None));
             release(store, &lease).await;
             return Next::YieldToOthers;
         }
@@ -401,7 +403,8 @@ fn step_down<S: RelayStore>(relay: &Relay<S>, lease: &Lease, problem: Option<&st
     relay.status.update(|status| {
         status.state = RelayState::Standby;
         status.broker_connected = false;
-        status.problem = problem.map(str::to_owned);
+        // The engine can know the reason.
+        status.problem = problem.map(|text| status.problem.take().unwrap_or(text.to_owned()));
         status.unavailable.clear();
     });
     telemetry::relay_leader(&lease.target, false);

@@ -7,8 +7,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::{
     Health,
     bus::Bus,
+    component::Component,
     error::{BoxError, StoreError},
-    store::{Backlog, RuntimeStore},
+    pauses::Pauses,
+    store::{HeldReason, RuntimeStore},
     telemetry,
 };
 
@@ -21,6 +23,7 @@ const TIME_SHARE: u32 = 20;
 pub(super) struct BacklogWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) health: Health,
+    pub(super) pauses: Pauses,
     pub(super) period: Duration,
     pub(super) turn: u32,
 }
@@ -35,22 +38,28 @@ impl<S: RuntimeStore> BacklogWatch<S> {
         }
         let began = Instant::now();
         let own = self.measure(self.bus.target()).await;
-        self.health.backlog(own.inspect_err(|_| self.turn = 0)?);
+        own.inspect_err(|_| self.turn = 0)?;
         let next = began + (began.elapsed() * TIME_SHARE).min(self.period * OTHERS);
         let mut result = Ok(());
         for target in self.bus.store().targets() {
             if turn == 0 && target != self.bus.target() {
-                let other = self.measure(&target).await;
-                result = result.and(other.map(|backlog| self.health.backlog_of(&target, backlog)));
+                result = result.and(self.measure(&target).await.inspect_err(|_| self.turn = 0));
             }
         }
         sleep_until(next).await;
         Ok(result?)
     }
 
-    async fn measure(&self, target: &str) -> Result<Backlog, StoreError> {
+    async fn measure(&self, target: &str) -> Result<(), StoreError> {
         let backlog = self.bus.store().backlog(target).await?;
-        telemetry::backlog(target, &backlog);
-        Ok(backlog)
+        let held = HeldReason::ALL.map(|reason| (reason.as_str(), backlog.held(reason)));
+        let oldest = backlog.oldest_age.unwrap_or_default();
+        telemetry::backlog(target, backlog.pending, oldest, &held);
+        let is_paused = self
+            .pauses
+            .of(&Component::Relay(target.to_owned()).to_string())
+            .is_some();
+        self.health.backlog(target, backlog, is_paused);
+        Ok(())
     }
 }

@@ -1,167 +1,111 @@
-//! Watches the backlogs of a service's consumers that are paused, behind, or without a process.
+//! Watches a service's consumers for losses, and counts the backlogs that no consumer of this process counts.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::{
-    Health,
-    broker::{Broker, BrokerError, ConsumerProgress},
-    error::StoreError,
-    health::expiry,
+    broker::{Broker, ConsumerProgress, ConsumerSpec, PublishingBroker},
+    bus::Bus,
+    component::Component,
+    error::BoxError,
+    health::{Health, expiry, loss},
     periods::Periods,
-    problem::Problem,
-    store::{ConsumerDescription, Expiry, Process, RuntimeStore},
-    telemetry::Chain,
+    problem::stage::{Flow, Stage},
+    store::{Loss, RuntimeStore},
 };
 
-/// The interval while a consumer is paused, and its messages can expire.
-const EVERY_WHILE_PAUSED: Duration = Duration::from_secs(4);
-const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The consumers that no process runs, each with the age of its last heartbeat.
+type Unattended = BTreeMap<String, Duration>;
 
-/// Asks the broker only while there is a reason, so that an idle service causes no load.
-pub(super) struct ConsumerWatch {
-    broker: Broker,
-    own: Vec<ConsumerDescription>,
-    /// Whether the broker can delete messages that are not handled.
-    can_expire: bool,
-    /// Whether the last observation has left something to follow. A new runtime continues the checkpoints of its predecessor.
-    follows: bool,
-    inactive: Vec<String>,
-    observed_at: Option<Instant>,
-    pub(super) problems: Vec<Problem>,
+pub(super) struct ConsumerWatch<S: RuntimeStore> {
+    pub(super) bus: Bus<S>,
+    pub(super) broker: Broker,
+    pub(super) health: Health,
+    pub(super) own: Vec<ConsumerSpec>,
+    /// Since when consumers without a process have had messages. RabbitMQ and Kafka do not tell the age of a message.
+    pub(super) waiting_since: BTreeMap<String, Instant>,
+    /// The consumers that this process was reading at the last observation.
+    pub(super) read: Vec<String>,
 }
 
-impl ConsumerWatch {
-    pub(super) fn new(broker: Broker, own: Vec<ConsumerDescription>) -> Self {
-        let can_expire = matches!(broker, Broker::Direct(_));
-        Self {
-            broker,
-            can_expire,
-            follows: can_expire && !own.is_empty(),
-            own,
-            inactive: Vec::new(),
-            observed_at: None,
-            problems: Vec::new(),
-        }
-    }
-
-    /// Finds the consumers that none of the service's `processes` runs.
-    pub(super) fn set_processes(&mut self, processes: &[&Process]) {
-        let is_active = |name: &str| {
-            let mut recent = processes
-                .iter()
-                .filter(|it| it.heartbeat_age < Periods::current().inactive);
-            recent.any(|process| process.consumer(name).is_some())
-        };
-        let consumers = processes.iter().flat_map(|it| &it.description.consumers);
-        let mut names: Vec<_> = consumers.map(|consumer| consumer.name.clone()).collect();
-        names.sort_unstable();
-        names.dedup();
-        names.retain(|name| !is_active(name));
-        if names != self.inactive {
-            (self.inactive, self.observed_at) = (names, None);
-        }
-    }
-
-    /// Updates the problems, if an observation is due.
-    pub(super) async fn observe(&mut self, store: &impl RuntimeStore, health: &Health) {
-        let own = health.report().consumers;
-        let paused = own.iter().filter(|it| it.paused_by.is_some());
-        let paused: Vec<_> = paused.map(|it| it.name.as_str()).collect();
-        let mut backlogs = own.iter().filter_map(|it| it.backlog);
-        let has_backlog = backlogs.any(|it| it.pending + it.ack_pending > 0);
-        let has_reason = self.follows
-            || !(paused.is_empty() && self.inactive.is_empty())
-            || self.can_expire && has_backlog;
-        if !has_reason {
-            return self.problems.clear();
-        }
-        let every = match self.can_expire && !paused.is_empty() {
-            true => Periods::current().consumer_watch.min(EVERY_WHILE_PAUSED),
-            false => Periods::current().consumer_watch,
-        };
-        if self.observed_at.is_some_and(|at| at.elapsed() < every) {
-            return;
-        }
-        self.observed_at = Some(Instant::now());
-        let progress = timeout(BROKER_TIMEOUT, self.progress(store)).await;
-        let Some(progress) = progress.ok().and_then(Result::ok) else {
-            self.problems = self
-                .inactive
-                .iter()
-                .map(|name| inactive(name, None))
-                .collect();
-            return;
-        };
-        self.problems.clear();
-        let mut at_risk = Vec::new();
-        for consumer in &progress {
-            let (name, count) = (&consumer.name, consumer.pending + consumer.ack_pending);
-            let (is_paused, runs) = (paused.contains(&&**name), !self.inactive.contains(name));
-            if is_paused || !runs {
-                health.sample_backlog(name, count);
-            }
-            if !runs && count > 0 {
-                self.problems.push(inactive(name, Some(count)));
-            }
-            let expiring = expiry::expiring(consumer, is_paused, runs);
-            // A purge or a size limit deletes messages, too.
-            let is_behind =
-                is_paused || !runs || consumer.oldest > Some(Periods::current().consumer_watch);
-            if expiring.is_some() || count > 0 && is_behind {
-                at_risk.push(name.as_str());
-            }
-            self.problems.extend(expiring);
-        }
-        if self.can_expire
-            && let Err(error) = self.count_losses(store, &progress, &at_risk).await
-        {
-            tracing::debug!(error = %Chain(&error), "expired messages could not be counted");
-        }
-    }
-
-    /// Lists all consumers only if some have no process, because that needs another permission.
-    async fn progress(
-        &self,
-        store: &impl RuntimeStore,
-    ) -> Result<Vec<ConsumerProgress>, BrokerError> {
+impl<S: RuntimeStore> ConsumerWatch<S> {
+    /// After an error, the last problems stay.
+    pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
+        let (store, unattended) = (self.bus.store(), self.unattended().await?);
+        let mut read = self.health.report().consumers;
+        read.retain(|it| !it.paused && !it.every_instance);
+        let read: Vec<_> = read.into_iter().map(|it| it.name).collect();
+        let losses = self.report_losses().await?;
         let direct = store.direct_broker(&self.broker).await?;
-        let Some(broker) = direct.filter(|_| self.inactive.is_empty()) else {
-            return store.consumers(&self.broker).await;
+        // Listing all consumers needs another permission in NATS, which the service can lack.
+        let all = match !unattended.is_empty() || direct.is_none() && read.len() < self.own.len() {
+            true => store.consumers(&self.broker).await.map(Some),
+            false => Ok(None),
         };
-        let own = self
-            .own
-            .iter()
-            .map(|it| broker.progress(&it.name, &it.subjects));
-        Ok(try_join_all(own).await?.into_iter().flatten().collect())
-    }
+        let progress = match (all, &direct) {
+            (Err(_) | Ok(None), Some(broker)) => {
+                let ask = self.own.iter();
+                let own = try_join_all(ask.map(|it| broker.progress(&it.name, &it.subjects)));
+                own.await?.into_iter().flatten().collect()
+            }
+            (all, _) => all?.unwrap_or_default(),
+        };
+        self.report_backlogs(&progress, &unattended, &read);
 
-    async fn count_losses(
-        &mut self,
-        store: &impl RuntimeStore,
-        progress: &[ConsumerProgress],
-        at_risk: &[&str],
-    ) -> Result<(), StoreError> {
-        let expiries: Vec<Expiry> = store.expiries().await?;
-        self.follows = !at_risk.is_empty();
-        for consumer in progress {
-            let last = expiries.iter().find(|it| it.consumer == consumer.name);
-            let loss = last.and_then(|last| expiry::expired(last, Some(consumer)));
-            expiry::record(store, last, consumer, at_risk.contains(&&*consumer.name)).await?;
-            self.follows |= loss.is_some();
-            self.problems.extend(loss);
+        let Some(broker) = direct else { return Ok(()) };
+        for name in self.own.iter().map(|it| &it.name).chain(unattended.keys()) {
+            let stored = losses.iter().find(|it| it.consumer == *name);
+            let (old, has_read) = (stored.map(|it| &*it.checkpoint), self.read.contains(name));
+            if let Some(new) = loss::observe(&*broker, name, old, &progress, has_read).await?
+                && self.bus.store().save_checkpoint(old, &new).await?
+                && new.reason.is_some()
+            {
+                self.report_losses().await?;
+            }
         }
+        self.read = read;
         Ok(())
     }
-}
 
-fn inactive(consumer: &str, count: Option<u64>) -> Problem {
-    Problem::ConsumerInactive {
-        consumer: consumer.to_owned(),
-        count,
-        looks_removed: false,
-        since: None,
+    async fn unattended(&self) -> Result<Unattended, BoxError> {
+        let (mut ages, all) = (Unattended::new(), self.bus.store().processes().await?);
+        for process in all.iter().filter(|it| it.service == self.bus.service()) {
+            for consumer in &process.description.consumers {
+                let age = ages.entry(consumer.name.clone()).or_insert(Duration::MAX);
+                *age = process.heartbeat_age.min(*age);
+            }
+        }
+        ages.retain(|name, _| self.own.iter().all(|it| it.name != *name));
+        ages.retain(|_, age| *age >= Periods::current().inactive);
+        Ok(ages)
+    }
+
+    async fn report_losses(&self) -> Result<Vec<Loss>, BoxError> {
+        if self.broker.describe().is_database() {
+            return Ok(Vec::new());
+        }
+        let losses = self.bus.store().losses().await?;
+        let problems = losses.iter().filter_map(loss::problem);
+        self.health.set_found("losses", problems);
+        Ok(losses)
+    }
+
+    fn report_backlogs(&mut self, all: &[ConsumerProgress], ages: &Unattended, read: &[String]) {
+        let mut problems = Vec::from_iter(all.iter().filter_map(expiry::expiring));
+        let before = std::mem::take(&mut self.waiting_since);
+        for consumer in all.iter().filter(|it| !read.contains(&it.name)) {
+            let (name, waiting) = (&consumer.name, consumer.pending + consumer.ack_pending);
+            self.health.sample_backlog(name, waiting);
+            if let Some(&age) = ages.get(name).filter(|_| waiting > 0) {
+                let since = before.get(name).copied().unwrap_or_else(Instant::now);
+                self.waiting_since.insert(name.clone(), since);
+                let oldest = consumer.oldest.unwrap_or_default().max(since.elapsed());
+                let stage = Stage::new(Component::Consumer(name.clone()), waiting, oldest);
+                problems.extend(stage.problem(Flow::Unattended(age), &[]));
+            }
+        }
+        self.health.set_found("backlogs", problems);
     }
 }

@@ -67,11 +67,23 @@ pub(super) async fn find_foreign_reader(
         };
         misses_left = MISSES;
         if Instant::now() >= end {
+            let name = &read.name;
+            let (place, remedy) = match broker {
+                Broker::Source(_) => (
+                    format!(
+                        "the queue or group `{service}.{name}` in {}",
+                        broker.describe()
+                    ),
+                    "another service name, exchange or cluster",
+                ),
+                _ => (
+                    format!("consumer `{name}` of service `{service}`"),
+                    "another `JetStream::builder().namespace(..)`",
+                ),
+            };
             let message = format!(
-                "consumer `{}` of service `{service}` is read by a process that is not in this database. This database is \
-                 probably a copy, and its original is in use: each would get only a part of the messages. Give the copy \
-                 another namespace in the broker, such as `JetStream::builder().namespace(..)`, or stop the processes of the original",
-                read.name
+                "{place} is read by a process that is not in this database, and each would get only a part of the messages. Stop that \
+     process. If this database is a copy, and its original is in use, give the copy {remedy}"
             );
             return Ok(Some(BrokerError::new(
                 BrokerErrorKind::Configuration,

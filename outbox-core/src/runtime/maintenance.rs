@@ -5,7 +5,11 @@ use std::time::Duration;
 use futures_util::{FutureExt, TryFutureExt, future::join_all};
 use tokio::time::{sleep, timeout};
 
-use super::{backlog::BacklogWatch, periodic::Periodic};
+use super::{
+    backlog::BacklogWatch,
+    consumer_watch::ConsumerWatch,
+    periodic::{Periodic, is_outage},
+};
 use crate::{
     Health,
     broker::{Broker, BrokerError, ConsumerSpec},
@@ -13,6 +17,7 @@ use crate::{
     error::BoxError,
     pauses::Pauses,
     periods::Periods,
+    problem::Problem,
     store::{InboxStore, Pruned, RuntimeStore},
     telemetry,
 };
@@ -46,12 +51,27 @@ impl<S: RuntimeStore> Maintenance<S> {
         let backlog = BacklogWatch {
             bus: self.bus.clone(),
             health: self.health.clone(),
+            pauses: self.pauses.clone(),
             period: periods.outbox_backlog,
             turn: 0,
         };
         jobs.add("measuring the backlog", backlog.period, backlog, |it| {
             it.tick().boxed()
         });
+        let watch = ConsumerWatch {
+            bus: self.bus.clone(),
+            broker: self.broker.clone(),
+            health: self.health.clone(),
+            own: consumers.clone(),
+            waiting_since: Default::default(),
+            read: Vec::new(),
+        };
+        jobs.add(
+            "watching the consumers",
+            periods.consumer_watch,
+            watch,
+            |it| it.tick().boxed(),
+        );
         jobs.add(
             "looking for what is paused",
             periods.operator_requests,
@@ -117,8 +137,11 @@ impl<S: RuntimeStore> Maintenance<S> {
 
     /// Reports wrong settings of the database. They can change while the runtime runs.
     async fn check_settings(&self) -> Result<(), BoxError> {
-        self.health
-            .database_setting(self.bus.store().check_settings().await?);
+        let error = self.bus.store().check_settings().await?;
+        self.health.set_found(
+            "settings",
+            error.map(|error| Problem::setting("database", &error)),
+        );
         Ok(())
     }
 
@@ -146,7 +169,11 @@ impl<S: RuntimeStore> Maintenance<S> {
     async fn prune_inbox(&self, pruned: &mut Pruned) -> Result<(), BoxError> {
         let (store, specs) = (self.bus.store(), &self.with_inbox);
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-        let age = needed_for(store, &self.broker, specs, self.retention).await?;
+        let age = match needed_for(store, &self.broker, specs, self.retention).await {
+            // The broker cannot tell the age while a consumer is paused. The consumers report an outage.
+            Err(error) if is_outage(&error) => return Ok(()),
+            age => age?,
+        };
 
         pruned.complete = false;
         while !pruned.complete {
@@ -209,10 +236,12 @@ fn compare_retention(
                 ?horizon,
                 "the stream can redeliver messages that the inbox has forgotten; set `inbox_retention` above the stream's max age"
             );
-            health.wrong_setting(format!(
+            let about = format!("retention of {consumer}");
+            let error = format!(
                 "the inbox forgets messages of consumer `{consumer}` after {retention:?}, and its stream can deliver them \
                  again for {horizon:?}: set `inbox_retention` above the stream's max age"
-            ));
+            );
+            health.set_found(&about, [Problem::setting(&about, &error)]);
         }
         Some(_) => {}
         None => tracing::info!(

@@ -74,7 +74,7 @@ impl<S: RuntimeStore> Bus<S> {
             schedules: Vec::new(),
             stop_timeout: Duration::from_secs(25),
             inbox_retention: Duration::from_secs(7 * 24 * 60 * 60),
-            health: Health::default(),
+            health: Health::new(Arc::clone(self.calls())),
         }
     }
 }

@@ -9,8 +9,10 @@ use tokio::{
 };
 
 use crate::{
+    Health,
     broker::{BrokerError, BrokerErrorKind},
     error::{BoxError, StoreError, StoreErrorKind, find},
+    periods::Periods,
     telemetry::{Chain, OutageLog},
 };
 
@@ -18,10 +20,13 @@ use crate::{
 pub(super) type Run<'a> = BoxFuture<'a, Result<(), BoxError>>;
 
 /// The jobs end with the tasks of this set. Each has a separate task, so a slow job delays no other.
-pub(super) struct Periodic<'a>(pub(super) &'a mut JoinSet<()>);
+pub(super) struct Periodic<'a> {
+    pub(super) tasks: &'a mut JoinSet<()>,
+    pub(super) health: Health,
+}
 
 impl Periodic<'_> {
-    /// Calls `run` now, and then once per `period`. Two runs of a job never overlap.
+    /// Calls `run` now, and then once per `period`. A failed run is repeated within seconds. Two runs of a job never overlap.
     ///
     /// Only the store's time-out limits a statement. A run that was cancelled here would leave its statement in the
     /// database, and the next run would take another connection.
@@ -32,23 +37,32 @@ impl Periodic<'_> {
         mut state: T,
         run: fn(&mut T) -> Run<'_>,
     ) {
-        self.0.spawn(async move {
+        let health = self.health.clone();
+        self.tasks.spawn(async move {
             let (mut ticks, mut log) = (interval(period), OutageLog::new(name));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
-                match run(&mut state).await {
-                    Ok(()) => log.worked("runtime"),
-                    // The relay and the consumers warn of outages.
-                    Err(error) if is_outage(&error) => tracing::debug!(error = %Chain(error.as_ref()), "{name} failed; trying again"),
-                    Err(error) => log.failed("runtime", error.as_ref()),
+                let error = run(&mut state).await.err();
+                health.set_error(name, error.as_deref().map(|it| Chain(it).to_string()));
+                let Some(error) = error else {
+                    log.worked("runtime");
+                    continue;
+                };
+                ticks.reset_after(period.min(Periods::current().recovery));
+                // The relay and the consumers warn of outages.
+                if is_outage(&error) {
+                    crate::telemetry::operation_failed(name);
+                    tracing::debug!(error = %Chain(error.as_ref()), "{name} failed; trying again");
+                } else {
+                    log.failed("runtime", error.as_ref());
                 }
             }
         });
     }
 }
 
-fn is_outage(error: &BoxError) -> bool {
+pub(super) fn is_outage(error: &BoxError) -> bool {
     error.is::<Elapsed>()
         || find::<StoreError>(error.as_ref())
             .is_some_and(|it| it.kind() == StoreErrorKind::Unavailable)

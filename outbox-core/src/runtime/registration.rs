@@ -8,7 +8,6 @@ use uuid::Uuid;
 use super::{
     RuntimeError,
     conflict::{self, BrokerConflict},
-    consumer_watch::ConsumerWatch,
     copy::find_foreign_reader,
     rename,
 };
@@ -20,7 +19,7 @@ use crate::{
     periods::Periods,
     problem::Problem,
     store::{Process, ProcessDescription, ProcessStatus, RuntimeStore},
-    telemetry::Chain,
+    telemetry::{Chain, OutageLog},
 };
 
 /// How often the runtime's state is compared with that of its last heartbeat.
@@ -87,23 +86,12 @@ impl<S: RuntimeStore> Registration<S> {
         let _ = timeout(STOP_TIMEOUT, self.bus.store().mark_stopped(self.id)).await;
     }
 
-    /// Sends heartbeats, and reports the problems that the other entries and the broker show.
-    pub(super) async fn maintain(self, broker: Broker, health: Health) {
-        let mut watch = ConsumerWatch::new(broker, self.description.consumers.clone());
-        let (mut conflict, mut abandoned) = (None, None);
+    /// Sends heartbeats, and reports the problems that the other entries show.
+    pub(super) async fn maintain(self, health: Health) {
+        let mut log = OutageLog::new("sending the heartbeat");
         let (mut sent, mut sent_at) = (ProcessStatus::default(), Instant::now());
         loop {
             sleep(SAMPLE_EVERY).await;
-            watch.observe(self.bus.store(), &health).await;
-            health.service_problems(
-                watch
-                    .problems
-                    .iter()
-                    .chain(&conflict)
-                    .chain(&abandoned)
-                    .cloned()
-                    .collect(),
-            );
             let status = health.sample();
             let interval = if differ(&status, &sent) {
                 Periods::current().early_heartbeat
@@ -114,21 +102,26 @@ impl<S: RuntimeStore> Registration<S> {
                 continue;
             }
             sent_at = Instant::now();
-            let processes = match self.heartbeat(&status).await {
+            let processes = self.heartbeat(&status).await;
+            let error = processes.as_ref().err().map(|it| Chain(it).to_string());
+            health.set_error("sending the heartbeat", error);
+            let processes = match processes {
                 Ok(processes) => processes,
                 Err(error) => {
-                    tracing::debug!(error = %Chain(&error), "the runtime's heartbeat could not be recorded");
+                    log.failed("runtime", &error);
                     continue;
                 }
             };
+            log.worked("runtime");
             sent = status;
-            let error = self.conflict(&processes).map(|it| it.to_string());
-            conflict = error.map(|error| Problem::BrokerConflict { error });
-            abandoned =
+            let conflict = self
+                .conflict(&processes)
+                .map(|it| Problem::setting("broker", &it.to_string()));
+            let abandoned =
                 rename::abandoned(self.bus.service(), &self.description.consumers, &processes);
+            health.set_found("processes", conflict.into_iter().chain(abandoned));
             let own = |process: &&Process| process.service == self.bus.service();
             let own: Vec<_> = processes.iter().filter(own).collect();
-            watch.set_processes(&own);
             for id in outdated(&own) {
                 // The next heartbeat tries again.
                 let _ = self.bus.store().delete_process(id).await;
@@ -147,10 +140,14 @@ impl<S: RuntimeStore> Registration<S> {
     }
 }
 
-/// Whether operators would see other problems or other running messages.
+/// Whether operators would see other problems, other running messages, or a consumer that works again.
 fn differ(new: &ProcessStatus, old: &ProcessStatus) -> bool {
-    let problems = new.problems.iter().map(Problem::identity);
-    new.running != old.running || problems.ne(old.problems.iter().map(Problem::identity))
+    let is_same =
+        |(new, old): (&Problem, &Problem)| new.is_same(old) && new.severity() == old.severity();
+    new.running != old.running
+        || !old.idle.is_subset(&new.idle)
+        || new.problems.len() != old.problems.len()
+        || !new.problems.iter().zip(&old.problems).all(is_same)
 }
 
 /// The entries of a service that have ended long ago, and that say nothing that later entries do not say.

@@ -132,5 +132,5 @@ pub(super) fn abandoned(
          `outbox remove-consumer --service {old} NAME` for each. Otherwise start it",
         Vec::from_iter(names).join("`, `")
     );
-    Some(Problem::Settings { error })
+    Some(Problem::setting("rename", &error))
 }

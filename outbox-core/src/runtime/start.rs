@@ -22,7 +22,7 @@ use crate::{
     policy::Backoff,
     relay::Relay,
     store::RuntimeStore,
-    telemetry::OutageLog,
+    telemetry::{Chain, OutageLog},
 };
 
 const START_RETRY: Backoff =
@@ -88,11 +88,7 @@ impl<S: RuntimeStore> Runtime<S> {
         }
         let with_inbox = specs(&consumers, |it| it.settings.with_inbox);
         let durable = specs(&consumers, |it| !it.settings.every_instance);
-        background.spawn(
-            registration
-                .clone()
-                .maintain(broker.clone(), self.health.clone()),
-        );
+        background.spawn(registration.clone().maintain(self.health.clone()));
         let starting = Group::start(
             &self.bus,
             registration.id,
@@ -121,7 +117,9 @@ impl<S: RuntimeStore> Runtime<S> {
             .run_until_cancelled(scheduler.start().boxed())
             .await;
         let health = self.health.clone();
-        background.spawn(scheduler.run(move |problems| health.schedule_problems(problems)));
+        background.spawn(
+            scheduler.run(move |error| health.set_error("setting the timers of schedules", error)),
+        );
         // After the consumers have subscribed, so that they get the events that wait in the outbox.
         if let Some(options) = self.relay {
             let relay = Relay::new(self.bus.clone(), broker.clone()).with_options(options);
@@ -136,7 +134,13 @@ impl<S: RuntimeStore> Runtime<S> {
             with_inbox,
             retention: self.inbox_retention,
         };
-        maintenance.start(Periodic(&mut background), durable);
+        maintenance.start(
+            Periodic {
+                tasks: &mut background,
+                health: self.health.clone(),
+            },
+            durable,
+        );
 
         Ok(Some(Started {
             group,
@@ -169,7 +173,7 @@ async fn wait_for_database<S: RuntimeStore>(
 ) -> Result<bool, RuntimeError> {
     let mut outage = OutageLog::new("checking the schema");
     // The service is not ready before the database has answered.
-    database.down();
+    database.down("the checks of its start have not ended");
     loop {
         let checking = async {
             store.check_schema().await?;
@@ -199,6 +203,7 @@ async fn wait_for_database<S: RuntimeStore>(
                 ) =>
             {
                 outage.failed("start", &error);
+                database.down(Chain(&error));
                 tokio::select! {
                     () = tokio::time::sleep(START_RETRY.delay(outage.failures())) => {}
                     () = shutdown.cancelled() => return Ok(false),

@@ -16,9 +16,8 @@ use crate::{
     bus::Bus,
     error::StoreError,
     message::wire,
-    problem::Problem,
     store::{Process, RuntimeStore, StoredSchedule},
-    telemetry::{Chain, OutageLog, one_line},
+    telemetry::{Chain, OutageLog},
 };
 
 /// How often the schedules are compared with those of the other processes.
@@ -27,8 +26,6 @@ const CHECK_EVERY: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(1);
 /// How long the start waits for the first timers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// Errors are a problem when they have lasted this long.
-const REPORT_AFTER: Duration = Duration::from_secs(3);
 
 struct Failure {
     /// `None` if the error concerns all schedules.
@@ -88,20 +85,16 @@ impl<S: RuntimeStore> Scheduler<S> {
         }
     }
 
-    /// Calls `report` with the current problems.
-    pub(crate) async fn run(self, report: impl Fn(Vec<Problem>)) {
-        let mut failing_since = None;
+    /// Calls `report` with the current error.
+    pub(crate) async fn run(self, report: impl Fn(Option<String>)) {
         let mut outage = OutageLog::new("setting the timers of schedules");
         loop {
             // Before the reads, so that no move of a test's clock is missed.
             let moved = self.bus.hooks().clock_moved();
-            let began = SystemTime::now();
             let pause = match self.reconcile().await {
                 Ok(pause) => {
                     outage.worked("runtime");
-                    if failing_since.take().is_some() {
-                        report(Vec::new());
-                    }
+                    report(None);
                     pause
                 }
                 // Other tasks report an outage, and no period of this process is at stake.
@@ -111,29 +104,17 @@ impl<S: RuntimeStore> Scheduler<S> {
                 }
                 Err(failure) => {
                     outage.failed("runtime", &failure.error);
-                    let since = *failing_since.get_or_insert(began);
-                    if since.elapsed().is_ok_and(|time| time >= REPORT_AFTER) {
-                        report(self.problems(failure, since));
-                    }
+                    let name = failure.schedule.map(|name| format!("schedule `{name}`: "));
+                    report(Some(format!(
+                        "{}{}",
+                        name.unwrap_or_default(),
+                        Chain(&failure.error)
+                    )));
                     RETRY
                 }
             };
             let _ = timeout(pause.min(CHECK_EVERY), moved).await;
         }
-    }
-
-    fn problems(&self, failure: Failure, since: SystemTime) -> Vec<Problem> {
-        let error = one_line(&Chain(&failure.error).to_string(), 1000);
-        let names = match failure.schedule {
-            Some(name) => vec![name],
-            None => self.schedules.iter().map(|it| it.name.clone()).collect(),
-        };
-        let stalled = |schedule| Problem::ScheduleStalled {
-            schedule,
-            error: error.clone(),
-            since: Some(since),
-        };
-        names.into_iter().map(stalled).collect()
     }
 
     /// Takes one step for each schedule, and returns the time until the next step.

@@ -46,6 +46,13 @@ impl Backlog {
         let held = self.held.iter().find(|(held, _)| *held == reason);
         held.map_or(0, |(_, count)| *count)
     }
+
+    /// The events that should have been published by now. Delayed events that are due count as one at most.
+    #[must_use]
+    pub fn waiting(&self) -> u64 {
+        (self.pending + self.held(HeldReason::Retrying) + self.held(HeldReason::Blocked))
+            .max(self.oldest_age.is_some().into())
+    }
 }
 
 fn as_map<S: Serializer>(held: &[(HeldReason, u64)], to: S) -> Result<S::Ok, S::Error> {

@@ -15,11 +15,11 @@
 mod attempts;
 mod backlog;
 mod budget;
-mod expiry;
 mod held;
 mod inbox;
 mod inbox_writer;
 mod lease;
+mod loss;
 mod message_key;
 mod process_status;
 mod processes;
@@ -33,11 +33,11 @@ mod timers;
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
-    expiry::Expiry,
     held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
     inbox::{CallFailure, InboxStore, Pruned},
     inbox_writer::InboxWriter,
     lease::Lease,
+    loss::Loss,
     message_key::{Identity, MessageKey, Recorded, in_source},
     process_status::{ProcessStatus, RunningMessage, Sample},
     processes::{

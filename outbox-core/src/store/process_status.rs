@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{problem::Problem, serde_time};
@@ -17,8 +17,9 @@ use crate::{problem::Problem, serde_time};
 #[non_exhaustive]
 pub struct ProcessStatus {
     /// The problems of its health report.
-    #[serde(deserialize_with = "known_problems")]
     pub problems: Vec<Problem>,
+    /// The consumers that have neither had a message in flight nor found their backlog empty for 30 seconds.
+    pub idle: BTreeSet<String>,
     /// The messages whose handlers have been running for more than five seconds: the oldest 50 per consumer.
     pub running: Vec<RunningMessage>,
     /// The minutes of the last hour that had a backlog or a failure.
@@ -76,15 +77,4 @@ impl Sample {
             .as_secs()
             / 60
     }
-}
-
-/// A newer build can report a problem that this one does not know. That must not hide it, or the others.
-fn known_problems<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Problem>, D::Error> {
-    let read = |json: serde_json::Value| {
-        Problem::deserialize(&json).unwrap_or_else(|_| Problem::Unknown {
-            what: "a problem that a newer version of outbox reports".to_owned(),
-            error: json.to_string(),
-        })
-    };
-    Ok(Vec::deserialize(from)?.into_iter().map(read).collect())
 }

@@ -1,6 +1,6 @@
 //! The store's part of publishing: transactions, and events in them.
 
-use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
+use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future, sync::Arc};
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;
@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     bus::Written,
+    calls::Calls,
     error::{StoreError, StoreErrorKind},
     message::row::OutboxRecord,
 };
@@ -193,12 +194,20 @@ impl<S: Store, T: OpenTx<S> + ?Sized> OpenTx<S> for &T {
 pub struct UnitOfWork<S: Store> {
     tx: TxGuard<S>,
     written: Written,
+    calls: Arc<Calls>,
 }
 
 impl<S: Store> UnitOfWork<S> {
-    pub(crate) async fn begin(store: &S, written: Written) -> Result<Self, StoreError> {
-        let tx = TxGuard::begin(store, Pool::User).await?;
-        Ok(Self { tx, written })
+    pub(crate) async fn begin(
+        store: &S,
+        written: Written,
+        calls: Arc<Calls>,
+    ) -> Result<Self, StoreError> {
+        let tx = calls
+            .begin
+            .start()
+            .end(TxGuard::begin(store, Pool::User).await)?;
+        Ok(Self { tx, written, calls })
     }
 
     /// The store's transaction.
@@ -219,7 +228,10 @@ impl<S: Store> UnitOfWork<S> {
     /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
     pub async fn commit(self) -> Result<(), StoreError> {
         let store = self.tx.store.clone();
-        self.tx.end(|tx| store.commit(tx)).await?;
+        self.calls
+            .commit
+            .start()
+            .end(self.tx.end(|tx| store.commit(tx)).await)?;
         if self.written.committed() {
             store.notify();
         }

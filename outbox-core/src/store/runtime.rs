@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Backlog, Expiry, InboxStore, OutboxRecord, Process, ProcessDescription, ProcessStatus,
+    Backlog, InboxStore, Loss, OutboxRecord, Process, ProcessDescription, ProcessStatus,
     QueueStore, RelayStore, StoredSchedule,
 };
 use crate::error::StoreError;
@@ -65,17 +65,11 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     async fn current_time(&self) -> Result<SystemTime, StoreError>;
 
     /// The consumers that have a checkpoint.
-    async fn expiries(&self) -> Result<Vec<Expiry>, StoreError>;
+    async fn losses(&self) -> Result<Vec<Loss>, StoreError>;
 
-    /// Replaces the checkpoint `old`, and adds `lost` to the count. Returns `false` if another process has replaced it
+    /// Replaces the checkpoint `old`, and adds the loss of `new`, if it has a reason. Returns `false` if another process has replaced it
     /// before, so that each loss is counted once.
-    async fn save_checkpoint(
-        &self,
-        consumer: &str,
-        old: Option<&str>,
-        new: &str,
-        lost: u64,
-    ) -> Result<bool, StoreError>;
+    async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError>;
 
     /// Counts the events that wait for a target.
     async fn backlog(&self, target: &str) -> Result<Backlog, StoreError>;

@@ -41,23 +41,16 @@ pub(crate) fn relay_leader(target: &str, is_leader: bool) {
     });
 }
 
-/// Records the backlog.
-pub(crate) fn backlog(target: &str, backlog: &crate::store::Backlog) {
+/// Records the backlog of an outbox, with its held events per reason.
+#[allow(clippy::cast_precision_loss, reason = "gauges")]
+pub(crate) fn backlog(target: &str, pending: u64, oldest: Duration, held: &[(&'static str, u64)]) {
     #[cfg(feature = "metrics")]
     {
-        #[allow(clippy::cast_precision_loss, reason = "a gauge")]
-        metrics::gauge!("outbox_pending_events", "target" => target.to_owned())
-            .set(backlog.pending as f64);
+        metrics::gauge!("outbox_pending_events", "target" => target.to_owned()).set(pending as f64);
         metrics::gauge!("outbox_oldest_pending_age_seconds", "target" => target.to_owned())
-            .set(backlog.oldest_age.unwrap_or_default().as_secs_f64());
-        for reason in crate::store::HeldReason::ALL {
-            let count = backlog
-                .held
-                .iter()
-                .find(|(held, _)| *held == reason)
-                .map_or(0, |(_, count)| *count);
-            #[allow(clippy::cast_precision_loss, reason = "a gauge")]
-            metrics::gauge!("outbox_held_events", "target" => target.to_owned(), "reason" => reason.as_str()).set(count as f64);
+            .set(oldest.as_secs_f64());
+        for &(reason, count) in held {
+            metrics::gauge!("outbox_held_events", "target" => target.to_owned(), "reason" => reason).set(count as f64);
         }
     }
 }
@@ -123,4 +116,16 @@ pub(crate) fn consumer_paused(consumer: &str, paused: bool) {
     } else {
         0.0
     });
+}
+
+/// An operation of outbox has failed once.
+pub(crate) fn operation_failed(operation: &'static str) {
+    #[cfg(feature = "metrics")]
+    metrics::counter!("outbox_operation_failures_total", "operation" => operation).increment(1);
+}
+
+/// How many problems of one kind need a person.
+pub(crate) fn problems(code: &str, count: u32) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("outbox_problems", "code" => code.to_owned()).set(count);
 }

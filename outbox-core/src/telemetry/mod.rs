@@ -5,6 +5,6 @@ mod outage_log;
 mod trace;
 
 pub(crate) use metrics::*;
-pub use outage_log::{Chain, one_line};
+pub use outage_log::Chain;
 pub(crate) use outage_log::{OutageLog, short};
 pub(crate) use trace::{failed, handling, handling_part, handling_together, publishing, sending};

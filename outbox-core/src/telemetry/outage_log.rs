@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::text::one_line;
+
 /// At most one line in this time while an outage lasts.
 const EVERY: Duration = Duration::from_secs(30);
 
@@ -32,6 +34,7 @@ impl OutageLog {
         let now = Instant::now();
         self.since.get_or_insert(now);
         self.failures += 1;
+        super::metrics::operation_failed(self.what);
         if self.logged.is_none_or(|logged| now - logged >= EVERY) {
             self.logged = Some(now);
             tracing::warn!(scope, failures = self.failures, error = %Chain(error), "{} failed; trying again", self.what);
@@ -72,28 +75,6 @@ impl fmt::Display for Chain<'_> {
         }
         f.write_str(&one_line(&text, 1000))
     }
-}
-
-/// `text` on one line: control and bidirectional characters escaped, at most `limit` characters.
-#[must_use]
-pub fn one_line(text: &str, limit: usize) -> String {
-    let mut out = String::with_capacity(text.len().min(limit));
-    for (count, character) in text.chars().enumerate() {
-        if count >= limit {
-            out.push('…');
-            break;
-        }
-        match character {
-            '\n' => out.push_str("\\n"),
-            c if c.is_control()
-                || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}') =>
-            {
-                out.extend(c.escape_unicode());
-            }
-            c => out.push(c),
-        }
-    }
-    out
 }
 
 /// The beginning of a text that others wrote, for a field of a log line; subscribers escape it.

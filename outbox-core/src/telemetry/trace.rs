@@ -106,7 +106,6 @@ mod otel {
     use tracing::Span;
     use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-    use super::super::{Chain, one_line};
     use crate::{
         broker::WireMessage,
         message::{
@@ -114,6 +113,7 @@ mod otel {
             wire,
         },
     };
+    use crate::{telemetry::Chain, text::one_line};
 
     const SYSTEM: &str = "outbox";
 

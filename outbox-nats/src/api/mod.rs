@@ -45,6 +45,9 @@ pub(crate) struct StreamInfo {
     pub(crate) config: Settings,
     #[serde(default)]
     pub(crate) state: StreamState,
+    /// Has no `leader` during an election. The state can then be out of date.
+    #[serde(default)]
+    pub(crate) cluster: Option<Settings>,
     /// When the stream was created. One that was deleted and created again has another time.
     #[serde(default)]
     pub(crate) created: String,
@@ -54,8 +57,14 @@ pub(crate) struct StreamInfo {
 }
 
 /// The first sequence that a stream has, and the last one that it has given.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct StreamState {
+    #[serde(default)]
+    pub(crate) messages: u64,
+    #[serde(default)]
+    pub(crate) first_ts: String,
+    #[serde(default)]
+    pub(crate) last_ts: String,
     #[serde(default)]
     pub(crate) first_seq: u64,
     #[serde(default)]

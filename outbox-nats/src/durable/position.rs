@@ -27,7 +27,7 @@ pub(crate) struct Positions {
     durables: Arc<Mutex<HashMap<(String, String), Position>>>,
     /// The permission to read messages from the streams is missing. It is not tried again, as each time the server logs an
     /// error, and so do we.
-    denied: Arc<AtomicBool>,
+    pub(crate) denied: Arc<AtomicBool>,
 }
 
 impl Positions {

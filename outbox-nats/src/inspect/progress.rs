@@ -9,6 +9,7 @@ use outbox_core::{
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
+use super::stream_change::{created, micros};
 use crate::{
     api::{Api, ConsumerInfo},
     dlq::DeadLetters,
@@ -73,32 +74,8 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
             (Some(true), _) | (_, Some(true)) => Some(true),
             (one, other) => one.and(other),
         },
-        window: match (one.window, other.window) {
-            (Some(one), Some(other)) => Some(merge_windows(&one, &other)),
-            (one, other) => one.or(other),
-        },
+        windows: [one.windows, other.windows].concat(),
         name: one.name,
-    }
-}
-
-/// Sums, from which the loss is still a lower bound. The times are those of the stream whose message expires first.
-fn merge_windows(one: &StreamWindow, other: &StreamWindow) -> StreamWindow {
-    let left = |it: &StreamWindow| {
-        it.max_age
-            .zip(it.oldest)
-            .map_or(Duration::MAX, |(max, age)| max.saturating_sub(age))
-    };
-    let first = if left(one) <= left(other) { one } else { other };
-    StreamWindow {
-        generation: format!("{} {}", one.generation, other.generation),
-        max_age: first.max_age,
-        oldest: first.oldest,
-        first_sequence: one.first_sequence.saturating_add(other.first_sequence),
-        // A sum does not show that both streams have replaced all their messages.
-        last_sequence: u64::MAX,
-        deliveries: one.deliveries + other.deliveries,
-        pending: one.pending + other.pending,
-        ack_pending: one.ack_pending + other.ack_pending,
     }
 }
 
@@ -116,13 +93,21 @@ pub(crate) async fn of_durable(
         _ => oldest_unsettled(api, positions, stream, &scope.durable(consumer)).await?,
     };
     let filters = subscribed(&info.config);
+    let name = stream;
     let window = match api.stream(stream).await {
         Ok(stream) => {
             let max_age = stream.config.get("max_age").and_then(Value::as_u64);
             Some(StreamWindow {
-                generation: format!("{} {} {}", stream.created, info.created, filters.join(" ")),
+                stream: name.to_owned(),
+                created: created(&stream),
+                last_stored: micros(&stream.state.last_ts),
+                generation: format!("{} {}", info.created, filters.join(" ")),
                 max_age: max_age.filter(|age| *age > 0).map(Duration::from_nanos),
                 oldest,
+                deletes_handled: stream
+                    .config
+                    .get("retention")
+                    .is_some_and(|it| it != "limits"),
                 first_sequence: stream.state.first_seq,
                 last_sequence: stream.state.last_seq,
                 deliveries: info.delivered.consumer_seq,
@@ -146,7 +131,7 @@ pub(crate) async fn of_durable(
         redelivered: info.num_redelivered,
         blocked_keys: 0,
         oldest,
-        window,
+        windows: Vec::from_iter(window),
     })
 }
 

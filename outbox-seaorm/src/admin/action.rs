@@ -49,7 +49,7 @@ pub enum Action {
     /// Deletes a consumer that no process runs: its pending messages, its position in the broker, its inbox rows and its
     /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again.
     RemoveConsumer(String),
-    /// Ends the report that messages of this consumer have expired.
+    /// Ends the report that this consumer has lost messages.
     AcknowledgeLoss(String),
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
     /// recreated or renamed. The consumers keep their positions.

@@ -122,7 +122,7 @@ impl Admin {
             Action::Resume(component) => store.set_pause(component, None).await?,
             Action::StopReplay(id) => self.stop_replay(*id, operator).await?,
             Action::RemoveConsumer(name) => self.remove_consumer(name).await?,
-            Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, plan.lost).await?,
+            Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, &plan.loss).await?,
             Action::ForgetService => self.forget_service().await?,
             Action::TakeOver => {
                 let taken = match self.direct().await? {

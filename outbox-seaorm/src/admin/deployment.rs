@@ -1,9 +1,8 @@
-//! Actions that concern a whole consumer or service: a removed consumer, a retired service, and expired messages.
+//! Actions that concern a whole consumer or service: a removed consumer, and a retired service.
 
 use outbox_core::{
-    Problem,
     broker::Broker,
-    internal::{counted, expiry},
+    internal::counted,
     store::{Component, Process, QueueStore, RuntimeStore},
 };
 
@@ -93,45 +92,5 @@ impl Admin {
             "{what} still runs ({}): stop it first. A killed process counts as running for 50 seconds",
             live.description.host
         )))
-    }
-
-    pub(super) async fn plan_acknowledgement(
-        &self,
-        name: &str,
-        plan: &mut Plan,
-    ) -> Result<(), AdminError> {
-        self.check_broker().await?;
-        self.check_consumer(name).await?;
-        let (expiries, progress) = (
-            self.store().expiries().await?,
-            self.store().consumers(&self.broker).await?,
-        );
-        let last = expiries.iter().find(|it| it.consumer == name);
-        let loss =
-            last.and_then(|last| expiry::expired(last, progress.iter().find(|it| it.name == name)));
-        let Some(Problem::MessagesExpired { count, .. }) = loss else {
-            return Err(AdminError::Refused(format!(
-                "consumer `{name}` has no loss to acknowledge"
-            )));
-        };
-        plan.lost = count;
-        plan.subject = format!(
-            "the loss of {} of consumer {name}",
-            counted(count, "message")
-        );
-        Ok(())
-    }
-
-    /// A part of `count` can be newer than the last checkpoint, so that is stored first.
-    pub(super) async fn acknowledge_loss(&self, name: &str, count: u64) -> Result<(), AdminError> {
-        let (expiries, progress) = (
-            self.store().expiries().await?,
-            self.store().consumers(&self.broker).await?,
-        );
-        if let Some(progress) = progress.iter().find(|it| it.name == name) {
-            let last = expiries.iter().find(|it| it.consumer == name);
-            expiry::record(self.store(), last, progress, true).await?;
-        }
-        Ok(crate::process::expiry::acknowledge_loss(self.store(), name, count).await?)
     }
 }

@@ -16,6 +16,7 @@ mod edit;
 mod error;
 mod handle;
 mod history;
+mod losses;
 mod messages;
 mod names;
 mod overview;

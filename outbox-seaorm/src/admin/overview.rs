@@ -1,13 +1,16 @@
 //! The state of a service in all of its processes.
 
-use std::time::{Duration, SystemTime};
+use std::{error::Error, time::Duration};
 
 use outbox_core::{
-    Problem,
-    broker::{BrokerErrorKind, BrokerInfo, ConsumerProgress},
+    Problem, ProblemKind,
+    broker::{BrokerInfo, ConsumerProgress},
     error::{StoreError, StoreErrorKind},
-    internal::{Chain, one_line},
-    store::{Backlog, Component, ConsumerDescription, Process, QueueStore, RuntimeStore, Store},
+    internal::{Chain, loss},
+    periods::Periods,
+    store::{
+        Backlog, Component, ConsumerDescription, Loss, Process, QueueStore, RuntimeStore, Store,
+    },
 };
 use serde::Serialize;
 use tokio::time::sleep;
@@ -45,7 +48,7 @@ pub struct Overview {
     /// Its processes, including those that have ended in the last hour.
     #[serde(skip)]
     pub processes: Vec<Process>,
-    /// The problems, the most urgent first. If this is empty, everything could be read, and all is well.
+    /// The problems, the most urgent first. If all are [notices](Problem::is_notice), nobody has to act.
     pub problems: Vec<Problem>,
 }
 
@@ -129,8 +132,20 @@ impl Admin {
         };
         let read = async {
             let mut retrying = self.read_database(&mut overview).await?;
-            self.read_broker(&mut overview, &mut retrying).await;
-            self.find_problems(&mut overview, &retrying).await?;
+            let mut losses = self.store().losses().await?;
+            if let Err(error) = self
+                .read_broker(&mut overview, &mut retrying, &mut losses)
+                .await
+            {
+                overview.problems.push(match error {
+                    AdminError::Broker(error) => unreadable(&error),
+                    other => Problem::unknown("the consumers", &other.to_string()),
+                });
+            }
+            let losses = losses.iter().filter_map(loss::problem);
+            overview.problems.extend(losses);
+            let found = self.find_problems(&mut overview, &retrying).await?;
+            overview.problems.extend(found);
             // A proxy or another server can lack the views. The other problems still show the effects.
             Ok::<_, StoreError>(sql::obstacles::find(self.store()).await.unwrap_or_default())
         };
@@ -139,30 +154,12 @@ impl Admin {
             obstacles = self.until_reads_are_blocked() => Ok(obstacles),
         };
         match obstacles {
-            Ok(DatabaseObstacles { read_only, lock }) => {
-                let has_trouble = overview.problems.iter().any(can_follow_from_a_lock);
-                let lock = lock.filter(|lock| has_trouble || !lock.in_application);
-                overview
-                    .problems
-                    .extend(read_only.then_some(Problem::DatabaseReadOnly));
-                overview
-                    .problems
-                    .extend(lock.map(|lock| Problem::DatabaseLocked {
-                        holder: one_line(&lock.holder, 300),
-                        in_application: lock.in_application,
-                        table: lock.table.map(|table| one_line(&table, 100)),
-                        since: SystemTime::now().checked_sub(lock.waited),
-                    }));
-            }
-            Err(cause) => {
-                let error = Chain(&cause).to_string();
-                overview.problems.push(match cause.kind() {
-                    StoreErrorKind::Schema => Problem::Schema { error },
-                    _ => Problem::Database { error },
-                });
-            }
+            Ok(obstacles) => overview
+                .problems
+                .extend(obstacles.problems(&overview.problems)),
+            Err(error) => overview.problems.push(unreadable(&error)),
         }
-        overview.problems.sort();
+        overview.problems = Problem::rank(overview.problems);
         overview
     }
 
@@ -172,9 +169,9 @@ impl Admin {
             sleep(SLOW).await;
             if let Ok(obstacles) = sql::obstacles::find(self.store()).await
                 && obstacles
-                    .lock
+                    .wait
                     .as_ref()
-                    .is_some_and(|lock| lock.blocks_reads)
+                    .is_some_and(|wait| wait.blocks_reads)
             {
                 return obstacles;
             }
@@ -241,30 +238,18 @@ impl Admin {
         sql::retrying::list(store, None, RETRYING).await
     }
 
-    async fn read_broker(&self, overview: &mut Overview, retrying: &mut Vec<RetryingMessage>) {
-        let unknown = |what: &str, error: &AdminError| Problem::Unknown {
-            what: what.to_owned(),
-            error: match error {
-                AdminError::Broker(error) => Chain(error).to_string(),
-                other => other.to_string(),
-            },
-        };
-        if let Err(error) = self.compare_broker(&overview.processes) {
-            return overview.problems.push(unknown("the consumers", &error));
+    async fn read_broker(
+        &self,
+        overview: &mut Overview,
+        retrying: &mut Vec<RetryingMessage>,
+        losses: &mut [Loss],
+    ) -> Result<(), AdminError> {
+        self.compare_broker(&overview.processes)?;
+        let progress = self.store().consumers(&self.broker).await?;
+        for stored in losses {
+            self.update_loss(stored, &progress, &overview.processes)
+                .await?;
         }
-        let progress = match self.store().consumers(&self.broker).await {
-            Ok(progress) => progress,
-            Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
-                return overview.problems.push(Problem::Broker {
-                    error: Chain(&error).to_string(),
-                });
-            }
-            Err(error) => {
-                return overview
-                    .problems
-                    .push(unknown("the consumers", &error.into()));
-            }
-        };
         drop_stale(retrying, &progress);
         for progress in progress {
             let consumer = overview.consumer_entry(&progress.name);
@@ -276,24 +261,36 @@ impl Admin {
         }
         for consumer in &overview.consumers {
             if consumer.progress.is_none() && consumer.processes > 0 {
-                overview.problems.push(Problem::Unknown {
-                    what: format!("consumer `{}`", consumer.name),
-                    error: "a process runs it, but the broker does not list it. The process is starting, creates a deleted consumer again, or uses another server"
-                        .to_owned(),
+                let problem = Problem::unknown(
+                    &format!("consumer `{}`", consumer.name),
+                    "a process runs it, but the broker does not list it",
+                );
+                let mut own = overview
+                    .processes
+                    .iter()
+                    .filter(|it| it.is_live() && it.consumer(&consumer.name).is_some());
+                let is_starting = own.all(|it| {
+                    it.started_at.elapsed().unwrap_or_default() < Periods::current().failing
                 });
+                overview.problems.push(problem.notice_if(is_starting));
             }
         }
+
+        Ok(())
     }
 }
 
-/// Whether a handler that waits for a lock can cause `problem`.
-const fn can_follow_from_a_lock(problem: &Problem) -> bool {
-    use Problem as P;
-    matches!(
-        problem,
-        P::HandlerSlow { .. }
-            | P::ConsumerFailing { .. }
-            | P::MessagesRetrying { .. }
-            | P::ConsumerLag { .. }
-    )
+/// Names the server that has failed. The error of a broker can come from its queues in the database.
+fn unreadable(error: &(dyn Error + 'static)) -> Problem {
+    let of_store = std::iter::successors(Some(error), |&it| it.source())
+        .find_map(|it| it.downcast_ref::<StoreError>());
+    let problem = match of_store.map(StoreError::kind) {
+        Some(StoreErrorKind::Schema) => Problem::new(
+            ProblemKind::Schema,
+            "the tables are missing or have another version",
+        ),
+        Some(_) => Problem::new(ProblemKind::Database, "the database cannot be read"),
+        None => Problem::new(ProblemKind::Broker, "the broker cannot be read"),
+    };
+    problem.with_error(&*Chain(error).to_string())
 }

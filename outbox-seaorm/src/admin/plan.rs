@@ -23,9 +23,9 @@ pub struct Plan {
     pub(super) causes: Vec<DeadLetterCause>,
     pub(super) missing: Vec<MessageRef>,
     pub(super) warnings: Vec<String>,
-    /// The expired messages to acknowledge.
+    /// The count and the reason of the loss to acknowledge.
     #[serde(skip)]
-    pub(super) lost: u64,
+    pub(super) loss: (u64, String),
 }
 
 fn by_name<S: serde::Serializer>(action: &Action, to: S) -> Result<S::Ok, S::Error> {
@@ -48,7 +48,7 @@ impl Plan {
             .iter()
             .map(|it| (&it.id, it.message_id))
             .collect();
-        let all = serde_json::to_vec(&(&self.service, &self.action, self.lost, messages));
+        let all = serde_json::to_vec(&(&self.service, &self.action, &self.loss, messages));
         Uuid::new_v5(&Uuid::NAMESPACE_OID, &all.unwrap_or_default())
             .simple()
             .to_string()

@@ -70,7 +70,7 @@ impl Admin {
             causes: Vec::new(),
             missing: Vec::new(),
             warnings: Vec::new(),
-            lost: 0,
+            loss: (0, String::new()),
         };
         match &action {
             Action::Pause(component) | Action::Resume(component) => {

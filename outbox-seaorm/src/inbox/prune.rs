@@ -137,7 +137,7 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
                 .rows_affected();
         }
     }
-    for table in [&tables.version, &tables.expiry] {
+    for table in [&tables.version, &tables.loss] {
         let sql = format!("DELETE FROM {table} WHERE consumer = ?");
         let done = store.execute(FORGET, store.sql(&sql, vec![consumer.as_str().into()]));
         deleted += done.await?.rows_affected();

@@ -6,10 +6,11 @@ use super::{
     in_order::InOrder,
     input::Backfill,
     merged::Merged,
+    problems::Problems,
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
-use crate::{SeaOrm, queue, state::source_problems::Problems};
+use crate::{SeaOrm, queue};
 
 /// Opens a consumer. It has a queue only if it needs one, or has needed one: other processes can still add messages to it.
 pub(super) async fn subscribe(
@@ -29,14 +30,15 @@ pub(super) async fn subscribe(
             .map(|it| InOrder::new(it, spec, problems.clone()))
             .collect();
         Some(match <[_; 1]>::try_from(sources) {
-            Ok([source]) => Transfer::new(store, spec, &info, source),
-            Err(sources) => Transfer::new(store, spec, &info, Merged::new(sources)),
+            Ok([source]) => Transfer::new(store, spec, &info, &problems, source),
+            Err(sources) => Transfer::new(store, spec, &info, &problems, Merged::new(sources)),
         })
     } else if direct.pending().await?.needs_backfill {
         Some(Transfer::new(
             store,
             spec,
             &info,
+            &problems,
             Backfill(broker.subscribe(spec).await?),
         ))
     } else if queue::exists(store, &spec.name).await? {

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     input::{Input, Received},
+    problems::Problems,
     tick::next_tick,
 };
-use crate::state::source_problems::Problems;
 
 /// How often an idle source asks the broker. A pull waits for a lost connection without an error.
 const ASK_EVERY: Duration = Duration::from_millis(3400);
@@ -162,9 +162,7 @@ impl InOrder {
         let missing = pending.map_or(0, |it| {
             it.ack_pending.saturating_sub(self.held.len() as u64)
         });
-        if !self.held.is_empty()
-            && missing > 0
-            && self.empty_at.elapsed() > Periods::current().stalled
+        if !self.held.is_empty() && missing > 0 && self.empty_at.elapsed() > Periods::current().gap
         {
             let text = format!(
                 "all keys wait for {} that the broker has delivered before, without an acknowledgement. If a retry from before \

@@ -14,6 +14,7 @@ mod direct;
 mod in_order;
 mod input;
 mod merged;
+mod problems;
 pub(crate) mod source;
 mod subscription;
 mod tick;

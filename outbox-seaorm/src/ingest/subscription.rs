@@ -11,8 +11,8 @@ use outbox_core::broker::{
     BrokerError, ConsumerBacklog, Delivered, SourceBroker, SourceSpec, Subscription,
 };
 
-use super::{answer::answer, transfer::Transfer};
-use crate::{queue::delivery::subscription::QueueSubscription, state::source_problems::Problems};
+use super::{answer::answer, problems::Problems, transfer::Transfer};
+use crate::queue::delivery::subscription::QueueSubscription;
 
 #[derive(Debug)]
 pub(super) struct QueuedSubscription {

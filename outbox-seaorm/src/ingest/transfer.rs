@@ -5,9 +5,11 @@
 use std::{fmt, future::pending, time::Duration};
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec},
+    Backoff,
+    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec, StreamPosition, WireMessage},
     error::{StoreError, StoreErrorKind},
     foreign::{self, KeyFunctions},
+    internal::Chain,
     store::{Lease, RelayStore},
 };
 use tokio::{
@@ -17,7 +19,10 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
-use super::input::{Input, Received};
+use super::{
+    input::{Input, Received},
+    problems::Problems,
+};
 use crate::{SeaOrm, outbox::lease, queue};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -25,6 +30,8 @@ const LEASE: Duration = Duration::from_secs(10);
 const STANDBY: Duration = Duration::from_secs(1);
 /// How long a stop waits for the broker and the database.
 const STOP: Duration = Duration::from_secs(1);
+
+const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The transfer of one consumer in this process.
 pub(super) struct Transfer {
@@ -45,6 +52,7 @@ impl Transfer {
         store: &SeaOrm,
         spec: &ConsumerSpec,
         broker: &BrokerInfo,
+        problems: &Problems,
         input: impl Input,
     ) -> Self {
         let queue = store.service.qualify(&spec.name);
@@ -54,6 +62,7 @@ impl Transfer {
             keys: spec.keys.clone(),
             lease: queue::transfer_lease(&queue, broker),
             queue,
+            problems: problems.clone(),
             input: Box::new(input),
         };
         Self {
@@ -132,6 +141,7 @@ struct Worker {
     queue: String,
     /// The name of its lease.
     lease: String,
+    problems: Problems,
     input: Box<dyn Input>,
 }
 
@@ -190,7 +200,7 @@ impl Worker {
             let stored = match messages.as_slice() {
                 [] if caught_up => lease::renew_caught_up(&self.store, lease).await,
                 [] => self.store.renew(lease).await,
-                messages => queue::add(&self.store, &self.queue, messages, lease, caught_up).await,
+                messages => self.add(messages, lease, caught_up, stop).await,
             };
             if let Err(error) = stored {
                 break error;
@@ -201,6 +211,49 @@ impl Worker {
             StoreErrorKind::Fenced => Ok(End::Interrupted),
             _ => Err(self.failed(error)),
         }
+    }
+
+    /// Repeats a failed insert while this process has the lease. A redelivery would count towards the broker's delivery limit.
+    #[allow(clippy::needless_pass_by_ref_mut, reason = "an input is not `Sync`")]
+    async fn add(
+        &mut self,
+        messages: &[(WireMessage, StreamPosition)],
+        lease: &Lease,
+        caught_up: bool,
+        stop: &CancellationToken,
+    ) -> Result<(), StoreError> {
+        let mut failures = 0;
+        let result = loop {
+            let error = match queue::add(&self.store, &self.queue, messages, lease, caught_up).await
+            {
+                Err(error) if error.kind() != StoreErrorKind::Fenced => error,
+                result => break result,
+            };
+            let text = Chain(&error).to_string();
+            if failures == 0 {
+                tracing::warn!(
+                    consumer = self.consumer,
+                    error = text,
+                    "messages cannot be stored in the consumer's queue; trying again"
+                );
+            }
+            self.problems.set_of_transfer(Some(text));
+            failures += 1;
+            // The next insert finds out whether the lease is lost.
+            let _ = self.store.renew(lease).await;
+            // Only a new subscription creates a deleted queue again.
+            let is_deleted = matches!(queue::exists(&self.store, &self.consumer).await, Ok(false));
+            if is_deleted
+                || stop
+                    .run_until_cancelled(sleep(RETRY.delay(failures)))
+                    .await
+                    .is_none()
+            {
+                break Err(error);
+            }
+        };
+        self.problems.set_of_transfer(None);
+        result
     }
 
     fn failed(&self, error: StoreError) -> BrokerError {

@@ -1,6 +1,6 @@
 //! The statements of a runtime: its registration, and its maintenance.
 
-pub(crate) mod expiry;
+pub(crate) mod loss;
 pub(crate) mod registry;
 
 use std::{collections::BTreeMap, time::SystemTime};
@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use outbox_core::{
     error::StoreError,
     store::{
-        Backlog, Expiry, OutboxRecord, Process, ProcessDescription, ProcessStatus, RuntimeStore,
+        Backlog, Loss, OutboxRecord, Process, ProcessDescription, ProcessStatus, RuntimeStore,
         StoredSchedule,
     },
 };
@@ -76,18 +76,12 @@ impl RuntimeStore for SeaOrm {
         schedules::current_time(self).await
     }
 
-    async fn expiries(&self) -> Result<Vec<Expiry>, StoreError> {
-        expiry::expiries(self).await
+    async fn losses(&self) -> Result<Vec<Loss>, StoreError> {
+        loss::losses(self).await
     }
 
-    async fn save_checkpoint(
-        &self,
-        consumer: &str,
-        old: Option<&str>,
-        new: &str,
-        lost: u64,
-    ) -> Result<bool, StoreError> {
-        expiry::save_checkpoint(self, consumer, old, new, lost).await
+    async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError> {
+        loss::save_checkpoint(self, old, new).await
     }
 
     async fn backlog(&self, target: &str) -> Result<Backlog, StoreError> {

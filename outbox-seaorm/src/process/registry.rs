@@ -25,7 +25,11 @@ pub(super) async fn heartbeat(
         &store.tables().process,
         store.dialect().now(&Clock::Database),
     );
-    let error = status.problems.first().map(ToString::to_string);
+    let error = status
+        .problems
+        .first()
+        .filter(|it| it.error().is_some() || !it.is_notice())
+        .map(ToString::to_string);
     let update = format!(
         "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
     );

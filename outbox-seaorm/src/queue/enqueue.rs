@@ -366,3 +366,16 @@ async fn insert(
     }
     Ok(last)
 }
+
+/// Fails if the queues' table is missing, locked or forbidden. A source that is opened in vain uses up a delivery of its messages.
+pub(crate) async fn check_insert(store: &SeaOrm) -> Result<(), StoreError> {
+    let columns = "queue, seq, subject, headers, payload, stored_at, origin_stream, origin_seq";
+    let sql = format!(
+        "INSERT INTO {0} ({columns}) SELECT {columns} FROM {0} WHERE 1 = 0",
+        store.tables().queue_message
+    );
+    store
+        .execute(STORE, store.sql(&sql, vec![]))
+        .await
+        .map(drop)
+}

@@ -13,5 +13,5 @@ pub(crate) fn broker_error(error: StoreError) -> BrokerError {
         StoreErrorKind::Schema | StoreErrorKind::Configuration => BrokerErrorKind::Configuration,
         _ => BrokerErrorKind::Other,
     };
-    BrokerError::new(kind, "the broker in the database failed").with_source(error)
+    BrokerError::new(kind, "a statement for the queues in the database failed").with_source(error)
 }

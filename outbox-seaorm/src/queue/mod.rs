@@ -45,6 +45,7 @@ pub(crate) use self::stream::search::all;
 
 pub(crate) use self::{
     enqueue::add,
+    enqueue::check_insert,
     error::broker_error,
     level::{Level, count_blocked, level},
     source_gate::{times_caught_up, transfer_lease},

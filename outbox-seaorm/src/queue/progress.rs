@@ -188,7 +188,7 @@ pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
             oldest: own.oldest_not_dead,
             blocked_keys: own.pending.blocked_keys,
             read: None,
-            window: None,
+            windows: Vec::new(),
         });
     }
     Ok(consumers)

@@ -40,9 +40,7 @@ pub(super) fn of(table: &Table) -> String {
         "outbox_audit_log" => "the actions of operators",
         "outbox_audit_message" => "the messages of each action",
         "outbox_pause" => "paused consumers and relays",
-        "outbox_expiry" => {
-            "how many messages the broker has deleted before a consumer handled them"
-        }
+        "outbox_loss" => "messages that the broker has deleted before a consumer handled them",
         _ => return "''".to_owned(),
     };
     format!("'outbox (messaging library): {rows}.'")

@@ -420,11 +420,12 @@ fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> 
     service {name},
     entry {number} NOT NULL"
         )),
-        Definition::new(&tables.expiry, types.table, format!(
+        Definition::new(&tables.loss, types.table, format!(
    "consumer {long_name} NOT NULL PRIMARY KEY,
-    checkpoint TEXT NOT NULL,
+    checkpoint {} NOT NULL,
+    reason TEXT,
     lost {number} NOT NULL,
-    lost_at {time}"
+    lost_at {time}", types.headers
         )),
     ]
 }

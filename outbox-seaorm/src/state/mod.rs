@@ -6,6 +6,5 @@ pub(crate) mod handled_counts;
 pub(crate) mod in_flight;
 pub(crate) mod notifier;
 pub(crate) mod ready;
-pub(crate) mod source_problems;
 pub(crate) mod stored;
 pub(crate) mod tail;

@@ -12,7 +12,7 @@ use crate::{
         text::{capped, counted, number, rough},
         urls::Urls,
     },
-    health::Problem,
+    health::ProblemKind,
 };
 
 /// The causes of all dead letters. `None` if they are unknown, or too many to read for each update of a page.
@@ -44,19 +44,17 @@ pub(in crate::dashboard) fn state(
 ) -> (&'static str, String) {
     let component = Component::Consumer(consumer.name.clone());
     if let Some(problem) = overview.problems_of(&component).next() {
-        let words = match problem {
-            Problem::Paused { .. } => "is paused",
-            Problem::ConsumerFailing { .. } => "fails on every message",
-            Problem::ProcessesFailing { .. } => "fails in some processes",
-            Problem::MessagesExpiring { .. } => "will lose messages",
-            Problem::MessagesExpired { .. } => "has lost messages",
-            Problem::MessageIsolated { .. } => "runs an isolated message",
-            Problem::ConsumerError { .. } => "cannot work",
-            Problem::KeysBlocked { .. } => "has blocked keys",
-            Problem::ConsumerInactive { .. } => "has no process",
-            Problem::HandlerSlow { .. } => "hangs or is slow",
-            Problem::MessagesRetrying { .. } => "retries messages",
-            Problem::ConsumerLag { .. } => "is behind",
+        let words = match problem.kind() {
+            ProblemKind::MessagesLost => "has a loss",
+            ProblemKind::DeadLetters => "has blocked keys",
+            ProblemKind::MessagesExpiring => "will lose messages",
+            ProblemKind::OperationFailing => "has an error",
+            ProblemKind::HandlersFailing => "has failing handlers",
+            ProblemKind::NoProcess => "has no process",
+            ProblemKind::Stalled => "makes no progress",
+            ProblemKind::Paused => "is paused",
+            ProblemKind::Retrying => "retries messages",
+            ProblemKind::Behind => "is behind",
             _ => "has a problem",
         };
         return (problems::mark(problem), words.to_owned());
@@ -130,7 +128,7 @@ pub(in crate::dashboard) fn table(
             .iter()
             .flat_map(|it| &it.progress)
             .map(count);
-        known(overview.dead_messages.map(|_| all.sum()))
+        known(totals::all_backlogs(overview).map(|_| all.sum()))
     };
     let handled = |name| known(activity.map(|activity| curves::handled_per_minute(activity, name)));
     html! {

@@ -1,4 +1,4 @@
-//! The path of an event. The upper line leads to the handled messages, the lower one to the dead letters.
+//! The path of an event. The upper line leads to the handled messages, and the branches to held events and dead letters.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
         text::{capped, number, rough},
         urls::Urls,
     },
-    health::Problem,
+    health::{Problem, ProblemKind},
 };
 
 #[derive(Default)]
@@ -123,13 +123,18 @@ pub(in crate::dashboard) fn section(
                 }
             ),
             mark: mark(overview, outbox.is_some(), |it| {
-                matches!(it, Problem::OutboxLag { .. } | Problem::Database { .. })
+                it.component().is_none()
+                    && matches!(
+                        it.kind(),
+                        ProblemKind::Database
+                            | ProblemKind::DatabaseWait
+                            | ProblemKind::OperationFailing
+                    )
             }),
             name: "Outbox",
             value: capped(outbox),
             note: waiting(outbox, backlogs().filter_map(|it| it.oldest_age).max()),
-            rate: published,
-            link: None,
+            ..Station::default()
         },
         held,
         Station {
@@ -140,7 +145,7 @@ pub(in crate::dashboard) fn section(
         },
         branch(
             "Dead in the outbox",
-            "wide",
+            "wide end",
             refused,
             "need",
             dead_letters(),
@@ -158,11 +163,11 @@ pub(in crate::dashboard) fn section(
             link: Some(urls.to("/consumers")),
             value: backlog.map_or("?".to_owned(), number),
             note: waiting(backlog, oldest),
-            rate: handled,
+            rate: None,
         },
         branch(
             "Dead in consumers",
-            "",
+            "end",
             overview.dead_messages,
             "need",
             dead_letters(),
@@ -179,13 +184,6 @@ pub(in crate::dashboard) fn section(
             note: "in the last minute".to_owned(),
             ..Station::default()
         },
-        branch(
-            "Dead letters",
-            "end",
-            totals::dead_letters(overview),
-            "need",
-            dead_letters(),
-        ),
     ];
     html! {
         section #path {
@@ -238,7 +236,7 @@ fn relay(overview: &Overview) -> Station<'static> {
         None => ("?", "unknown".to_owned()),
         Some(target) if target.paused.is_some() => ("Paused", String::new()),
         Some(target) => match &target.backlog.relay {
-            Some(leader) => ("Active", format!("on {}", leader.process)),
+            Some(leader) => ("Leader", format!("on {}", leader.process)),
             None => ("None", "no process is the leader".to_owned()),
         },
     };
@@ -254,14 +252,22 @@ fn relay(overview: &Overview) -> Station<'static> {
 }
 
 fn broker(overview: &Overview) -> Station<'static> {
-    let is_down = |problem: &Problem| matches!(problem, Problem::Broker { .. });
-    let value = match overview.dead_messages {
-        Some(_) => "Up",
-        None if overview.problems.iter().any(is_down) => "Unavailable",
-        None => "?",
+    let is_down = |problem: &Problem| problem.kind() == ProblemKind::Broker;
+    // A tool can lack a connection to the broker. It then knows only what the processes report.
+    let is_doubted = |it: &Problem| {
+        it.kind() == ProblemKind::Unknown
+            || it.kind() == ProblemKind::OperationFailing && it.component().is_some()
+    };
+    let is_known = !overview.targets.is_empty() && !overview.problems.iter().any(is_doubted);
+    let value = if overview.problems.iter().any(is_down) {
+        "Error"
+    } else if is_known {
+        "Up"
+    } else {
+        "?"
     };
     Station {
-        mark: mark(overview, overview.dead_messages.is_some(), is_down),
+        mark: mark(overview, is_known, is_down),
         name: "Broker",
         value: value.to_owned(),
         note: overview

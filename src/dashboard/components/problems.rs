@@ -10,19 +10,19 @@ use crate::{
         text::{ago, capitalized, prose},
         urls::Urls,
     },
-    health::{Problem, Severity},
+    health::{Problem, ProblemKind, Severity},
 };
 
 /// A longer headline gets a smaller font.
 const LONG_HEADLINE: usize = 56;
 
 pub(in crate::dashboard) const fn mark(problem: &Problem) -> &'static str {
-    match problem.severity() {
-        Severity::Dead => "mark dead",
-        Severity::Stuck => "mark stuck",
-        Severity::Late => "mark late",
-        Severity::Paused => "mark paused",
-        Severity::Unknown => "mark none",
+    match (problem.kind(), problem.severity()) {
+        (ProblemKind::Paused, _) => "mark paused",
+        (ProblemKind::Unknown, _) => "mark none",
+        (_, Severity::Critical) => "mark dead",
+        (_, Severity::Error) => "mark stuck",
+        (_, Severity::Notice) => "mark late",
     }
 }
 
@@ -31,7 +31,7 @@ fn sentence(problem: &Problem) -> String {
     let summary = problem.summary();
     summary
         .strip_prefix("consumer ")
-        .map_or_else(|| capitalized(&summary), str::to_owned)
+        .map_or_else(|| capitalized(summary), str::to_owned)
 }
 
 pub(in crate::dashboard) fn title(problem: &Problem) -> String {
@@ -51,6 +51,14 @@ fn headline(urls: &Urls, problem: &Problem) -> Markup {
 
 fn error(problem: &Problem) -> Markup {
     html! { @if let Some(error) = problem.error().filter(|error| !error.is_empty()) { pre.error { (error) } } }
+}
+
+fn heading(problem: &Problem) -> &'static str {
+    if problem.is_notice() {
+        "Notice"
+    } else {
+        "Do first"
+    }
 }
 
 fn since(problem: &Problem) -> Markup {
@@ -105,7 +113,7 @@ pub(in crate::dashboard) fn list(
                     (error(worst))
                 }
                 div.first {
-                    h2 { "Do first" }
+                    h2 { (heading(worst)) }
                     p { (prose(&Advice::of(worst).text)) }
                     (step(user, worst))
                 }
@@ -115,7 +123,7 @@ pub(in crate::dashboard) fn list(
                     h2 { (headline(&user.urls, problem)) }
                     // One error often causes several problems.
                     @if problem.error() != worst.error() { (error(problem)) }
-                    p { (since(problem)) b { "Do first: " } (prose(&Advice::of(problem).text)) }
+                    p { (since(problem)) b { (heading(problem)) ": " } (prose(&Advice::of(problem).text)) }
                     (step(user, problem))
                 }
             }

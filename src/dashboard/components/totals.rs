@@ -1,6 +1,9 @@
 //! Sums over the targets and consumers of an overview. `None` means unknown.
 
-use crate::admin::{ConsumerOverview, HeldReason, Overview, TargetOverview};
+use crate::{
+    admin::{ConsumerOverview, HeldReason, Overview, TargetOverview},
+    health::ProblemKind,
+};
 
 fn of_targets(overview: &Overview, count: impl Fn(&TargetOverview) -> u64) -> Option<u64> {
     (!overview.targets.is_empty()).then(|| overview.targets.iter().map(count).sum())
@@ -20,14 +23,6 @@ pub(in crate::dashboard) fn retrying(overview: &Overview) -> Option<u64> {
     Some(held(overview, HeldReason::Retrying)? + of_consumers)
 }
 
-pub(in crate::dashboard) fn all_held(overview: &Overview) -> Option<u64> {
-    Some(
-        retrying(overview)?
-            + held(overview, HeldReason::Blocked)?
-            + held(overview, HeldReason::Scheduled)?,
-    )
-}
-
 pub(in crate::dashboard) fn dead_letters(overview: &Overview) -> Option<u64> {
     Some(overview.dead_messages? + held(overview, HeldReason::Dead)?)
 }
@@ -41,9 +36,12 @@ pub(in crate::dashboard) fn backlog(consumer: &ConsumerOverview) -> Option<u64> 
 }
 
 pub(in crate::dashboard) fn all_backlogs(overview: &Overview) -> Option<u64> {
-    // Without the broker, the list of consumers can be incomplete.
-    overview.dead_messages?;
-    Some(overview.consumers.iter().filter_map(backlog).sum())
+    let is_unread = overview
+        .problems
+        .iter()
+        .any(|it| matches!(it.kind(), ProblemKind::Broker | ProblemKind::Unknown));
+    (!is_unread && !overview.targets.is_empty())
+        .then(|| overview.consumers.iter().filter_map(backlog).sum())
 }
 
 /// The messages whose handlers have been running for more than five seconds: those of one consumer, or all.

@@ -16,7 +16,7 @@ use crate::{
         state::App,
         text::{ago, capped, counted, number},
     },
-    health::Problem,
+    health::{Problem, ProblemKind},
 };
 
 const MAX_CAUSES: usize = 100;
@@ -171,11 +171,8 @@ fn obstacle<'a>(frame: &'a Frame, cause: &DeadLetterCause) -> Option<&'a Problem
     let component = Component::Consumer(cause.consumer.clone()?);
     frame.overview.problems.iter().find(|problem| {
         let is_obstacle = matches!(
-            problem,
-            Problem::ConsumerFailing { .. }
-                | Problem::ProcessesFailing { .. }
-                | Problem::ConsumerError { .. }
-                | Problem::Paused { .. }
+            problem.kind(),
+            ProblemKind::HandlersFailing | ProblemKind::OperationFailing | ProblemKind::Paused
         );
         is_obstacle && problem.component().as_ref() == Some(&component)
     })

@@ -20,7 +20,7 @@ use crate::{
         state::App,
         text::{ago, counted, due, prose, short_id},
     },
-    health::Problem,
+    health::{Problem, ProblemKind},
 };
 
 #[derive(Deserialize)]
@@ -135,8 +135,8 @@ fn obstacle<'a>(frame: &'a Frame, consumer: Option<&str>) -> Option<&'a Problem>
     let problems = frame.overview.problems.iter();
     let mut problems = problems.filter(|it| {
         !matches!(
-            it,
-            Problem::KeysBlocked { .. } | Problem::MessagesRetrying { .. }
+            it.kind(),
+            ProblemKind::DeadLetters | ProblemKind::MessagesLost | ProblemKind::Retrying
         )
     });
     problems.find(|problem| match problem.component() {

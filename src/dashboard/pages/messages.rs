@@ -167,7 +167,7 @@ fn page(frame: &Frame, state: MessageState, filter: &Filter, messages: &[Pending
             }
         }
     };
-    Page::new(Section::Held, title, main)
+    Page::new(Section::Messages, title, main)
 }
 
 fn cells(urls: &Urls, message: &PendingMessage) -> Markup {

@@ -11,7 +11,7 @@ use crate::{
         state::App,
         text::{counted, prose},
     },
-    health::Problem,
+    health::{Problem, ProblemKind},
 };
 
 /// The parts beside the problems. The page is shown without those that cannot be read.
@@ -34,7 +34,14 @@ pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
 async fn load(admin: &Admin, frame: &Frame) -> Details {
     let servers = async {
         // An unavailable broker would delay the page by another time-out.
-        frame.overview.dead_messages?;
+        if frame
+            .overview
+            .problems
+            .iter()
+            .any(|it| it.kind() == ProblemKind::Broker)
+        {
+            return None;
+        }
         admin.servers().await.ok()
     };
     let causes = consumers::causes(admin, &frame.overview);
@@ -94,13 +101,18 @@ fn trouble(
         _ => None,
     };
     let facts = consumer.map(|consumer| consumers::facts(frame.urls(), consumer, causes));
-    let count = counted(others.len() as u64 + 1, "problem");
+    let all = &frame.overview.problems;
+    let count = match all.iter().filter(|it| !it.is_notice()).count() {
+        0 => counted(all.len() as u64, "notice"),
+        count => counted(count as u64, "problem"),
+    };
     let verdict = html! {
-        @if !others.is_empty() { p.count { (count) ". The worst:" } }
+        @if worst.is_notice() { p.count { "Nobody has to act. " (count) ":" } }
+        @else if !others.is_empty() { p.count { (count) ". The worst:" } }
         (problems::list(&frame.user, worst, &others.iter().collect::<Vec<_>>(), &facts.unwrap_or_default()))
     };
     match others {
-        [] => (problems::title(worst), verdict),
+        [] if !worst.is_notice() => (problems::title(worst), verdict),
         _ => (format!("{count}: {}", problems::title(worst)), verdict),
     }
 }

@@ -115,7 +115,8 @@ async fn records_of_debezium_are_handled_like_those_of_the_relay() {
         }
     };
 
-    let cluster = KafkaCluster::start().await;
+    // The recorded topics have fixed names, so they must not go to a shared cluster.
+    let cluster = KafkaCluster::mock().await;
     let (relayed, together) = (unique("relayed"), unique("together"));
     for topic in SUBJECTS.into_iter().chain([&*relayed, &*together]) {
         cluster.create_topic(topic, 1).await;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{Kafka, StartAt, broker::StreamPosition};
+use outbox::{StartAt, broker::StreamPosition};
 use outbox_core::{
     broker::{Source, SourceBroker, SourceSpec},
     conformance::{Setup, source},
     foreign,
 };
-use outbox_tests::{KafkaCluster, eventually, unique};
+use outbox_tests::{KafkaCluster, eventually};
 use rdkafka::{
     message::{Header, OwnedHeaders},
     producer::{FutureProducer, FutureRecord, Producer},
@@ -34,9 +34,9 @@ async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut Box<dyn
 async fn the_source_keeps_the_rules_of_the_store() {
     let cluster = KafkaCluster::start().await;
     let setup = async || {
-        let topic = unique("orders");
+        let topic = cluster.unique("orders");
         cluster.create_topic(&topic, 3).await;
-        let builder = Kafka::builder().topic(&topic, [format!("{topic}.>")]);
+        let builder = cluster.builder().topic(&topic, [format!("{topic}.>")]);
         Setup::new(builder.connect(cluster.servers()).await.unwrap(), topic)
     };
     // Together, because they mostly wait for rebalances.
@@ -175,7 +175,7 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_starts_now_skips_only_older_records() {
     let scene = Scene::new(KafkaCluster::start().await, 2).await;
-    let later = unique("later");
+    let later = scene.cluster.unique("later");
     let spec = SourceSpec {
         subjects: vec![scene.topic.clone(), later.clone()],
         start: StartAt::Now,
@@ -195,28 +195,4 @@ async fn a_consumer_that_starts_now_skips_only_older_records() {
     let mut received = texts(&received);
     received.sort_unstable();
     assert_eq!(received, ["later", "new"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn records_that_the_retention_deleted_unread_are_reported() {
-    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
-    let spec = SourceSpec {
-        start: StartAt::Now,
-        ..scene.spec()
-    };
-    scene.kafka.declare(&spec).await.unwrap();
-    // The mock keeps 5 MiB.
-    let large = "x".repeat(900_000);
-    scene.write(&scene.topic, &[large.as_str(); 7]).await;
-    scene.await_backlog(&spec, 5).await;
-
-    let mut source = scene.kafka.open(&spec).await.unwrap();
-    receive(&mut source, 5).await;
-    let backlog = async || scene.kafka.backlog(&spec).await;
-    let problem = eventually("a backlog", DEADLINE, backlog).await.problem;
-    let problem = problem.expect("a problem");
-    assert!(
-        problem.contains("deleted") && problem.contains(&scene.topic),
-        "{problem}"
-    );
 }

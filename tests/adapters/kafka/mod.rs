@@ -1,5 +1,6 @@
 //! The Kafka adapter.
 
+mod apache;
 mod consume;
 mod publish;
 mod service;
@@ -12,7 +13,7 @@ use outbox_core::{
     Headers,
     broker::{Publisher, PublishingBroker, Source, SourceBroker, SourceSpec, WireMessage},
 };
-use outbox_tests::{KafkaCluster, eventually, unique};
+use outbox_tests::{KafkaCluster, eventually};
 use rdkafka::{
     ClientConfig, Offset, TopicPartitionList,
     consumer::{Consumer, StreamConsumer},
@@ -37,9 +38,9 @@ struct Scene {
 impl Scene {
     /// The topic is a subject.
     async fn new(cluster: KafkaCluster, partitions: i32) -> Self {
-        let topic = unique("orders");
+        let topic = cluster.unique("orders");
         cluster.create_topic(&topic, partitions).await;
-        let kafka = Kafka::connect(cluster.servers()).await.unwrap();
+        let kafka = cluster.builder().connect(cluster.servers()).await.unwrap();
         Self {
             cluster,
             kafka,
@@ -51,7 +52,10 @@ impl Scene {
     /// The topic has the subjects `{topic}.>`.
     async fn shared(cluster: KafkaCluster, partitions: i32) -> Self {
         let mut scene = Self::new(cluster, partitions).await;
-        let builder = Kafka::builder().topic(&scene.topic, [format!("{}.>", scene.topic)]);
+        let builder = scene
+            .cluster
+            .builder()
+            .topic(&scene.topic, [format!("{}.>", scene.topic)]);
         scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
         scene
     }
@@ -68,9 +72,7 @@ impl Scene {
 
     /// The settings of a client that is not ours.
     fn client(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", self.cluster.servers());
-        config
+        self.cluster.client()
     }
 
     fn producer(&self) -> FutureProducer {
@@ -90,7 +92,7 @@ impl Scene {
     /// Reads all records of the topic with a client that is not ours.
     async fn records(&self) -> Vec<OwnedMessage> {
         let mut config = self.client();
-        config.set("group.id", unique("reader"));
+        config.set("group.id", self.cluster.unique("reader"));
         config.set("enable.partition.eof", "true");
         let consumer: StreamConsumer = config.create().unwrap();
         let mut partitions = TopicPartitionList::new();

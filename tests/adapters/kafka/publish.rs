@@ -7,7 +7,7 @@ use outbox_core::{
     broker::{FailureKind, Publisher},
     conformance::{Setup, publishing},
 };
-use outbox_tests::{KafkaCluster, eventually, unique};
+use outbox_tests::{KafkaCluster, eventually};
 use rdkafka::{
     Message,
     types::{RDKafkaApiKey::Produce, RDKafkaRespErr as Error},
@@ -41,7 +41,7 @@ async fn the_publisher_keeps_the_rules_of_a_relay() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_topic_fails_alone_until_it_is_created() {
     let scene = Scene::new(KafkaCluster::start().await, 1).await;
-    let (publisher, missing) = (scene.publisher().await, unique("missing"));
+    let (publisher, missing) = (scene.publisher().await, scene.cluster.unique("missing"));
     let failure = eventually("the reason", DEADLINE, async || {
         let published = publisher.publish(message(&missing, "a", "1")).await;
         Some(published.unwrap_err()).filter(|it| it.kind() == FailureKind::Unroutable)
@@ -156,6 +156,47 @@ async fn brokers_that_do_not_answer_are_an_outage() {
         let kind = failure.unwrap_err().kind();
         assert_ne!(kind, FailureKind::Rejected);
         kind == FailureKind::Disconnected && publisher.connection().is_none()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lasting_refusal_has_the_words_of_the_broker() {
+    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
+    let publisher = scene.publisher().await;
+    scene.fail(
+        Produce,
+        &[Error::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 1000],
+    );
+    eventually("the reason", DEADLINE, async || {
+        let failure = publisher
+            .publish(message(&scene.topic, "a", "1"))
+            .await
+            .unwrap_err()
+            .to_string();
+        failure
+            .contains("Not enough in-sync replicas")
+            .then_some(())
+            .ok_or(failure)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_whose_records_keep_timing_out_is_replaced() {
+    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
+    let topic = scene.topic.clone();
+    scene
+        .cluster
+        .with_mock(move |mock| mock.partition_leader(&topic, 0, None).unwrap());
+    let publisher = scene.publisher().await;
+    let first = publisher.connection();
+    eventually("another producer", DEADLINE, async || {
+        publisher
+            .publish(message(&scene.topic, "a", "1"))
+            .await
+            .unwrap_err();
+        publisher.connection() > first
     })
     .await;
 }

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use outbox::{
-    Bus, Envelope, HandlerError, IntegrationEvent, Json, Kafka, PublishOptions, Running, StartAt,
-    admin::{MessageFilter, MessageState},
+    Bus, Envelope, HandlerError, IntegrationEvent, Json, PublishOptions, Running, StartAt,
+    admin::{Action, MessageFilter, MessageState},
     handler, handlers,
 };
-use outbox_core::broker::SourceSpec;
-use outbox_tests::{Database, KafkaCluster, TestDatabase, chain, eventually, unique};
+use outbox_core::{broker::SourceSpec, store::RuntimeStore};
+use outbox_tests::{Database, KafkaCluster, Operate, TestDatabase, chain, eventually};
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},
@@ -25,7 +25,7 @@ use super::{DEADLINE, Scene};
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.orders.placed", key = customer)]
-struct Placed {
+pub(super) struct Placed {
     number: i64,
     customer: String,
 }
@@ -45,12 +45,15 @@ async fn save(tx: &DatabaseTransaction, number: i64) -> Result<(), HandlerError>
 }
 
 #[handler(consumer = "mails")]
-async fn placed(event: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+pub(super) async fn placed(event: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     save(tx, event.number).await
 }
 
 #[handler(consumer = "mails", subject = "legacy.orders")]
-async fn legacy(order: Envelope<Json<i64>>, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+pub(super) async fn legacy(
+    order: Envelope<Json<i64>>,
+    tx: &DatabaseTransaction,
+) -> Result<(), HandlerError> {
     save(tx, order.payload.0).await
 }
 
@@ -69,18 +72,18 @@ async fn paid(event: Paid, tx: &DatabaseTransaction) -> Result<(), HandlerError>
 #[event(subject = "legacy.imported")]
 struct Imported;
 
-struct Shop {
-    scene: Scene,
-    db: TestDatabase,
-    bus: Bus,
+pub(super) struct Shop {
+    pub(super) scene: Scene,
+    pub(super) db: TestDatabase,
+    pub(super) bus: Bus,
     /// It is not created.
-    legacy_topic: String,
+    pub(super) legacy_topic: String,
 }
 
 impl Shop {
-    async fn open(cluster: KafkaCluster) -> Self {
-        let (mut scene, legacy_topic) = (Scene::new(cluster, 7).await, unique("legacy"));
-        let builder = Kafka::builder().topic(&scene.topic, ["shop.>"]);
+    pub(super) async fn open(cluster: KafkaCluster) -> Self {
+        let (legacy_topic, mut scene) = (cluster.unique("legacy"), Scene::new(cluster, 7).await);
+        let builder = scene.cluster.builder().topic(&scene.topic, ["shop.>"]);
         let builder = builder.topic(&legacy_topic, ["legacy.>"]);
         scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
         let db = Database::Postgres.fresh().await;
@@ -96,7 +99,7 @@ impl Shop {
         }
     }
 
-    async fn start(&self, consumer: outbox::Consumer) -> Running {
+    pub(super) async fn start(&self, consumer: outbox::Consumer) -> Running {
         let runtime = self.bus.runtime().broker(self.scene.kafka.clone());
         Box::pin(runtime.consumer(consumer).start()).await.unwrap()
     }
@@ -108,14 +111,14 @@ impl Shop {
         tx.commit().await.unwrap();
     }
 
-    async fn place(&self, numbers: Range<i64>) {
+    pub(super) async fn place(&self, numbers: Range<i64>) {
         for number in numbers {
             let (customer, _) = CUSTOMERS[number as usize % CUSTOMERS.len()];
             Box::pin(self.publish(number, customer, PublishOptions::default())).await;
         }
     }
 
-    async fn write_legacy(&self, payload: &str) {
+    pub(super) async fn write_legacy(&self, payload: &str) {
         let subject = Header {
             key: "outbox-subject",
             value: Some("legacy.orders"),
@@ -126,7 +129,7 @@ impl Shop {
     }
 
     /// Waits until each number has had exactly one effect. Returns the numbers in the order of their effects.
-    async fn await_effects(&self, numbers: Range<i64>) -> Vec<i64> {
+    pub(super) async fn await_effects(&self, numbers: Range<i64>) -> Vec<i64> {
         eventually("the effects", DEADLINE, async || {
             let sql = "SELECT number FROM seen ORDER BY id";
             let statement = Statement::from_string(DbBackend::Postgres, sql);
@@ -142,14 +145,46 @@ impl Shop {
         .await
     }
 
-    async fn await_committed(&self) {
+    pub(super) async fn await_committed(&self) {
         let mut spec = self.scene.spec();
         spec.subjects = vec!["shop.>".to_owned()];
         self.scene.await_backlog(&spec, 0).await;
     }
+
+    pub(super) async fn await_checkpoint(&self, text: &str) {
+        eventually("a checkpoint", DEADLINE, async || {
+            self.bus
+                .store()
+                .losses()
+                .await
+                .unwrap()
+                .iter()
+                .any(|it| it.checkpoint.contains(text))
+        })
+        .await;
+    }
+
+    pub(super) async fn acknowledge(&self, running: &Running, loss: &str) {
+        await_problem(running, loss, true).await;
+        assert_eq!(
+            self.bus.admin().overview().await.problems[0].code(),
+            "messages-lost"
+        );
+        self.bus
+            .admin()
+            .act(Action::AcknowledgeLoss("mails".to_owned()))
+            .await
+            .unwrap();
+        await_problem(running, loss, false).await;
+    }
 }
 
-async fn await_refusal(bus: &Bus, scene: &Scene, consumer: outbox::Consumer, text: &str) {
+pub(super) async fn await_refusal(
+    bus: &Bus,
+    scene: &Scene,
+    consumer: outbox::Consumer,
+    text: &str,
+) {
     let runtime = bus.runtime().broker(scene.kafka.clone());
     match Box::pin(runtime.consumer(consumer).start()).await {
         // On a busy machine, the start does not wait for the broker's answer.
@@ -161,7 +196,7 @@ async fn await_refusal(bus: &Bus, scene: &Scene, consumer: outbox::Consumer, tex
     }
 }
 
-async fn await_problem(running: &Running, text: &str, is_expected: bool) {
+pub(super) async fn await_problem(running: &Running, text: &str, is_expected: bool) {
     eventually(text, DEADLINE, async || {
         let problems = running.health().report().problems;
         let is_reported = problems.iter().any(|it| it.to_string().contains(text));
@@ -202,7 +237,11 @@ async fn events_travel_as_cloud_events_and_a_large_one_is_held() {
         assert!(headers.contains_key("ce_id") && headers.contains_key("ce_source"));
     }
 
-    let builder = Kafka::builder().set("message.max.bytes", "1000");
+    let builder = shop
+        .scene
+        .cluster
+        .builder()
+        .set("message.max.bytes", "1000");
     let builder = builder.topic(&shop.scene.topic, ["shop.>"]);
     let strict = builder.connect(shop.scene.cluster.servers()).await.unwrap();
     running.stop().await.unwrap();
@@ -343,7 +382,11 @@ async fn an_outage_is_reported_and_only_delays_events() {
         eventually("the outage", DEADLINE, async || {
             let report = running.health().report();
             let is_down = report.relay.is_some_and(|it| !it.broker_connected);
-            is_down && !report.problems.is_empty()
+            is_down
+                && report
+                    .problems
+                    .iter()
+                    .any(|it| it.to_string().contains("metadata of Kafka"))
         })
         .await;
         assert_eq!(shop.bus.admin().backlog().await.unwrap().pending, 5);
@@ -458,5 +501,57 @@ async fn a_second_database_does_not_read_the_group() {
         handlers![placed],
         "belongs to another database",
     )
+    .await;
+}
+
+/// The group has never committed an offset.
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_the_retention_deleted_unread_are_reported() {
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    let running = shop.start(handlers![placed]).await;
+    shop.await_checkpoint(&shop.scene.topic).await;
+    running.stop().await.unwrap();
+    // The mock keeps 5 MiB.
+    shop.scene
+        .write(&shop.scene.topic, &["x".repeat(900_000).as_str(); 7])
+        .await;
+    let running = shop.start(handlers![placed]).await;
+    shop.acknowledge(&running, "Kafka has deleted 2 records")
+        .await;
+    shop.await_committed().await;
+    await_problem(&running, "lost", false).await;
+    running.stop().await.unwrap();
+}
+
+/// Each new source works until it has joined its group.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_right_is_one_lasting_problem() {
+    outbox_tests::set_periods(|periods| periods.recovery = outbox_tests::Periods::DEFAULT.recovery);
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    shop.scene.fail(
+        rdkafka::types::RDKafkaApiKey::JoinGroup,
+        &[Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000],
+    );
+    let running = shop.start(handlers![placed]).await;
+    assert_lasting(&running, "authorization failed").await;
+    running.stop().await.unwrap();
+}
+
+/// Waits for an error, and looks again during more than one try of the consumer.
+pub(super) async fn assert_lasting(running: &Running, text: &str) {
+    let is_reported = || {
+        running
+            .health()
+            .report()
+            .problems
+            .iter()
+            .any(|it| !it.is_notice() && it.to_string().contains(text))
+    };
+    eventually(text, DEADLINE, async || is_reported()).await;
+    let began = std::time::Instant::now();
+    eventually("further tries", DEADLINE, async || {
+        assert!(is_reported(), "{:?}", running.health().report());
+        began.elapsed().as_secs() > 15
+    })
     .await;
 }

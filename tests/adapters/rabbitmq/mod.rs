@@ -1,7 +1,9 @@
 //! The adapter for RabbitMQ, on a real server.
 
 mod access;
+mod cluster;
 mod conformance;
+mod existing;
 mod hostile;
 mod interop;
 mod outages;

@@ -48,7 +48,7 @@ async fn a_memory_alarm_and_a_killed_server_only_delay() {
     eventually("the first orders arrive", SOON, has_begun).await;
     server.kill();
     shop.place(1000..1100).await;
-    await_problem(&relay, "cannot be reached").await;
+    await_problem(&relay, "cannot publish to its broker").await;
     await_problem(&consumer, "RabbitMQ").await;
     // A service can start meanwhile.
     let late = RabbitMq::connect(server.url()).await.unwrap();

@@ -88,7 +88,7 @@ async fn a_deleted_queue_binding_or_exchange_is_declared_again() {
     deleted.await.unwrap();
     shop.place(3..6).await;
     shop.await_mails(0..6).await;
-    let loss = "the queue of `shop.mails` was deleted";
+    let loss = "the queue of `shop.mails` was missing";
     let is_logged = async || log.lines().iter().any(|it| it.contains(loss));
     await_problem(&running, loss).await;
     eventually("the loss is logged", SOON, is_logged).await;
@@ -102,9 +102,15 @@ async fn a_deleted_queue_binding_or_exchange_is_declared_again() {
     shop.await_mails(0..9).await;
     running.stop().await.unwrap();
 
-    // A restart is no loss. A queue that is deleted while no process runs is one.
+    // The loss outlives its process. A queue that is deleted while no process runs is another one.
     let shop = shop.restarted();
     let running = shop.start(mails()).await;
+    await_problem(&running, loss).await;
+    shop.bus
+        .admin()
+        .act(Action::AcknowledgeLoss("mails".into()))
+        .await
+        .unwrap();
     await_health(&running).await;
     running.stop().await.unwrap();
     let deleted = operator.queue_delete(queue.into(), QueueDeleteOptions::default());

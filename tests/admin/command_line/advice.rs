@@ -12,22 +12,31 @@ use serde_json::json;
 use super::{Cli, PROGRAM};
 use crate::support::shop::{Act, Script, Shop, shipping};
 
-/// One problem of each kind. serde names the kinds when it refuses another one.
-fn every_problem(letter: &str, message: uuid::Uuid) -> Vec<Problem> {
-    let refusal = serde_json::from_value::<Problem>(json!({ "code": "" }))
-        .unwrap_err()
-        .to_string();
-    let codes = refusal.split('`').skip(3).step_by(2);
-    let problem = |code| {
-        let fields = json!({
-            "code": code, "consumer": "shipping", "component": { "consumer": "shipping" }, "target": "default",
-            "dead_letter": letter, "message_id": message, "count": 1, "paused": true, "error": "", "what": "", "subject": "",
-            "by": "", "holder": "", "old": "", "new": "", "host": "", "looks_removed": true, "since": null, "at": "2030-01-01T00:00:00Z",
-            "in_application": false, "total": 2, "schedule": "",
-        });
-        serde_json::from_value(fields).unwrap_or_else(|error| panic!("{code}: {error}"))
+/// One problem of each kind in `.ci/footprint.txt`, and one that blocks a key.
+fn every_problem(letter: &str) -> Vec<Problem> {
+    let (_, kinds) = include_str!("../../../.ci/footprint.txt")
+        .split_once("kinds of problem\n")
+        .unwrap();
+    let problem = |(kind, letter): (&str, Option<&str>)| {
+        let code: String = kind
+            .chars()
+            .flat_map(|c| {
+                c.is_uppercase()
+                    .then_some('-')
+                    .into_iter()
+                    .chain(c.to_lowercase())
+            })
+            .skip(1)
+            .collect();
+        let fields = json!({ "code": code, "severity": "error", "summary": "", "component": { "consumer": "shipping" }, "dead_letter": letter });
+        serde_json::from_value(fields).unwrap()
     };
-    codes.map(problem).collect()
+    kinds
+        .lines()
+        .map(|kind| (kind, None))
+        .chain([("DeadLetters", Some(letter))])
+        .map(problem)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,7 +48,7 @@ async fn each_advice_has_a_command_that_works() {
         shop.relay(),
         shop.consumer(&Script::new(|_, _| Act::Reject), ordered),
     );
-    let message = shop.order_for(1, Some("ann")).await;
+    shop.order_for(1, Some("ann")).await;
     shop.order_for(2, Some("ann")).await;
     let letter = shop.await_dead_letters(1).await[0].id.to_string();
     cli.await_list("messages blocked", 1).await;
@@ -54,8 +63,8 @@ async fn each_advice_has_a_command_that_works() {
     relay.stop().await;
     consumer.stop().await;
 
-    let problems = every_problem(&letter, message);
-    assert!(problems.len() > 20, "{problems:?}");
+    let problems = every_problem(&letter);
+    assert!(problems.len() > 10, "{problems:?}");
     let relay = || Component::Relay("default".to_owned());
     let mut steps = vec![
         Step::Apply(Action::Pause(relay())),
@@ -72,14 +81,12 @@ async fn each_advice_has_a_command_that_works() {
             Step::Migrate => (0, "the tables are up to date".to_owned()),
             Step::Apply(Action::Pause(component)) => (0, format!("{component} is paused")),
             Step::Apply(Action::Resume(component)) => (0, format!("{component} is resumed")),
-            Step::Apply(Action::RemoveConsumer(_)) => {
-                (1, "Remove consumer shipping? Confirm".to_owned())
-            }
+
             Step::Apply(Action::AcknowledgeLoss(_)) => {
                 (1, "`shipping` has no loss to acknowledge".to_owned())
             }
             Step::Apply(other) => panic!("{other:?} needs a command line"),
-            Step::Show(View::Overview) => (0, "no-relay".to_owned()),
+            Step::Show(View::Overview) => (0, "no leader".to_owned()),
             Step::Show(View::Processes) => (0, "stopped".to_owned()),
             Step::Show(View::Consumer(_)) => (0, "MAX ATTEMPTS".to_owned()),
             Step::Show(View::DeadLetters(_) | View::Message(_)) => {

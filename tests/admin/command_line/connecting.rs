@@ -29,8 +29,12 @@ async fn tables_with_other_names_are_found(kind: Database) {
     order(&bus.with_target("analytics"), 1..2).await;
 
     let cli = Cli::new(&db.url);
-    cli.says("check", 3, "no relay is the leader for target `analytics`")
-        .await;
+    cli.says(
+        "status",
+        0,
+        "no process runs the relay of target `analytics`",
+    )
+    .await;
     cli.says("migrate", 0, "--prefix shop_`").await;
     cli.says("migrate --prefix shpo_", 1, "--separate").await;
     let typo = cli.json("status --prefix shpo_", 1).await.remove(0);
@@ -48,7 +52,7 @@ async fn tables_with_other_names_are_found(kind: Database) {
     }
     cli.says("status --prefix '' --service shop", 0, "mails")
         .await;
-    let problems = cli.json("check --prefix shop_", 3).await;
+    let problems = cli.run("--json check --prefix shop_").await.objects();
     assert!(
         cli.follow(&problems[0]["command"])
             .await
@@ -88,7 +92,7 @@ async fn the_permissions_of_the_template_are_enough() {
         .with("NATS_USER", "service")
         .with("NATS_PASSWORD", "hunter2");
     let letters = column(&cli.await_list("dead list", 2).await, "id");
-    assert_eq!(cli.json("check", 3).await[0]["code"], "dead-messages");
+    assert_eq!(cli.json("check", 3).await[0]["code"], "dead-letters");
     cli.says(&format!("trace {}", letters[0]), 0, "of stream `SHOP`")
         .await;
     cli.says(&format!("dead discard {}", letters[0]), 0, "discarded")
@@ -116,7 +120,10 @@ async fn the_permissions_of_the_template_are_enough() {
         cli.with("NATS_PASSWORD", "hunter3"),
         cli.with("NATS_REQUIRE_TLS", "1"),
     ] {
-        assert_eq!(refused.json("check", 3).await[0]["code"], "broker");
+        assert_eq!(
+            refused.json("check", 3).await.last().unwrap()["code"],
+            "broker"
+        );
         for command in ["status", "consumers"] {
             let printed = refused.run(command).await;
             let text = printed.text();

@@ -63,10 +63,10 @@ on_every_database! {
         let show = format!("replays show {}", replays[0]["id"]);
         eventually("all results", DEADLINE, async || column(&cli.json(&show, 0).await, "outcome") == ["done"; 10]).await;
 
-        assert_eq!(cli.json("check", 3).await[0]["code"], "dead-messages");
+        assert_eq!(cli.json("check", 3).await[0]["code"], "dead-letters");
         cli.says("dead discard --consumer shipping --yes", 0, "2 dead letters discarded").await;
         assert!(shop.dead_letters().await.is_empty());
-        cli.says("check", 0, "no problems").await;
+        eventually("no problems", DEADLINE, async || cli.run("check").await.code == 0).await;
         let status = cli.json("status", 0).await;
         assert!(status[0]["targets"][0]["backlog"]["relay"].is_object(), "{status:?}");
         relay.stop().await;

@@ -41,7 +41,8 @@ async fn retrying_messages_are_listed_retried_and_dead_lettered() {
     ] {
         cli.says(command, 0, "1 of 20").await;
     }
-    cli.says("consumers", 0, "messages-retrying").await;
+    cli.says("consumers shipping", 0, "retries 3 messages")
+        .await;
     assert_eq!(column(&cli.json("processes", 0).await, "live"), ["true"; 2]);
     for command in [
         "pause shiping",
@@ -101,7 +102,7 @@ on_every_database! {
         let cli = Cli::new(&shop.db.url);
         let id = shop.order(1).await;
         assert_eq!(cli.json("check", 3).await[0]["code"], "unknown");
-        assert_eq!(cli.json("check --service shop", 3).await[0]["code"], "no-relay");
+        assert_eq!(cli.run("--json check --service shop").await.objects()[0]["code"], "no-process");
         cli.says(&format!("trace {id} --service shop"), 0, "written to the outbox, and waits to be published").await;
         cli.says(&format!("trace {} --service shop", uuid::Uuid::nil()), 1, "nothing is known").await;
     }

@@ -75,7 +75,7 @@ pub(super) async fn the_handler_becomes_too_slow(broker: Broker) {
         "growing",
         "faster than",
     ];
-    scene.watch(&[CONSUMER, &behind], Course::Lags).await;
+    scene.watch(&[CONSUMER, &behind], Course::Moves).await;
 }
 
 pub(super) async fn a_message_crashes_the_service_again_and_again(broker: Broker) {
@@ -114,7 +114,7 @@ pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
     scene.break_handler(Fault::Waits(Duration::from_secs(2)));
     let tx = scene.producer.begin().await.unwrap();
     // The consumer handles at most eight messages per second. The flood lasts 40 s beyond the report.
-    let last = 1000 + 8 * (Periods::current().consumer_lag.as_secs().cast_signed() + 40);
+    let last = 1000 + 8 * (Periods::current().late.as_secs().cast_signed() + 40);
     let insert = format!("INSERT INTO orders SELECT generate_series(1001, {last})");
     execute(&tx, &insert).await;
     let event = |number| OrderPlaced {
@@ -125,20 +125,38 @@ pub(super) async fn a_backfill_floods_the_consumer(broker: Broker) {
     scene.producer.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     scene.keep_ordering().await;
-    let backlog = ["backlog", "behind", "waiting", "wait", "lag", "pile"];
-    let flood = [
-        "burst",
-        "flood",
-        "spike",
-        "surge",
-        "faster than",
-        "keep up",
-        "catching up",
-        "catch up",
-        "draining",
-        "at once",
-        "per second",
-        "/s",
-    ];
-    scene.watch(&[&backlog, &flood], Course::Lags).await;
+    scene.expect_notice("is catching up").await;
+}
+
+/// No handler needs the pool. The requests of the application give up before the pool's time-out.
+pub(super) async fn the_application_cannot_begin(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    let bus = scene.bus.clone();
+    scene.traffic.spawn(async move {
+        let mut leaked = Vec::new();
+        loop {
+            leaked.extend(tokio::time::timeout(PACE, bus.begin()).await);
+        }
+    });
+    scene
+        .watch(
+            &[&["the application's `begin` has failed"], &["gave up"]],
+            Course::Idles,
+        )
+        .await;
+}
+
+pub(super) async fn a_blocking_call_freezes_the_worker(broker: Broker) {
+    let mut scene = Scene::open(broker).await;
+    // For the database, a frozen runtime and a cancelled one are the same.
+    scene.service.take().unwrap().abort().await;
+    scene.keep_ordering().await;
+    scene.expect(&[&["sends no heartbeat"]]).await;
+    let text = scene.cli.run("check").await.stdout;
+    assert!(
+        ["password", "network", "crashed"]
+            .iter()
+            .all(|cause| !text.contains(cause)),
+        "{text}"
+    );
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use outbox_tests::connect;
+use outbox_tests::{connect, eventually};
 use sea_orm::TransactionTrait;
 
-use super::scene::{Broker, CONSUMER, Fault, Scene, execute};
-use crate::support::shop::Shop;
+use super::scene::{Broker, CONSUMER, Course, Fault, Scene, execute};
+use crate::support::shop::{DEADLINE, Shop};
 
 const LOCK: &[&str] = &["lock", "blocked"];
 
@@ -167,4 +167,30 @@ pub(super) async fn a_migration_waits_for_a_report(broker: Broker) {
         "locks",
     ];
     scene.expect(&[&lock, &["metabase", pid.as_str()]]).await;
+}
+
+pub(super) async fn the_synchronous_standby_is_gone(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    let _others = [(); 3].map(|()| scene.start(scene.runtime()));
+    eventually("four processes", DEADLINE, async || {
+        scene.count("outbox_process").await == 4
+    })
+    .await;
+    for setting in [
+        "synchronous_commit = on",
+        "synchronous_standby_names = 'gone'",
+    ] {
+        execute(&scene.db.connection, &format!("ALTER SYSTEM SET {setting}")).await;
+    }
+    execute(&scene.db.connection, "SELECT pg_reload_conf()").await;
+    scene
+        .watch(&[&["syncrep"], &["no heartbeat"]], Course::Idles)
+        .await;
+    let text = scene.cli.run("check").await.stdout;
+    assert!(
+        ["lock", "crashed", "a write fails"]
+            .iter()
+            .all(|cause| !text.contains(cause)),
+        "{text}"
+    );
 }

@@ -107,6 +107,7 @@ pub(super) async fn the_consumer_is_scaled_to_zero(broker: Broker) {
     let _relay = scene.start(scene.producer.runtime());
     scene.service.take().unwrap().stop().await;
     scene.keep_ordering().await;
+    scene.expect_notice("no process runs consumer").await;
     let gone = [
         "not running",
         "no instance",
@@ -243,7 +244,7 @@ pub(super) async fn all_workers_are_scaled_to_zero(broker: Broker) {
         "no live",
         "stopped",
     ];
-    scene.expect(&[&gone, CONSUMER]).await;
+    scene.expect(&[&gone, &["relay"]]).await;
 }
 
 /// The new release still runs the relay, and another consumer of the same event.

@@ -1,4 +1,4 @@
-//! Incidents of production systems: `outbox check` must name each cause.
+//! Incidents of production systems: `outbox check` must show each symptom, and each cause that a server or a handler states.
 //!
 //! The service has the default settings. `--show-output` shows what the operator saw.
 
@@ -6,6 +6,7 @@ mod administration;
 mod application;
 mod database;
 mod deploys;
+mod healthy;
 mod operations;
 mod scene;
 mod transactions;
@@ -36,6 +37,10 @@ on_both_brokers!(
     administration::row_level_security_hides_all_tables,
     application::the_application_leaks_its_pool,
     application::a_third_party_never_answers,
+    application::the_application_cannot_begin,
+    application::a_blocking_call_freezes_the_worker,
+    database::the_synchronous_standby_is_gone,
+    healthy::long_jobs_and_waits_need_nobody,
     application::the_handler_panics_without_its_setting,
     application::the_handler_becomes_too_slow,
     application::a_message_crashes_the_service_again_and_again,

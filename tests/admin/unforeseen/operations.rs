@@ -12,7 +12,7 @@ pub(super) async fn the_permissions_on_the_inbox_are_revoked(broker: Broker) {
     scene.expect(&[&["permission denied", "privilege"]]).await;
 }
 
-/// The process cannot report this error. The password is one of the causes that the advice lists.
+/// The process cannot report this error. Only its log has it.
 pub(super) async fn the_password_is_rotated(broker: Broker) {
     let mut scene = Scene::open(broker).await;
     let require_passwords = "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'host all postgres all trust', \
@@ -22,7 +22,9 @@ pub(super) async fn the_password_is_rotated(broker: Broker) {
     execute(&scene.db.connection, &rotate).await;
     scene.disconnect().await;
     scene.keep_ordering().await;
-    scene.expect(&[&["cannot connect"], &["password"]]).await;
+    scene
+        .expect(&[&["sends no heartbeat"], &["read its log"]])
+        .await;
 }
 
 pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {
@@ -31,7 +33,7 @@ pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {
     scene.keep_ordering().await;
     let peer = match broker {
         Broker::Nats => ["broker", "nats"],
-        Broker::Database => ["database", "instance"],
+        Broker::Database => ["process", "instance"],
     };
     let down = [
         "reach",
@@ -39,7 +41,7 @@ pub(super) async fn a_firewall_drops_the_packets_to_the_broker(broker: Broker) {
         "timed out",
         "timeout",
         "not answer",
-        "silent",
+        "no heartbeat",
         "not reported",
     ];
     scene.expect(&[&peer, &down]).await;

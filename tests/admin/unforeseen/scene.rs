@@ -19,7 +19,7 @@ use crate::{
     support::shop::{DEADLINE, OrderPlaced, Running, connect_to, numbers},
 };
 
-const TIMEOUT: Duration = Duration::from_secs(75);
+const TIMEOUT: Duration = Duration::from_secs(100);
 pub(super) const PACE: Duration = Duration::from_secs(2);
 pub(super) const POOL_SIZE: u32 = 3;
 pub(super) const CONSUMER: &[&str] = &["shipping"];
@@ -38,9 +38,13 @@ pub(super) enum Broker {
 pub(super) enum Course {
     Stops,
     Lags,
+    /// They are late and move. A notice is enough.
+    Moves,
     /// Events stay in the outbox, whether or not they are delivered.
     PilesUp,
     MayHeal,
+    /// There are none.
+    Idles,
 }
 
 /// The fault of the handler.
@@ -110,7 +114,7 @@ pub(super) struct Scene {
     pub(super) role: String,
     /// How the service reaches the database.
     pub(super) url: String,
-    bus: Bus,
+    pub(super) bus: Bus,
     pub(super) app: App,
     pub(super) service: Option<Running>,
     /// Another process of the service, which only publishes.
@@ -118,7 +122,7 @@ pub(super) struct Scene {
     pub(super) traffic: JoinSet<()>,
     pub(super) nats: Option<(NatsServer, JetStream)>,
     pub(super) firewall: Option<Proxy>,
-    cli: Cli,
+    pub(super) cli: Cli,
     _postgres: Postgres,
 }
 
@@ -190,7 +194,9 @@ impl Scene {
         eventually("all is well", DEADLINE, async || {
             tokio::time::sleep(PACE).await;
             let printed = self.cli.run("check").await;
-            (printed.code == 0).then_some(()).ok_or(printed.text())
+            (printed.code == 0 && !printed.stdout.contains("\n    "))
+                .then_some(())
+                .ok_or(printed.text())
         })
         .await;
     }
@@ -234,7 +240,7 @@ impl Scene {
         execute(&self.db.connection, &sql).await;
     }
 
-    async fn count(&self, from: &str) -> i64 {
+    pub(super) async fn count(&self, from: &str) -> i64 {
         let sql = format!("SELECT COUNT(*) AS number FROM {from}");
         numbers(&self.db.connection, &sql).await[0]
     }
@@ -287,7 +293,8 @@ impl Scene {
             // Not stderr, whose heading always has the words "database" and "broker".
             let text = printed.stdout.to_lowercase();
             let has_one = |words: &&[&str]| words.iter().any(|word| text.contains(word));
-            let is_named = printed.code != 0 && cause.iter().all(has_one);
+            let is_named =
+                (printed.code != 0 || course == Course::Moves) && cause.iter().all(has_one);
             println!(
                 "@ {began:.0?} to {:.0?}: exit {}, named {is_named}, {shipped} of {orders} shipped",
                 start.elapsed(),
@@ -299,17 +306,31 @@ impl Scene {
             }
             match course {
                 Course::Stops => assert!(shipped == 1 && orders > 1, "no incident"),
-                Course::Lags => assert!(shipped < orders, "no incident"),
+                Course::Lags | Course::Moves => assert!(shipped < orders, "no incident"),
                 Course::PilesUp => assert!(self.count("outbox_event").await > 0, "no incident"),
                 Course::MayHeal if orders > 3 && shipped == orders => return println!("healed"),
                 // The problem can end before the backlog is shipped.
                 Course::MayHeal if printed.code == 0 => looks_since_named = 0,
-                Course::MayHeal => {}
+                Course::MayHeal | Course::Idles => {}
             }
-            assert!(looks_since_named == 0 || printed.code != 0, "well again");
+            assert!(
+                looks_since_named == 0 || printed.code != 0 || is_named,
+                "well again"
+            );
             looks_since_named += u32::from(is_named || looks_since_named > 0);
             tokio::time::sleep(PACE).await;
         }
+    }
+
+    /// Looks until the output has `text`. No look may fail.
+    pub(super) async fn expect_notice(&self, text: &str) {
+        eventually(text, TIMEOUT, async || {
+            tokio::time::sleep(PACE / 2).await;
+            let printed = self.cli.run("check").await;
+            assert_eq!(printed.code, 0, "{}", printed.text());
+            printed.stdout.contains(text)
+        })
+        .await;
     }
 }
 

@@ -3,7 +3,7 @@
 use outbox::{HandlerError, State, handler, handlers};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
-use super::scene::{App, Broker, CONSUMER, Course, Scene, execute, order, record_shipment};
+use super::scene::{App, Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment};
 use crate::support::shop::OrderPlaced;
 
 /// The handler returns `Ok`, but PostgreSQL has aborted its transaction.
@@ -98,6 +98,12 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
         "busy",
         "full",
     ];
-    // The handlers fail in waves, and a few succeed after each. That ends the problem until the backlog is 20 s old.
-    scene.watch(&[&["pool"], &empty], Course::MayHeal).await;
+    // The handlers fail in waves, and a few succeed after each.
+    scene.watch(&[&["pool"], &empty], Course::Lags).await;
+    let shipped = scene.count("effects").await;
+    let (began, wave) = (std::time::Instant::now(), PACE * 16);
+    while began.elapsed() < wave && scene.count("effects").await < shipped + 10 {
+        scene.cli.says("check", 3, "pool").await;
+        tokio::time::sleep(PACE).await;
+    }
 }

@@ -47,7 +47,7 @@ async fn an_outage_of_twenty_minutes_only_delays(cell: Cell) {
     world
         .until("twenty minutes", async || world.clock.now() > end)
         .await;
-    world.until_stuck(&running, "fails on every message").await;
+    world.until_stuck(&running, "times in a row").await;
     world.probe.repair();
     world.finish(running, 1..=3, &[]).await;
     assert!(cell.mode != Mode::Ordered || world.effects().await.is_sorted());

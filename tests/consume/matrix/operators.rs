@@ -5,9 +5,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use outbox::{
-    admin::{Action, Admin, MessageFilter, MessageRef, MessageState, RESTORABLE_FOR, Selection},
-    health::Problem,
+use outbox::admin::{
+    Action, Admin, MessageFilter, MessageRef, MessageState, RESTORABLE_FOR, Selection,
 };
 use outbox_core::store::RuntimeStore;
 use outbox_tests::{Operate, eventually};
@@ -63,7 +62,7 @@ async fn end_delays(world: &World, admin: &Admin) {
     assert!(
         problems
             .iter()
-            .any(|it| matches!(it, Problem::MessagesRetrying { count: 3, .. })),
+            .any(|it| it.code() == "retrying" && it.count() == Some(3)),
         "{problems:?}"
     );
 

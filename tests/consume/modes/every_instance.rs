@@ -206,7 +206,7 @@ async fn an_instance_that_cannot_read_the_database_says_so_and_continues() {
     world
         .run("ALTER TABLE outbox_stream_message RENAME TO elsewhere")
         .await;
-    let is_reported = async || problems(&running).concat().contains("`cache` cannot work");
+    let is_reported = async || problems(&running).concat().contains("`cache` cannot");
     eventually("a problem in health", DEADLINE, is_reported).await;
     world
         .run("ALTER TABLE elsewhere RENAME TO outbox_stream_message")

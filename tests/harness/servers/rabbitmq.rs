@@ -1,6 +1,6 @@
 //! A RabbitMQ server.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, sync::Arc};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -54,12 +54,13 @@ impl SharedRabbitMq {
     }
 }
 
-/// A RabbitMQ server with one node; killed on drop.
+/// A node of RabbitMQ; killed on drop.
 #[derive(Debug)]
 pub struct RabbitMqServer {
     // Fields drop in order: the processes end before their directory goes.
     process: ServerProcess,
-    _names: ServerProcess,
+    names: Arc<(ServerProcess, u16)>,
+    node: String,
     dir: WorkDir,
     port: u16,
     envs: Vec<(OsString, OsString)>,
@@ -81,6 +82,19 @@ impl RabbitMqServer {
     ///
     /// When RabbitMQ is not installed or does not start.
     pub async fn start_with(settings: &str) -> Self {
+        Self::start_node(settings, None).await
+    }
+
+    /// Starts another node, and joins it to the cluster of this one.
+    pub async fn add_node(&self) -> Self {
+        let node = Self::start_node("", Some(Arc::clone(&self.names))).await;
+        node.control(&["await_startup"]).await;
+        node.control(&["join_cluster", &self.node]).await;
+        node
+    }
+
+    /// The nodes of a cluster share Erlang's name server.
+    async fn start_node(settings: &str, shared: Option<Arc<(ServerProcess, u16)>>) -> Self {
         let dir = WorkDir::new("rabbitmq");
         // The data can be in a small file system in memory.
         let settings = format!("disk_free_limit.absolute = 1MB\n{settings}\n");
@@ -95,8 +109,15 @@ impl RabbitMqServer {
             recipe.envs.push(("PATH".into(), path.clone()));
             recipe.args(["-port", &port.to_string()])
         };
-        let (names, names_port) = start_on_free_port(names, async |_| Ok(())).await;
-        let distribution = free_port();
+        let names = match shared {
+            Some(names) => names,
+            None => Arc::new(start_on_free_port(names, async |_| Ok(())).await),
+        };
+        let (names_port, distribution) = (names.1, free_port());
+        let node = format!("test{distribution}@localhost");
+        static COOKIE: std::sync::LazyLock<uuid::Uuid> =
+            std::sync::LazyLock::new(uuid::Uuid::new_v4);
+        let flags = format!("{ERLANG_FLAGS} -setcookie c{}", COOKIE.simple());
         let recipe = |port: u16| {
             let mut recipe = Recipe::new(&server, dir.path());
             let file = |name: &str| dir.path().join(name).into_os_string();
@@ -111,15 +132,12 @@ impl RabbitMqServer {
                 ("RABBITMQ_LOGS", "-".into()),
                 ("RABBITMQ_LOG_BASE", file("log")),
                 ("RABBITMQ_MNESIA_BASE", file("data")),
-                (
-                    "RABBITMQ_NODENAME",
-                    format!("test{names_port}@localhost").into(),
-                ),
+                ("RABBITMQ_NODENAME", node.clone().into()),
                 ("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1".into()),
                 ("RABBITMQ_NODE_PORT", port.to_string().into()),
                 ("RABBITMQ_PID_FILE", file("pid")),
-                ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS.into()),
-                ("RABBITMQ_CTL_ERL_ARGS", ERLANG_FLAGS.into()),
+                ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", flags.clone().into()),
+                ("RABBITMQ_CTL_ERL_ARGS", flags.clone().into()),
             ]
             .map(|(name, value)| (name.into(), value))
             .into();
@@ -129,7 +147,8 @@ impl RabbitMqServer {
         Self {
             envs: recipe(port).envs,
             process,
-            _names: names,
+            names,
+            node,
             dir,
             port,
         }

@@ -1,23 +1,30 @@
 //! The status of a consumer.
 
-mod losses;
+mod instance;
 pub(super) mod retries;
 mod running;
 
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::{
-    losses::Losses,
+    instance::Instance,
     retries::{Retries, Totals},
     running::RunningCalls,
 };
-use crate::{broker::ConsumerBacklog, problem::Problem, store::RunningMessage};
+use crate::{
+    broker::ConsumerBacklog,
+    component::Component,
+    periods::Periods,
+    problem::{Problem, ProblemKind},
+    store::RunningMessage,
+};
 
 /// The status of one consumer in this process.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerStatus {
     /// Its name.
@@ -37,10 +44,8 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
-    /// Why one of its streams cannot be read. `None` if there is no problem.
+    /// Why some of its messages do not arrive, for example because a stream cannot be read. `None` if there is no problem.
     pub stream_error: Option<String>,
-    /// Describes messages that fail again and again. `None` if this process has seen none.
-    pub failures: Option<Problem>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,
     /// The ids of messages that may have crashed a process. All other handlers of the runtime wait for them.
@@ -52,10 +57,11 @@ pub struct ConsumerStatus {
 }
 
 /// The state of a consumer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerState {
     /// Not started, or stopped.
+    #[default]
     Stopped,
     /// Handles messages.
     Running,
@@ -68,46 +74,68 @@ pub enum ConsumerState {
 pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
-    losses: Arc<Mutex<Losses>>,
+    instance: Arc<Mutex<Instance>>,
     running: Arc<RunningCalls>,
+
+    active_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl SharedConsumerStatus {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             retries: Arc::default(),
-            losses: Arc::default(),
+            instance: Arc::default(),
             running: Arc::default(),
+            active_at: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
-                concurrency: 0,
-                every_instance: false,
-                state: ConsumerState::Stopped,
-                paused: false,
-                paused_by: None,
-                store_error: None,
-                broker_error: None,
-                stream_error: None,
-                replay_error: None,
-                backlog: None,
-                failures: None,
-                running: Vec::new(),
-                isolated: Vec::new(),
+                ..ConsumerStatus::default()
             })),
         }
     }
 
     pub(crate) fn get(&self) -> ConsumerStatus {
         let status = self.status.lock().clone();
-        let failures = match status.every_instance {
-            true => self.losses().problem(&status.name),
-            false => self.retries().problem(&status.name),
-        };
         ConsumerStatus {
-            failures,
             running: self.running.long(&status.name),
             ..status
         }
+    }
+
+    /// The problems of its handlers and messages.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let status = self.status.lock().clone();
+        let name = &status.name;
+        let mut problems = match (&status.paused_by, status.every_instance) {
+            (Some(by), _) => vec![Problem::paused(Component::Consumer(name.clone()), by)],
+            (None, true) => self.instance().problems(name, self.is_idle()),
+            (None, false) => self.retries().problems(name),
+        };
+        problems.extend(self.running.overdue(name));
+        if let Some(id) = status.isolated.first() {
+            let summary = format!(
+                "message {id} was running during two crashes, so all other handlers wait while consumer `{name}` runs it"
+            );
+            let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(name);
+            problems.push(problem.about("isolated").notice_if(true));
+        }
+        let blocked = status
+            .backlog
+            .map(|it| it.blocked_keys)
+            .filter(|keys| *keys > 0);
+        problems.extend(blocked.map(|keys| Problem::blocked_keys(Some(name), keys, None)));
+        problems
+    }
+
+    /// Whether the consumer has neither worked nor found its backlog empty for some time.
+    pub(crate) fn is_idle(&self) -> bool {
+        let at = *self.active_at.lock();
+        at.is_some_and(|at| at.elapsed() > Periods::current().failing)
+            && self.status.lock().paused_by.is_none()
+    }
+
+    pub(super) fn mark_active(&self) {
+        *self.active_at.lock() = Some(Instant::now());
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -126,8 +154,8 @@ impl SharedConsumerStatus {
         self.retries.lock()
     }
 
-    pub(super) fn losses(&self) -> MutexGuard<'_, Losses> {
-        self.losses.lock()
+    pub(super) fn instance(&self) -> MutexGuard<'_, Instance> {
+        self.instance.lock()
     }
 
     pub(super) const fn store_error(&self) -> StoreErrorReport<'_> {

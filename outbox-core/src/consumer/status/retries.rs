@@ -1,19 +1,15 @@
 //! The messages of a consumer that have failed in this process and wait for a retry.
 
-use std::{
-    collections::HashMap,
-    time::{Duration, SystemTime},
-};
+use std::{collections::HashMap, time::Duration};
 
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::problem::{Problem, STUCK_FAILURES, STUCK_TIME};
+use crate::problem::{
+    FailureRate, Problem, ProblemKind,
+    retries::{self, Retried},
+};
 
-/// Health reports a consumer after so many failures without a success.
-const FAILING_STREAK: u32 = 10;
-/// That report ends so long after the last failure, unless messages are stuck.
-const FAILING_TIME: Duration = Duration::from_secs(60);
 /// A longer paced delay is sent in steps, so that it can end when the consumer recovers.
 const PACING_STEP: Duration = Duration::from_mins(5);
 /// A retry that is overdue for so long has gone to another process.
@@ -26,12 +22,10 @@ pub(crate) struct Retries {
     waiting: HashMap<Uuid, Retry>,
     /// The sum of their costs.
     cost: Duration,
-    failures_in_a_row: u32,
-    /// When the first of these failures happened.
-    failing_since: Option<SystemTime>,
+    rate: FailureRate,
     /// A retry has succeeded since the last failure.
     retries_succeed: bool,
-    last_failure: Option<(Instant, String)>,
+    last_error: Option<String>,
     pub(crate) totals: Totals,
 }
 
@@ -51,7 +45,10 @@ pub(crate) struct Retry {
     pub(crate) paced: Duration,
     /// How long it took to run the failed attempt and to record it.
     pub(crate) cost: Duration,
+    /// Without the waits that the handler has asked for.
     pub(crate) failures: u32,
+    /// The time from its first failure to `failed_at`.
+    pub(crate) age: Duration,
     /// The broker counts replays separately.
     pub(crate) replayed: bool,
 }
@@ -64,34 +61,34 @@ impl Retry {
             paced: Duration::ZERO,
             cost: Duration::ZERO,
             failures: 1,
+            age: Duration::ZERO,
             replayed: false,
         }
-    }
-
-    fn is_stuck(&self) -> bool {
-        self.failures >= STUCK_FAILURES || self.delay.saturating_add(self.cost) >= STUCK_TIME
     }
 }
 
 impl Retries {
     pub(crate) fn succeeded(&mut self, id: Uuid) {
-        self.failures_in_a_row = 0;
+        self.rate.succeeded();
         self.retries_succeed |= self.waiting.contains_key(&id);
         self.remove(id);
     }
 
-    pub(crate) fn failed(&mut self, error: &str) {
+    /// An attempt has failed after the time `took`.
+    pub(crate) fn failed(&mut self, took: Duration, error: &str) {
+        self.rate.failed(Instant::now(), took, error);
+        self.waits(error);
+    }
+
+    /// An attempt has ended with a wait that the handler has asked for.
+    pub(crate) fn waits(&mut self, reason: &str) {
         self.totals.failed += 1;
-        if self.failures_in_a_row == 0 {
-            self.failing_since = Some(SystemTime::now());
-        }
-        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-        self.last_failure = Some((Instant::now(), error.to_owned()));
+        self.last_error = Some(reason.to_owned());
     }
 
     /// An operator resumes a consumer when the cause of its failures is removed.
-    pub(crate) const fn resumed(&mut self) {
-        self.failures_in_a_row = 0;
+    pub(crate) fn resumed(&mut self) {
+        self.rate = FailureRate::default();
     }
 
     /// The least delay with which retries use under two thirds of the consumer's time.
@@ -153,31 +150,26 @@ impl Retries {
         self.cost = self.waiting.values().map(|retry| retry.cost).sum();
     }
 
-    /// Reports that messages are stuck, or that all attempts fail.
-    pub(crate) fn problem(&self, consumer: &str) -> Option<Problem> {
-        let (at, error) = self.last_failure.as_ref()?;
-        let stuck = self
-            .waiting
-            .values()
-            .filter(|retry| retry.is_stuck())
-            .count();
-        let failures = self.failures_in_a_row;
-        let only_fails = failures >= FAILING_STREAK && (stuck > 0 || at.elapsed() < FAILING_TIME);
-        let (consumer, error) = (consumer.to_owned(), error.clone());
-        if only_fails {
-            return Some(Problem::ConsumerFailing {
-                consumer,
-                error,
-                since: self.failing_since,
-            });
-        }
-        let count = stuck as u64;
-        (count > 0).then_some(Problem::MessagesRetrying {
-            consumer,
-            count,
-            error,
-            since: None,
-        })
+    pub(crate) fn problems(&mut self, consumer: &str) -> Vec<Problem> {
+        let now = Instant::now();
+        let messages = self.waiting.values().map(|it| Retried {
+            failures: it.failures,
+            age: it.age + (now - it.failed_at),
+            delay: it.delay.saturating_sub(now - it.failed_at),
+        });
+        let will_retry = messages.clone().any(|it| it.failures > 0);
+        let failing = self.rate.problem(
+            now,
+            ProblemKind::HandlersFailing,
+            &format!("consumer `{consumer}`"),
+            will_retry,
+        );
+        let retrying = retries::problem(consumer, messages, self.last_error.as_deref());
+        failing
+            .map(|it| it.of_consumer(consumer))
+            .into_iter()
+            .chain(retrying)
+            .collect()
     }
 }
 
@@ -221,7 +213,7 @@ mod tests {
     async fn a_message_that_another_process_has_taken_is_no_problem() {
         for broker_is_empty in [false, true] {
             let mut retries = Retries::default();
-            retries.failed("closed");
+            retries.failed(SECOND, "closed");
             retries.insert(
                 Uuid::nil(),
                 Retry {
@@ -230,10 +222,10 @@ mod tests {
                 },
             );
             retries.expire(None);
-            assert!(retries.problem("c").is_some());
+            assert_eq!(retries.problems("c").len(), 1);
             tokio::time::advance(if broker_is_empty { SECOND } else { 2 * OVERDUE }).await;
             retries.expire(broker_is_empty.then(Instant::now));
-            assert_eq!(retries.problem("c"), None);
+            assert_eq!(retries.problems("c"), []);
         }
     }
 }

@@ -2,12 +2,20 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use parking_lot::Mutex;
 
-use crate::{handler::Message, store::RunningMessage, telemetry::one_line};
+use crate::{
+    handler::Message,
+    middleware::Progress,
+    periods::Periods,
+    problem::{Problem, ProblemKind},
+    store::RunningMessage,
+    text::one_line,
+};
 
 /// Operators see a call after this time.
 const LONG: Duration = Duration::from_secs(5);
@@ -20,13 +28,18 @@ pub(crate) struct RunningCalls(Mutex<Calls>);
 struct Calls {
     next: u64,
     /// In the order of their starts.
-    calls: BTreeMap<u64, (Message, SystemTime, Duration)>,
+    calls: BTreeMap<u64, (Message, SystemTime, Duration, Arc<Progress>)>,
 }
 
 impl RunningCalls {
     /// Records a call until the result is dropped.
-    pub(crate) fn enter(&self, message: &Message, timeout: Duration) -> RunningCall<'_> {
-        let call = (message.clone(), SystemTime::now(), timeout);
+    pub(crate) fn enter(
+        &self,
+        message: &Message,
+        timeout: Duration,
+        progress: Arc<Progress>,
+    ) -> RunningCall<'_> {
+        let call = (message.clone(), SystemTime::now(), timeout, progress);
         let mut running = self.0.lock();
         running.next += 1;
         let number = running.next;
@@ -38,8 +51,8 @@ impl RunningCalls {
     pub(crate) fn long(&self, consumer: &str) -> Vec<RunningMessage> {
         let running = self.0.lock();
         let calls = running.calls.values().take(MOST_LISTED);
-        let long = calls.take_while(|(_, since, _)| since.elapsed().is_ok_and(|time| time > LONG));
-        long.map(|(message, since, timeout)| RunningMessage {
+        let long = calls.take_while(|(_, since, ..)| since.elapsed().is_ok_and(|time| time > LONG));
+        long.map(|(message, since, timeout, _)| RunningMessage {
             consumer: consumer.to_owned(),
             message_id: message.envelope.id,
             event_type: one_line(&message.envelope.event_type, 200),
@@ -53,6 +66,21 @@ impl RunningCalls {
             timeout: *timeout,
         })
         .collect()
+    }
+
+    /// A call that its time-out has not ended. Any other call is no problem, however long it takes.
+    pub(crate) fn overdue(&self, consumer: &str) -> Option<Problem> {
+        self.0.lock().calls.values().find_map(|call| {
+            let (message, since, timeout, progress) = call;
+            let limit = timeout.saturating_add(Periods::current().recovery);
+            let has_expired =
+                || !progress.timer.is_paused() && progress.timer.remaining().is_zero();
+            (since.elapsed().ok()? > limit && has_expired()).then_some(())?;
+            let id = message.envelope.id;
+            let summary = format!("consumer `{consumer}` runs message {id} beyond its time-out");
+            let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(consumer);
+            Some(problem.about("overdue").began(*since))
+        })
     }
 }
 

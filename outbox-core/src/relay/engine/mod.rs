@@ -193,7 +193,7 @@ impl<S: RelayStore> Engine<S> {
     pub(super) async fn run(&mut self, stop: &CancellationToken) -> End {
         // The engine before this one may have ended during an outage.
         self.parts.status.update(|status| {
-            status.broker_connected = true;
+            (status.broker_connected, status.problem) = (true, None);
             status.broker_error = None;
         });
         if !self.connected() {
@@ -320,7 +320,7 @@ impl<S: RelayStore> Engine<S> {
                 self.broker_outage.worked(&self.lease.target);
                 self.parts
                     .status
-                    .update(|status| status.broker_connected = true);
+                    .update(|status| (status.broker_connected, status.problem) = (true, None));
                 tracing::debug!(down_for = ?(now - since), "the broker is connected again");
                 false
             }
@@ -341,8 +341,10 @@ impl<S: RelayStore> Engine<S> {
     fn broker_down(&mut self, now: Instant, failure: Option<&PublishFailure>) {
         if self.broker_down_since.is_none() {
             self.broker_down_since = Some(now);
+
             self.parts.status.update(|status| {
                 status.broker_connected = false;
+                status.problem = self.parts.publisher.outage().map(|it| it.to_string());
                 status.broker_error = failure.map(|it| crate::telemetry::Chain(it).to_string());
             });
             let unknown =

@@ -1,153 +1,136 @@
-//! The rules by which an overview finds problems.
+//! The problems of an overview. This file reads what the overview itself lacks. The others have the rules, as pure functions.
 
-mod backlog;
-mod handlers;
-mod outbox;
-mod paused;
 mod processes;
-mod schedules;
-mod thresholds;
-mod unseen;
+mod stages;
 
-use std::time::SystemTime;
+use std::time::Duration;
 
 use outbox_core::{
-    Problem,
-    broker::DeadReason,
+    Problem, ProblemKind,
+    broker::DeadLetterId,
     error::StoreError,
-    internal::{expiry, one_line},
-    store::{RuntimeStore, Store},
+    internal::counted,
+    periods::Periods,
+    store::{Component, HeldFilter, HeldReason, PeriodState, RuntimeStore, Store},
 };
+use tokio::time::timeout;
 
-use self::{
-    backlog::problems_of_backlog,
-    paused::paused,
-    processes::{problems_of_processes, silent_process},
-    thresholds::{LATEST, is_recent},
-};
 use super::{
-    handle::Admin,
-    overview::Overview,
-    sql::{self, retrying::RetryingMessage},
+    Admin, Overview,
+    sql::{obstacles::explain_silence, retrying::RetryingMessage},
 };
-use crate::dead_letter::read;
+use crate::{dead_letter::read, outbox::held, queue::blocked};
+
+/// How many dead letters are searched for one that blocks its key.
+const SEARCHED: u32 = 32;
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Admin {
     pub(super) async fn find_problems(
         &self,
         overview: &mut Overview,
         retrying: &[RetryingMessage],
-    ) -> Result<(), StoreError> {
-        let mut latest = Vec::new();
-        if let Some(count) = overview.dead_messages.filter(|count| *count > 0) {
-            latest = read::latest(self.store(), LATEST).await.unwrap_or_default();
-            latest.sort_by_key(|(_, letter)| letter.dead_at);
-            let error = latest
-                .last()
-                .map(|(_, letter)| one_line(&letter.error, 1000));
-            overview
-                .problems
-                .push(Problem::DeadMessages { count, error });
+    ) -> Result<Vec<Problem>, StoreError> {
+        let mut found = self.dead_messages(overview).await?;
+        found.extend(self.held_events(overview).await?);
+        for target in &overview.targets {
+            found.extend(stages::of_outbox(target, &overview.processes));
         }
-        let mut found = self.problems_of_outboxes(overview).await?;
-        if let Some(broker) = self.unseen_broker(&overview.processes) {
-            for consumer in &mut overview.consumers {
-                found.extend(unseen::add_backlog(consumer, broker, &overview.processes));
+        let (all, unseen) = (&overview.processes, self.unseen_broker(&overview.processes));
+        for consumer in &mut overview.consumers {
+            if let Some(broker) = unseen {
+                stages::add_reported_backlog(consumer, broker, all);
+            }
+            let is_counted = unseen.is_none();
+            found.extend(stages::of_consumer(consumer, all, retrying, is_counted));
+        }
+        found.extend(processes::reported(overview));
+        found.extend(processes::unknown_targets(all, &self.store().targets()));
+        found.extend(self.late_schedules().await?);
+        if let Some((id, silence)) = processes::silent(&overview.processes) {
+            let explained = timeout(EXPLAIN_TIMEOUT, explain_silence(self.store(), id)).await;
+            let error = explained.ok().and_then(Result::ok).flatten();
+            found.push(silence.with_error(error.as_deref()));
+        }
+        Ok(found)
+    }
+
+    async fn dead_messages(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
+        let mut problems = Vec::new();
+        if let Some(count @ 1..) = overview.dead_messages {
+            let latest = read::latest(self.store(), 1).await?.pop();
+            let error = latest.as_ref().map(|(_, letter)| &*letter.error);
+            problems.push(dead_letters(count, "message", "handled").with_error(error));
+        }
+        for progress in overview.consumers.iter().flat_map(|it| &it.progress) {
+            let (consumer, keys) = (Some(&*progress.name), progress.blocked_keys);
+            if keys > 0 {
+                let blocked = blocked::list(self.store(), consumer, 100).await?;
+                let number = blocked.iter().find_map(|it| it.dead_letter);
+                let letter = number.map(DeadLetterId::Consumer);
+                problems.push(Problem::blocked_keys(consumer, keys, letter));
             }
         }
-        let progress = overview
-            .consumers
-            .iter()
-            .filter_map(|it| it.progress.as_ref());
-        if progress.clone().any(|it| it.window.is_some()) {
-            for last in self.store().expiries().await? {
-                found.extend(expiry::expired(
-                    &last,
-                    progress.clone().find(|it| it.name == last.consumer),
-                ));
+        Ok(problems)
+    }
+
+    async fn held_events(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
+        let targets = || overview.targets.iter();
+        let count = |reason| targets().map(|it| it.backlog.held(reason)).sum::<u64>();
+        let filter = |reason, limit| HeldFilter {
+            reasons: vec![reason],
+            limit,
+            max_bytes: 1 << 20,
+            after_id: None,
+        };
+        let mut problems = Vec::new();
+        if count(HeldReason::Retrying) > 0 {
+            let mut rows = held::held(self.store(), &filter(HeldReason::Retrying, 1)).await?;
+            // A replay has no attempts.
+            problems.extend(rows.pop().filter(|row| row.attempts > 0).map(|row| {
+                let (subject, age) = (row.row.subject, row.held_at.elapsed().unwrap_or_default());
+                let summary = format!("the relay retries events, such as one for `{subject}`");
+                Problem::new(ProblemKind::Retrying, summary)
+                    .with_error(row.last_error.as_deref())
+                    .lasting(age)
+                    .of(Component::Relay(row.target))
+                    .notice_if(age < Periods::current().failing)
+            }));
+        }
+        if let total @ 1.. = count(HeldReason::Dead) {
+            // Rows that block their keys come first.
+            let mut rows = held::held(self.store(), &filter(HeldReason::Dead, SEARCHED)).await?;
+            let error = rows.first().and_then(|row| row.last_error.as_deref());
+            problems.push(dead_letters(total, "event", "published").with_error(error));
+            rows.retain(|row| row.blocks_key && row.row.key.is_some());
+            let letter = rows.first().map(|row| DeadLetterId::Outbox(row.id));
+            if letter.is_some() && count(HeldReason::Blocked) > 0 {
+                problems.push(Problem::blocked_keys(None, rows.len() as u64, letter));
             }
         }
-        for consumer in &overview.consumers {
-            let retrying: Vec<_> = retrying
-                .iter()
-                .filter(|it| it.consumer == consumer.name)
-                .collect();
-            let dead = latest
-                .iter()
-                .map(|(_, letter)| letter)
-                .filter(|it| it.consumer == consumer.name);
-            let dead: Vec<_> = dead
-                .filter(|it| it.reason != DeadReason::HandlerRemoved)
-                .collect();
-            if let Some(pause) = &consumer.paused {
-                let error = retrying.first().and_then(|it| it.error.as_ref());
-                let recent = dead
-                    .last()
-                    .filter(|it| is_recent(it.dead_at))
-                    .map(|it| &it.error);
-                found.extend(paused(pause, error.or(recent)));
-            } else if consumer.processes > 0 {
-                found.extend(self.failures(consumer, overview, &retrying, &dead).await?);
-            }
-            found.extend(
-                self.failing_processes(consumer, &overview.processes)
-                    .await?,
-            );
-            found.extend(self.stall(consumer, &overview.processes).await?);
-            found.extend(self.blocked_keys(consumer).await);
-            found.extend(problems_of_backlog(consumer, &overview.processes));
+        Ok(problems)
+    }
+
+    /// The relay of another service can have published the last period, so no backlog shows this.
+    async fn late_schedules(&self) -> Result<Vec<Problem>, StoreError> {
+        let mut schedules = self.store().schedules().await?;
+        schedules.retain(|schedule| schedule.state == PeriodState::Set);
+        if schedules.is_empty() {
+            return Ok(Vec::new());
         }
-        found.extend(problems_of_processes(
-            &overview.processes,
-            &self.store().targets(),
-        ));
-        // After the reports of the processes, which know the cause.
-        found.extend(self.stalled_schedules().await?);
-        if let Some(process) = silent_process(&overview.processes) {
-            let error = sql::obstacles::explain_silence(self.store(), process.id).await;
-            found.push(Problem::ProcessSilent {
-                host: one_line(&process.description.host, 255),
-                error: error.ok().flatten().map(|error| one_line(&error, 1000)),
-                since: SystemTime::now().checked_sub(process.heartbeat_age),
-            });
-        }
-        overview.problems.extend(found);
-        remove_consequences(&mut overview.problems);
-        Ok(())
+        let now = self.store().current_time().await?;
+        let late = schedules.iter().filter_map(|it| {
+            let (name, age) = (&it.name, now.duration_since(it.period).ok()?);
+            let summary = format!("no process has set the next period of schedule `{name}`");
+            let problem = Problem::new(ProblemKind::NoProcess, summary).about(name);
+            (age > Periods::current().late).then(|| problem.lasting(age))
+        });
+        Ok(late.collect())
     }
 }
 
-/// Removes repetitions, and problems that another problem explains or that a pause has ended.
-fn remove_consequences(problems: &mut Vec<Problem>) {
-    use Problem as P;
-    let all = std::mem::take(problems);
-    for problem in &all {
-        let component = problem.component();
-        let mut others = all
-            .iter()
-            .filter(|other| *other != problem && other.component() == component);
-        let is_explained = match problem {
-            P::ConsumerLag { .. } => others
-                .any(|it| !matches!(it, P::MessagesExpired { .. } | P::MessagesExpiring { .. })),
-            P::OutboxLag { .. } => {
-                others.next().is_some()
-                    || all
-                        .iter()
-                        .any(|it| matches!(it, P::KeysBlocked { consumer: None, .. }))
-            }
-            P::MessagesRetrying { .. } => others.any(|it| matches!(it, P::ConsumerFailing { .. })),
-            P::ConsumerFailing { .. } => {
-                others.any(|it| matches!(it, P::Paused { .. } | P::ProcessesFailing { .. }))
-            }
-            P::ProcessesFailing { .. } => others.any(|it| matches!(it, P::Paused { .. })),
-            _ => false,
-        };
-        if !is_explained
-            && problems
-                .iter()
-                .all(|kept| kept.identity() != problem.identity())
-        {
-            problems.push(problem.clone());
-        }
-    }
+fn dead_letters(count: u64, noun: &str, verb: &str) -> Problem {
+    let summary = format!("{} could not be {verb}", counted(count, noun));
+    let problem = Problem::new(ProblemKind::DeadLetters, summary);
+    problem.about(noun).with_count(count)
 }

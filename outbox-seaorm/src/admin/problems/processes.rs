@@ -1,98 +1,151 @@
-//! Problems that processes report, and processes that crash or send no heartbeat.
+//! The rules for what processes report, and for processes that report nothing.
 
-use outbox_core::{Problem, internal::one_line, periods::Periods, store::Process};
+use std::time::Duration;
 
-use super::thresholds::RECENT;
-use crate::admin::handle::current;
+use outbox_core::{
+    Problem, ProblemKind,
+    periods::Periods,
+    store::{Component, Process},
+};
+use uuid::Uuid;
 
-/// So many processes that have not stopped gracefully are a crash loop.
-const CRASHES: usize = 3;
+use crate::admin::{Overview, handle::current};
 
-/// Returns the problems that the processes report. Also reports repeated crashes, and targets that this store does not know.
-pub(super) fn problems_of_processes(processes: &[Process], targets: &[String]) -> Vec<Problem> {
+/// While other processes run, a silent one is reported for so long.
+const RECENT: Duration = Duration::from_mins(10);
+/// So many processes that fall silent one after the other are a crash loop.
+const CRASH_LOOP: usize = 3;
+
+/// Whether a process sends its heartbeats.
+pub(super) fn is_heard(process: &Process) -> bool {
+    !process.stopped && process.heartbeat_age < Periods::current().silent
+}
+
+/// The problems that only the processes can observe. For the others, the overview has newer facts.
+pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
+    use ProblemKind as K;
+    let live = || overview.processes.iter().filter(|it| it.is_live());
     let mut problems = Vec::new();
-    for process in processes.iter().filter(|process| process.is_live()) {
-        for mut problem in process.status.problems.iter().cloned() {
-            match &mut problem {
-                // These can concern only one host.
-                Problem::RelayError { error, .. }
-                | Problem::ConsumerError { error, .. }
-                | Problem::ScheduleStalled { error, .. }
-                | Problem::MessagesSkipped { error, .. } => {
-                    *error = format!("{error} ({})", one_line(&process.description.host, 255));
-                }
-                Problem::Unknown { .. }
-                | Problem::BrokerConflict { .. }
-                | Problem::ConsumerFailing { .. }
-                | Problem::MessageIsolated { .. }
-                | Problem::SubjectUnavailable { .. }
-                | Problem::HandlerSlow { .. }
-                | Problem::Settings { .. } => {}
-                _ => continue,
+    for (process, problem) in
+        live().flat_map(|process| process.status.problems.iter().map(move |it| (process, it)))
+    {
+        let component = problem.component();
+        let consumer = match &component {
+            Some(Component::Consumer(name)) => overview.consumer(name),
+            _ => None,
+        };
+        let is_relay = matches!(component, Some(Component::Relay(_)));
+        match problem.kind() {
+            K::HandlersFailing | K::Retrying if consumer.is_some_and(|it| it.paused.is_some()) => {}
+            K::Retrying if consumer.is_some_and(|it| it.retrying == 0) => {}
+            K::Stalled | K::Behind if is_relay => {}
+            K::MessagesLost | K::DeadLetters | K::MessagesExpiring | K::NoProcess | K::Paused => {}
+            K::Settings | K::Retrying => problems.push(problem.clone()),
+            _ => {
+                let count = live()
+                    .filter(|it| {
+                        it.status
+                            .problems
+                            .iter()
+                            .any(|other| other.is_same(problem))
+                    })
+                    .count();
+                let host = &process.description.host;
+                problems.push(problem.clone().seen_in(
+                    &match consumer.map_or(live().count(), |it| it.processes) {
+                        ..=1 => format!("in `{host}`"),
+                        all => format!("in {count} of {all} processes, such as `{host}`"),
+                    },
+                ));
             }
-            problems.push(problem);
         }
     }
-    let crashed = processes.iter().filter(|it| {
-        !it.stopped && (Periods::current().silent..RECENT).contains(&it.heartbeat_age)
-    });
-    let count = crashed.count();
-    problems.extend((count >= CRASHES).then_some(Problem::ProcessesCrashing {
-        count: count as u64,
-    }));
-    let described = current(processes).flat_map(|process| &process.description.targets);
-    problems.extend(
-        described
-            .filter(|it| !targets.contains(&it.name))
-            .map(|target| Problem::Unknown {
-                what: format!("target `{}`", target.name),
-                error: "the service has this target, and the store of this tool does not"
-                    .to_owned(),
-            }),
-    );
     problems
 }
 
-/// Describes the latest process, if it has stopped and no other one is live.
-pub(super) fn all_stopped(processes: &[Process]) -> Option<String> {
-    let last = processes
-        .last()
-        .filter(|last| last.stopped && !processes.iter().any(Process::is_live))?;
-    let mut text = format!(
-        "no process of the service runs: `{}` has stopped",
-        last.description.host
-    );
-    for (place, consumer) in last.description.consumers.iter().enumerate() {
-        let before = if place == 0 {
-            ". Its consumers: "
-        } else {
-            ", "
-        };
-        text.push_str(&format!("{before}`{}`", consumer.name));
-    }
-    Some(one_line(&text, 1000))
+/// The service's targets that are not among the `known` ones of this tool.
+pub(super) fn unknown_targets(processes: &[Process], known: &[String]) -> Vec<Problem> {
+    let targets = current(processes)
+        .flat_map(|it| &it.description.targets)
+        .filter(|it| !known.contains(&it.name));
+    targets
+        .map(|it| {
+            Problem::unknown(
+                &format!("target `{}`", it.name),
+                "the service has this target, and the store of this tool does not",
+            )
+        })
+        .collect()
 }
 
-/// The latest process that is silent, unless others have taken its work.
-pub(super) fn silent_process(processes: &[Process]) -> Option<&Process> {
-    let running = processes.iter().filter(|process| !process.stopped);
-    let (silent, heard): (Vec<_>, Vec<_>) =
-        running.partition(|it| it.heartbeat_age > Periods::current().silent);
-    let has_relay = |process: &Process| process.description.targets.iter().any(|it| it.relay);
-    let is_missed = |process: &&Process| {
-        let mut consumers = process.description.consumers.iter();
-        let is_run = |name| heard.iter().any(|other| other.consumer(name).is_some());
-        let mut schedules = process.description.schedules.keys();
-        let is_kept = |name: &String| {
-            let mut others = heard.iter();
-            others.any(|other| other.description.schedules.contains_key(name))
-        };
-        has_relay(process) && !heard.iter().any(|other| has_relay(other))
-            || !consumers.all(|it| is_run(&it.name))
-            || !schedules.all(is_kept)
+/// The processes that have neither stopped nor sent a heartbeat, with the id of the latest one.
+///
+/// Others usually take their work. A person must act if no process reports anything, or if each new process falls silent.
+pub(super) fn silent(processes: &[Process]) -> Option<(Uuid, Problem)> {
+    let last_heard = processes.iter().min_by_key(|it| it.heartbeat_age)?;
+    let is_blind = !last_heard.stopped && last_heard.heartbeat_age >= Periods::current().late;
+    let is_silent = |it: &&Process| {
+        !it.stopped && !is_heard(it) && (it.heartbeat_age < RECENT || it.id == last_heard.id)
     };
-    silent
-        .into_iter()
-        .filter(|it| it.heartbeat_age < RECENT)
-        .rfind(is_missed)
+    let silent: Vec<_> = processes.iter().filter(is_silent).collect();
+    let latest = silent.last()?;
+    let follows = |pair: &&[&Process]| {
+        pair[1].started_at.elapsed().unwrap_or_default() <= pair[0].heartbeat_age
+    };
+    let is_loop = silent.windows(2).filter(follows).count() + 1 >= CRASH_LOOP;
+    let host = &latest.description.host;
+    let summary = match silent.len() {
+        1 => format!("`{host}` sends no heartbeat, and has not stopped gracefully"),
+        count => format!(
+            "{count} processes send no heartbeat, and have not stopped gracefully, such as `{host}`"
+        ),
+    };
+    Some((
+        latest.id,
+        Problem::new(ProblemKind::NoProcess, summary)
+            .lasting(latest.heartbeat_age)
+            .notice_if(!is_blind && !is_loop),
+    ))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    /// A process of the consumer `mails`, with the seconds since its start and since its last heartbeat.
+    pub(in crate::admin::problems) fn process((started, heard): (u64, u64)) -> Process {
+        Process {
+            id: Uuid::new_v4(),
+            service: "shop".to_owned(),
+            description: serde_json::from_str(r#"{"consumers": [{"name": "mails"}]}"#).unwrap(),
+            started_at: SystemTime::now() - Duration::from_secs(started),
+            heartbeat_age: Duration::from_secs(heard),
+            stopped: false,
+            last_error: None,
+            status: Default::default(),
+        }
+    }
+
+    #[test]
+    fn a_killed_process_needs_a_person_only_if_nothing_replaces_it() {
+        let needs_a_person = |all: &[(u64, u64)]| {
+            silent(&Vec::from_iter(all.iter().copied().map(process))).map(|(_, it)| !it.is_notice())
+        };
+        assert_eq!(needs_a_person(&[(900, 20)]), None);
+        assert_eq!(needs_a_person(&[(900, 40)]), Some(false));
+        assert_eq!(needs_a_person(&[(9000, 8000)]), Some(true));
+        assert_eq!(needs_a_person(&[(9000, 8000), (90, 1)]), None);
+        assert_eq!(
+            needs_a_person(&[(900, 99), (900, 99), (900, 99), (90, 1)]),
+            Some(false),
+            "a lost host"
+        );
+        assert_eq!(
+            needs_a_person(&[(900, 99), (90, 80), (70, 60), (50, 1)]),
+            Some(true),
+            "a crash loop"
+        );
+    }
 }

@@ -1,26 +1,10 @@
 //! When consumers have handled messages, as the inbox shows.
 
-use std::time::Duration;
-
 use outbox_core::{error::StoreError, store::RuntimeStore};
 
 use crate::{SeaOrm, db::clock::time_micros, state::handled_counts::BUCKET};
 
 const HANDLED: &str = "look for handled messages";
-
-pub(crate) async fn last(store: &SeaOrm, consumer: &str) -> Result<Option<Duration>, StoreError> {
-    let sql = format!(
-        "SELECT {} AS age FROM (\
-           SELECT consumer, processed_at, discarded FROM {} ORDER BY processed_at DESC LIMIT 100000\
-         ) AS latest WHERE consumer = ? AND discarded = 0 LIMIT 1",
-        store.age("processed_at"),
-        store.tables().inbox
-    );
-    let statement = store.sql(&sql, vec![store.service.qualify(consumer).into()]);
-    store
-        .fetch_one(HANDLED, statement, |row| row.get("age"))
-        .await
-}
 
 pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
     let now = time_micros(store.current_time().await?);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use outbox_core::error::StoreError;
+use outbox_core::{
+    Problem, ProblemKind, Severity, error::StoreError, periods::Periods, store::Component,
+};
 use sea_orm::DbBackend;
 use uuid::Uuid;
 
@@ -18,7 +20,7 @@ const LOOK: &str = "look for locks";
 /// A session that has waited for a lock for so many seconds is reported.
 const WAIT_SECONDS: u32 = 5;
 /// Matches the `application_name` of outbox's sessions.
-const OWN: &str = "outbox (handlers|system)";
+const OWN: &str = "outbox (handlers|system|monitor)";
 
 /// Reads only the server's own views, so that no lock on a table delays it.
 pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError> {
@@ -29,10 +31,9 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
         _ => return Ok(DatabaseObstacles::default()),
     };
     let found = store.fetch_one(LOOK, store.sql(&sql, vec![]), |row| {
-        let lock = match row.get::<Option<i64>>("waited")? {
-            Some(waited) => Some(LockWait {
-                holder: row.get("holder")?,
-                table: row.get("locked_table")?,
+        let wait = match row.get::<Option<i64>>("waited")? {
+            Some(waited) => Some(Wait {
+                description: row.get("description")?,
                 blocks_reads: row.get("blocks_reads")?,
                 in_application: row.get("in_application")?,
                 waited: to_duration(waited),
@@ -40,11 +41,12 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
             None => None,
         };
         let read_only = row.get("is_read_only")?;
-        Ok(DatabaseObstacles { read_only, lock })
+        Ok(DatabaseObstacles { read_only, wait })
     });
     Ok(found.await?.unwrap_or_default())
 }
 
+/// What the database says of why a process cannot write its heartbeat.
 pub(crate) async fn explain_silence(
     store: &SeaOrm,
     process: Uuid,
@@ -57,10 +59,15 @@ pub(crate) async fn explain_silence(
             }
         }
     }
-    let sql = format!(
-        "UPDATE {} SET status = status WHERE id = ?",
-        store.tables().process
-    );
+    let table = &store.tables().process;
+    let sql = match store.dialect().backend() {
+        // It waits neither for the process's own heartbeat nor for a standby.
+        DbBackend::Postgres => format!(
+            "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} WHERE id = ? FOR UPDATE SKIP LOCKED) \
+         AND set_config('synchronous_commit', 'off', true) IS NOT NULL"
+        ),
+        _ => format!("UPDATE {table} SET status = status WHERE id = ?"),
+    };
     let written = store
         .execute("write", store.sql(&sql, vec![process.into()]))
         .await;
@@ -107,37 +114,43 @@ fn missing_privilege(store: &SeaOrm) -> String {
 /// Finds the longest wait in a session of outbox, or for a table of outbox. Ignores a wait that only outbox's sessions cause.
 /// If there is no such wait, finds the longest
 /// wait of another session of outbox's role.
-///
+/// A commit that waits for a standby keeps its locks, so that wait comes first.
 /// The holder is the end of the chain of waiting sessions. Only a privileged user sees the state of another user's session.
 fn postgres(store: &SeaOrm) -> String {
     format!(
         "WITH RECURSIVE sessions AS (\
-           SELECT pid, usename, application_name, state, COALESCE(application_name ~ '{OWN}', false) AS is_own \
+           SELECT pid, usename, application_name, state, wait_event, state_change, COALESCE(application_name ~ '{OWN}', false) AS is_own \
            FROM pg_stat_activity WHERE datname = current_database()\
+         ), standby AS (\
+             SELECT * FROM sessions WHERE wait_event = 'SyncRep' AND state_change < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
          ), waits AS (\
            SELECT w.pid, w.waitstart, w.locktype, c.relname, a.usename, a.is_own, \
              COALESCE(c.relname IN ({tables}), false) AS is_own_table \
            FROM pg_locks AS w JOIN sessions AS a ON a.pid = w.pid \
            LEFT JOIN pg_class AS c ON c.oid = COALESCE(w.relation, \
              (SELECT t.relation FROM pg_locks AS t WHERE t.pid = w.pid AND t.locktype = 'tuple' LIMIT 1)) \
-           WHERE NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+           WHERE NOT EXISTS (SELECT 1 FROM standby) AND NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
          ), chain(waiter, pid) AS (\
            SELECT pid, unnest(pg_blocking_pids(pid)) FROM waits UNION SELECT waiter, unnest(pg_blocking_pids(pid)) FROM chain\
          ) \
          SELECT CASE WHEN current_setting('transaction_read_only') = 'on' THEN 1 ELSE 0 END AS is_read_only, l.* \
-         FROM (SELECT 1) AS one LEFT JOIN (\
+         FROM (SELECT 1) AS one LEFT JOIN ((\
+             SELECT (EXTRACT(EPOCH FROM clock_timestamp() - MIN(state_change)) * 1000000)::bigint AS waited, \
+             0 AS blocks_reads, 0 AS in_application, 'a synchronous standby (`SyncRep`)' AS description \
+             FROM standby HAVING COUNT(*) > 0\
+         ) UNION ALL (\
            SELECT (EXTRACT(EPOCH FROM clock_timestamp() - w.waitstart) * 1000000)::bigint AS waited, \
-             w.relname::text AS locked_table, \
              CASE WHEN w.locktype = 'relation' AND w.is_own_table THEN 1 ELSE 0 END AS blocks_reads, \
              CASE WHEN w.is_own OR w.is_own_table THEN 0 ELSE 1 END AS in_application, \
+             concat('a lock', ' on `' || w.relname || '`', ' that ', \
              CASE WHEN b.pid = 0 THEN 'a prepared transaction' ELSE concat('session ', b.pid, ' (', concat_ws(', ', \
-               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END AS holder \
+               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END, ' has') AS description \
            FROM waits AS w JOIN chain AS b ON b.waiter = w.pid LEFT JOIN sessions AS h ON h.pid = b.pid \
            WHERE CASE WHEN w.is_own OR w.is_own_table THEN EXISTS (\
                SELECT 1 FROM chain WHERE waiter = w.pid AND pid NOT IN (SELECT pid FROM sessions WHERE is_own)) \
              ELSE w.locktype <> 'advisory' AND w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
            ORDER BY in_application, cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
-         ) AS l ON true",
+         )) AS l ON true",
         tables = store.tables().literals(),
     )
 }
@@ -146,8 +159,8 @@ fn postgres(store: &SeaOrm) -> String {
 fn mysql() -> String {
     format!(
         "SELECT CAST(@@global.read_only AS SIGNED) AS is_read_only, CAST(MAX(time) * 1000000 AS SIGNED) AS waited, \
-         NULLIF('', '') AS locked_table, 1 AS blocks_reads, 0 AS in_application, \
-         'another session (see `SHOW PROCESSLIST`)' AS holder \
+         1 AS blocks_reads, 0 AS in_application, \
+         CAST(CONCAT('another session (', MAX(state), ')') AS CHAR) AS description \
          FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for % lock' AND time >= {WAIT_SECONDS}"
     )
 }
@@ -157,21 +170,52 @@ fn mysql() -> String {
 pub(crate) struct DatabaseObstacles {
     /// The database refuses writes.
     pub(crate) read_only: bool,
-    /// The longest wait for a lock, if it has lasted for some seconds.
-    pub(crate) lock: Option<LockWait>,
+    /// The longest wait, if it has lasted for some seconds.
+    pub(crate) wait: Option<Wait>,
 }
 
-/// A session of outbox that waits for a lock.
+/// A session that waits for a lock or a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LockWait {
-    /// Who has the lock, such as `session 17 (psql, user bob, idle in transaction)`.
-    pub(crate) holder: String,
-    /// The table of the lock, if it is known.
-    pub(crate) table: Option<String>,
+pub(crate) struct Wait {
+    /// What the server says of the wait, such as `a lock that session 17 (psql, user bob, idle in transaction) has`.
+    pub(crate) description: String,
     /// Whether the lock can delay reads of outbox's tables.
     pub(crate) blocks_reads: bool,
     /// Whether the waiting session belongs to the application, and the lock is not on a table of outbox. A handler may be using that session.
     pub(crate) in_application: bool,
     /// How long the session has waited.
     pub(crate) waited: Duration,
+}
+
+impl DatabaseObstacles {
+    /// A short wait needs a person only together with one of the `others`. A wait of the application counts only if a consumer has a problem.
+    pub(crate) fn problems(self, others: &[Problem]) -> Vec<Problem> {
+        let concerns_consumer = others
+            .iter()
+            .any(|it| matches!(it.component(), Some(Component::Consumer(_))));
+        let wait = self
+            .wait
+            .filter(|it| !it.in_application || concerns_consumer)
+            .map(|wait| {
+                let who = if wait.in_application {
+                    "a statement of the application"
+                } else {
+                    "a statement"
+                };
+                let is_long = wait.waited >= Periods::current().late && !wait.in_application;
+                let has_effect =
+                    wait.blocks_reads || others.iter().any(|it| it.severity() == Severity::Error);
+                Problem::new(
+                    ProblemKind::DatabaseWait,
+                    format!("{who} waits for {}", wait.description),
+                )
+                .lasting(wait.waited)
+                .notice_if(!is_long && !has_effect)
+            });
+        let read_only =
+            Problem::failure("the database takes no writes", "it is read-only").about("writes");
+        wait.into_iter()
+            .chain(self.read_only.then_some(read_only))
+            .collect()
+    }
 }

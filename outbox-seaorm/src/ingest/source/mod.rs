@@ -9,6 +9,7 @@
 
 mod arrivals;
 mod bound;
+mod checks;
 mod reader;
 mod watch;
 
@@ -25,6 +26,7 @@ use outbox_core::{
 use self::reader::Reader;
 use super::{
     answer::answer,
+    problems::Problems,
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
@@ -51,18 +53,9 @@ pub(super) async fn subscribe(
         ..source_spec(store, &spec.name, spec.subjects.clone())
     };
     broker.validate(&source)?;
-    if let Some(owner) = store.owner().await.map_err(broker_error)? {
-        answer(broker, broker.claim(&source, owner.installation)).await?;
-    }
     let info = Broker::Source(Arc::clone(broker)).describe();
     let lease = queue::transfer_lease(&source.name, &info);
-    let problems = store
-        .inner
-        .source_problems
-        .lock()
-        .entry(lease.clone())
-        .or_default()
-        .clone();
+    let (problems, mut was_declared) = (Problems::default(), false);
     // The row of the lease shows that a transfer has filled the queue from this broker before.
     if !queue::exists(store, &spec.name).await? {
         source.start = spec.start;
@@ -82,15 +75,11 @@ pub(super) async fn subscribe(
                 .any(|known| source.subjects.contains(known))
         });
         source.idle_for = handled.map(|(_, latest)| latest).filter(|_| is_known);
-        let backlog = answer(broker, broker.backlog(&source)).await?;
-        source.exists = !backlog.is_missing;
-        if backlog.is_missing {
-            problems.report_loss(&broker.describe().to_string(), &source.name);
-        }
+        was_declared = true;
     }
     // First, so that a refused consumer adds no subject to the queue of a running one.
-    answer(broker, broker.declare(&source)).await?;
-    (source.start, source.idle_for) = (StartAt::Beginning, None);
+    checks::prepare(store, broker, &mut source, was_declared).await?;
+    (source.start, source.checkpoint) = (StartAt::Beginning, None);
 
     let reader = Reader::new(
         store.clone(),
@@ -100,7 +89,7 @@ pub(super) async fn subscribe(
     );
     Ok(QueuedSubscription {
         queue: queue::subscribe(store, spec).await?,
-        transfer: Some(Transfer::new(store, spec, &info, reader)),
+        transfer: Some(Transfer::new(store, spec, &info, &problems, reader)),
         upstream: Upstream::Source(Arc::clone(broker), source),
         problems,
     })

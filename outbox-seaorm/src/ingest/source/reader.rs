@@ -13,19 +13,20 @@ use outbox_core::{
     },
     foreign,
     periods::Periods,
+    store::InboxStore,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{arrivals::Arrivals, bound::Bound, watch::Watch};
+use super::{arrivals::Arrivals, bound::Bound, checks, watch::Watch};
 use crate::{
     SeaOrm,
     ingest::{
         answer::{answer, no_answer},
         input::{Input, Received},
+        problems::Problems,
         tick::next_tick,
     },
     queue::{self, Level, broker_error},
-    state::source_problems::Problems,
 };
 
 /// Messages that are moved with one transaction.
@@ -41,6 +42,9 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Shorter than the stop of a transfer, which also releases the lease.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The subscription has checked that the broker remembers the consumer. No broker forgets it within this time.
+const RECENTLY_CHECKED: Duration = Duration::from_hours(1);
+
 pub(super) struct Reader {
     store: SeaOrm,
     broker: Arc<dyn SourceBroker>,
@@ -49,7 +53,7 @@ pub(super) struct Reader {
     bound: Bound,
     arrivals: Arrivals,
     watch: Watch,
-    problems: Problems,
+    created_at: Instant,
     checked_at: Instant,
     /// The number that the last message got.
     sequence: u64,
@@ -70,8 +74,8 @@ impl Reader {
         problems: Problems,
     ) -> Self {
         Self {
-            watch: Watch::new(broker.describe().kind, spec.name.clone(), problems.clone()),
-            problems,
+            watch: Watch::new(broker.describe().kind, spec.name.clone(), problems),
+            created_at: Instant::now(),
             store,
             broker,
             spec,
@@ -129,25 +133,17 @@ impl Reader {
         Ok(None)
     }
 
-    /// The consumer was declared before, so a missing one was deleted.
-    async fn backlog(&mut self) -> Result<SourceBacklog, BrokerError> {
-        let backlog = answer(&self.broker, self.broker.backlog(&self.spec)).await?;
-        self.spec.exists = !backlog.is_missing;
-        if backlog.is_missing {
-            let broker = self.broker.describe().to_string();
-            self.problems.report_loss(&broker, &self.spec.name);
-        }
-        Ok(backlog)
-    }
-
     /// Asks the broker for its backlog. Declares the consumer again, because an operator can have deleted a part of it.
     async fn check(&mut self) -> Result<SourceBacklog, BrokerError> {
-        let backlog = self.backlog().await?;
+        let backlog = checks::observe(&self.store, &self.broker, &mut self.spec, true).await?;
         if backlog.is_missing || self.checked_at.elapsed() > Periods::current().source_check {
             answer(&self.broker, self.broker.declare(&self.spec)).await?;
             self.checked_at = Instant::now();
         }
         self.watch.observe(&backlog);
+        if self.watch.needs_new_source() {
+            self.close_source().await;
+        }
         let now = self.level().await?.read_at;
         self.arrivals.counted(self.sequence + backlog.pending, now);
         Ok(backlog)
@@ -155,13 +151,19 @@ impl Reader {
 
     /// The next messages. None if the source has had none for some seconds.
     async fn next(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
-        if self.source.is_none() {
-            self.backlog().await?;
-        }
         let source = match &mut self.source {
             Some(source) => source,
             empty @ None => {
-                answer(&self.broker, self.broker.declare(&self.spec)).await?;
+                queue::check_insert(&self.store)
+                    .await
+                    .map_err(broker_error)?;
+                let age = self.created_at.elapsed();
+                if age > RECENTLY_CHECKED {
+                    let consumer = checks::consumer(&self.store, &self.spec);
+                    let handled = self.store.handled(consumer).await.map_err(broker_error)?;
+                    self.spec.idle_for = handled.map(|(_, latest)| latest.min(age));
+                }
+                checks::prepare(&self.store, &self.broker, &mut self.spec, true).await?;
                 empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
             }
         };

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use outbox_core::broker::SourceBacklog;
+use outbox_core::{broker::SourceBacklog, internal::counted};
 use tokio::time::Instant;
 
-use crate::state::source_problems::Problems;
+use crate::ingest::problems::Problems;
 
-/// Longer than a broker needs to notice that the reader before this one has died.
-const GRACE_PERIOD: Duration = Duration::from_secs(35);
+/// Longer than a rebalance. A dead reader can stay for longer, but health needs no person before it has gone.
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Watch {
@@ -21,6 +21,8 @@ pub(super) struct Watch {
     starved_since: Option<Instant>,
     /// Since when the consumer has a second reader.
     shared_since: Option<Instant>,
+    /// When a starved source was last replaced.
+    replaced_at: Option<Instant>,
 }
 
 impl Watch {
@@ -32,6 +34,7 @@ impl Watch {
             is_idle: false,
             starved_since: None,
             shared_since: None,
+            replaced_at: None,
         }
     }
 
@@ -67,14 +70,25 @@ impl Watch {
         } = &*self;
         let problem = if is_shared {
             Some(format!(
-                "another program also reads `{consumer}` in {broker}, and can take its messages: stop that program. It may be this \
-                 service with a copy of the database"
+                "another program also reads `{consumer}` in {broker}, and can take its messages: stop that program"
             ))
         } else {
             is_starved.then(|| {
-                format!("{broker} has messages for `{consumer}`, and delivers none: check the broker, and who else reads them")
+                format!(
+                    "{broker} has {} for `{consumer}`, and delivers none",
+                    counted(backlog.pending, "message")
+                )
             })
         };
         self.problems.set_of_reader(problem);
+    }
+
+    /// Whether to replace a starved source now. A client can keep an outdated view of its cluster.
+    pub(super) fn needs_new_source(&mut self) -> bool {
+        let is_due = self.starved_since.is_some_and(|since| {
+            self.replaced_at.map_or(since, |at| at.max(since)).elapsed() > GRACE_PERIOD
+        });
+        self.replaced_at = is_due.then(Instant::now).or(self.replaced_at);
+        is_due
     }
 }

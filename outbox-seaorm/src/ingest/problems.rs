@@ -1,12 +1,9 @@
-//! Why a consumer misses messages although no call fails.
+//! Why a consumer misses messages although its subscription has not failed.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-/// How long health reports a loss.
-const REPORT_LOSS_FOR: Duration = Duration::from_hours(1);
 
 /// How long health reports a gap that this process no longer observes. Another process can have taken the transfer.
 const REPORT_GAP_FOR: Duration = Duration::from_secs(20);
@@ -17,7 +14,7 @@ pub(crate) struct Problems(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    loss: Option<(Instant, String)>,
+    of_transfer: Option<String>,
     of_broker: Option<String>,
     of_reader: Option<String>,
 
@@ -26,14 +23,8 @@ struct Known {
 }
 
 impl Problems {
-    /// The broker no longer has a consumer that it has had.
-    pub(crate) fn report_loss(&self, broker: &str, consumer: &str) {
-        let text = format!(
-            "the queue of `{consumer}` was deleted in {broker}, and is declared again. The consumer has lost the messages that were in \
-             it, and the events that were published while it was missing: publish them again"
-        );
-        tracing::error!(consumer, "{text}");
-        self.0.lock().loss = Some((Instant::now(), text));
+    pub(crate) fn set_of_transfer(&self, problem: Option<String>) {
+        self.0.lock().of_transfer = problem;
     }
 
     pub(crate) fn set_of_broker(&self, problem: Option<String>) {
@@ -48,16 +39,18 @@ impl Problems {
         self.0.lock().gap = problem.map(|text| (Instant::now(), text));
     }
 
-    /// The current problem, or else a recent loss.
     pub(crate) fn first(&self) -> Option<String> {
         let known = self.0.lock();
-        let loss = known.loss.as_ref();
-        let loss = loss.filter(|(at, _)| at.elapsed() < REPORT_LOSS_FOR);
-        let current = known.of_broker.as_ref().or(known.of_reader.as_ref());
         let gap = known
             .gap
             .as_ref()
-            .filter(|(at, _)| at.elapsed() < REPORT_GAP_FOR);
-        current.or(gap.or(loss).map(|(_, text)| text)).cloned()
+            .filter(|(at, _)| at.elapsed() < REPORT_GAP_FOR)
+            .map(|(_, text)| text);
+        [&known.of_transfer, &known.of_broker, &known.of_reader]
+            .into_iter()
+            .flatten()
+            .chain(gap)
+            .next()
+            .cloned()
     }
 }

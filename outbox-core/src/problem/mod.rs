@@ -1,0 +1,275 @@
+//! The problems that health reports and overviews name, and the rules that both share.
+//!
+//! A problem states what was observed. Its cause is only in its error, which a server or a handler has written.
+//! The rules are pure functions.
+
+mod debounce;
+mod failure_rate;
+mod kind;
+pub mod retries;
+pub mod stage;
+
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    broker::DeadLetterId,
+    component::Component,
+    serde_time,
+    text::{counted, one_line},
+};
+
+pub use self::kind::{ProblemKind, Severity};
+pub(crate) use self::{debounce::Debounce, failure_rate::FailureRate};
+
+/// An observation that operators should know. A person must act, unless it is a [notice](Self::is_notice).
+///
+/// As text, a problem is its [summary](Self::summary) and its [error](Self::error). As JSON, it has the fields `code`, `severity`,
+/// `summary`, `error`, `component`, `about`, `count`, `dead_letter` and `since`. Only the first three are never `null`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    #[serde(rename = "code")]
+    kind: ProblemKind,
+    severity: Severity,
+    summary: String,
+    error: Option<String>,
+    component: Option<Component>,
+    /// Tells problems of one kind and component apart, such as two subjects.
+    about: Option<String>,
+    count: Option<u64>,
+    dead_letter: Option<DeadLetterId>,
+    #[serde(default, with = "serde_time")]
+    since: Option<SystemTime>,
+}
+
+impl Problem {
+    /// The kind of the observation.
+    #[must_use]
+    pub const fn kind(&self) -> ProblemKind {
+        self.kind
+    }
+
+    /// The name of its kind for alerts and scripts, such as `no-process`.
+    #[must_use]
+    pub fn code(&self) -> String {
+        self.kind.code()
+    }
+
+    /// How urgent the problem is.
+    #[must_use]
+    pub const fn severity(&self) -> Severity {
+        self.severity
+    }
+
+    /// Whether nobody has to act yet. `outbox check` does not fail because of a notice.
+    #[must_use]
+    pub fn is_notice(&self) -> bool {
+        self.severity == Severity::Notice
+    }
+
+    /// One sentence without the error. Names are between backticks.
+    #[must_use]
+    pub fn summary(&self) -> &str {
+        &self.summary
+    }
+
+    /// The last error of the database, the broker or the handler.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
+    /// The consumer or relay that has the problem.
+    #[must_use]
+    pub fn component(&self) -> Option<Component> {
+        self.component.clone()
+    }
+
+    /// The number of messages that wait, are dead or are lost, if that is known.
+    #[must_use]
+    pub const fn count(&self) -> Option<u64> {
+        self.count
+    }
+
+    /// A dead letter that blocks its ordering key.
+    #[must_use]
+    pub const fn dead_letter(&self) -> Option<DeadLetterId> {
+        self.dead_letter
+    }
+
+    /// When the problem began, if that is known.
+    #[must_use]
+    pub const fn since(&self) -> Option<SystemTime> {
+        self.since
+    }
+}
+
+/// For the other crates of outbox.
+#[doc(hidden)]
+#[allow(
+    clippy::return_self_not_must_use,
+    clippy::must_use_candidate,
+    reason = "internal"
+)]
+impl Problem {
+    pub fn new(kind: ProblemKind, summary: impl AsRef<str>) -> Self {
+        Self {
+            kind,
+            severity: kind.severity(false),
+            summary: one_line(summary.as_ref(), 1000),
+            error: None,
+            component: None,
+            about: None,
+            count: None,
+            dead_letter: None,
+            since: None,
+        }
+    }
+
+    pub fn failure(summary: impl AsRef<str>, error: &str) -> Self {
+        Self::new(ProblemKind::OperationFailing, summary).with_error(error)
+    }
+
+    /// A wrong setting. `error` says what to change.
+    pub fn setting(about: &str, error: &str) -> Self {
+        Self::new(ProblemKind::Settings, "a setting is wrong")
+            .about(about)
+            .with_error(error)
+    }
+
+    /// The state of `what` cannot be read.
+    pub fn unknown(what: &str, error: &str) -> Self {
+        let problem = Self::new(
+            ProblemKind::Unknown,
+            format!("the state of {what} is unknown"),
+        );
+        problem.about(what).with_error(error)
+    }
+
+    /// Later messages of `keys` ordering keys wait for dead letters. Without a `consumer`, they are events of the outbox.
+    pub fn blocked_keys(
+        consumer: Option<&str>,
+        keys: u64,
+        dead_letter: Option<DeadLetterId>,
+    ) -> Self {
+        let place = consumer.map_or("the outbox".to_owned(), |name| format!("consumer `{name}`"));
+        let summary = match dead_letter {
+            Some(id) if keys == 1 => format!("dead letter {id} blocks 1 ordering key of {place}"),
+            _ => format!(
+                "dead letters block {} of {place}",
+                counted(keys, "ordering key")
+            ),
+        };
+        let component = consumer.map(|name| Component::Consumer(name.to_owned()));
+        Self {
+            component,
+            dead_letter,
+            ..Self::new(ProblemKind::DeadLetters, summary).about("keys")
+        }
+    }
+
+    /// `by` has the operator's name and reason.
+    pub fn paused(component: Component, by: &str) -> Self {
+        let summary = format!("{component} is paused by {by}");
+        let problem = Self::new(ProblemKind::Paused, summary);
+        problem.of(component).notice_if(true)
+    }
+
+    pub fn of(mut self, component: Component) -> Self {
+        self.component = Some(component);
+        self
+    }
+
+    pub fn of_consumer(self, name: &str) -> Self {
+        self.of(Component::Consumer(name.to_owned()))
+    }
+
+    pub fn about(mut self, about: &str) -> Self {
+        self.about = Some(one_line(about, 300));
+        self
+    }
+
+    pub fn with_error<'a>(mut self, error: impl Into<Option<&'a str>>) -> Self {
+        self.error = error.into().map(|error| one_line(error, 1500));
+        self
+    }
+
+    pub fn with_count(mut self, count: impl Into<Option<u64>>) -> Self {
+        self.count = count.into();
+        self
+    }
+
+    pub fn began(mut self, since: impl Into<Option<SystemTime>>) -> Self {
+        self.since = since.into();
+        self
+    }
+
+    pub fn lasting(self, time: Duration) -> Self {
+        self.began(SystemTime::now().checked_sub(time))
+    }
+
+    pub fn notice_if(mut self, is_notice: bool) -> Self {
+        self.severity = self.kind.severity(is_notice);
+        self
+    }
+
+    /// Names the processes that report the problem.
+    pub fn seen_in(mut self, processes: &str) -> Self {
+        self.summary += &format!(" ({})", one_line(processes, 300));
+        self
+    }
+
+    /// Whether both report the same problem. Their counts and errors can differ.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.kind, &self.component, &self.about) == (other.kind, &other.component, &other.about)
+    }
+
+    /// Sorts by urgency. Of several reports of one problem, the first of the most urgent ones stays.
+    pub fn rank(mut problems: Vec<Self>) -> Vec<Self> {
+        problems.sort_by_key(|it| (it.severity, it.kind, it.dead_letter.is_none()));
+        let mut ranked: Vec<Self> = Vec::new();
+        for problem in problems {
+            if !ranked.iter().any(|kept| kept.is_same(&problem)) {
+                ranked.push(problem);
+            }
+        }
+        ranked
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary)?;
+        self.error().map_or(Ok(()), |error| write!(f, ": {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ProblemKind::*, *};
+
+    #[test]
+    fn losses_and_dead_letters_rank_first_and_notices_last() {
+        let found = [
+            (OperationFailing, true),
+            (Stalled, true),
+            (Stalled, false),
+            (DeadLetters, false),
+            (MessagesLost, false),
+        ];
+        let ranked = Problem::rank(
+            found
+                .map(|(kind, notice)| Problem::new(kind, "").notice_if(notice))
+                .into(),
+        );
+        let kinds: Vec<_> = ranked.iter().map(Problem::kind).collect();
+        assert_eq!(
+            kinds,
+            [MessagesLost, DeadLetters, Stalled, OperationFailing]
+        );
+    }
+}
