@@ -52,12 +52,17 @@ async fn a_strict_server_with_tls_refuses_only_what_it_must() {
     );
     let server = Box::pin(RabbitMqServer::start_with(&settings)).await;
     // The permissions that the guide names, and one subject that is not allowed.
-    let permissions = format!(
-        "rabbit_auth_backend_internal:set_permissions(<<\"shop\">>, <<\"/\">>, {0}, {0}, {0}, <<\"test\">>), \
-         rabbit_auth_backend_internal:set_topic_permissions(<<\"shop\">>, <<\"/\">>, <<\"events\">>, <<\"^shop\">>, <<\".*\">>, <<\"test\">>).",
-        r#"<<"^events($|[.]shop[.])">>"#
-    );
-    server.control(&["eval", &permissions]).await;
+    let guide = include_str!("../../../docs/guide/rabbitmq.md");
+    let printed = guide
+        .lines()
+        .find_map(|line| line.strip_prefix("rabbitmqctl "));
+    for command in [
+        printed.unwrap(),
+        "set_topic_permissions shop events ^shop .*",
+    ] {
+        let words = command.split(' ').map(|word| word.trim_matches('\''));
+        server.control(&words.collect::<Vec<_>>()).await;
+    }
 
     let url = format!("amqps://shop:{SECRET}@localhost:{port}");
     let trusting = RabbitMq::builder().root_certificates(&ca);
