@@ -101,7 +101,8 @@ async fn the_dlq_follows_each_action(database: Database) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_survive_an_empty_nats() {
-    let world = open(Database::Postgres).await;
+    let mut world = open(Database::Postgres).await;
+    world.recreates_stream = true;
     let (running, jobs) = (world.start().await, jobs(4, |_| vec![Step::Reject]));
     world.publish(&jobs[..2]).await;
     until_dead(&world, 2).await;

@@ -29,6 +29,8 @@ pub(super) struct World {
     pub(super) probe: Arc<Probe>,
     pub(super) nats: Option<Nats>,
     pub(super) source: Option<Source>,
+    /// The test creates a stream again, so health can say that a consumer may have lost messages.
+    pub(super) recreates_stream: bool,
 }
 
 pub(super) struct Nats {
@@ -62,6 +64,7 @@ impl World {
             probe: Arc::default(),
             nats,
             source: Box::pin(Source::start(cell.broker)).await,
+            recreates_stream: false,
         };
         world.declare("worker", Job::SUBJECT).await;
         let id = match cell.database {
@@ -256,7 +259,8 @@ impl World {
             report
                 .problems
                 .retain(|it| !(it.is_notice() && it.code() == "handlers-failing"));
-            let problems = own_problems(&report);
+            let mut problems = own_problems(&report);
+            problems.retain(|it| !(self.recreates_stream && it.contains("was created again")));
             problems.is_empty().then_some(()).ok_or(problems.join("; "))
         })
         .await;

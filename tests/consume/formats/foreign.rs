@@ -166,7 +166,8 @@ async fn a_wildcard_handler_is_added_and_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_stream_has_new_messages_and_nats_msg_id_tells_copies() {
-    let audit = Audit::open(Broker::JetStream, Database::Sqlite).await;
+    let mut audit = Audit::open(Broker::JetStream, Database::Sqlite).await;
+    audit.world.recreates_stream = true;
     let jetstream = &audit.world.nats.as_ref().unwrap().jetstream;
     for expected in [
         &["everything a", "everything a", "everything b"][..],
