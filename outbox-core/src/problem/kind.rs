@@ -65,6 +65,6 @@ pub enum Severity {
     Critical,
     /// A person must act.
     Error,
-    /// Nobody has to act yet.
+    /// No action is needed yet.
     Notice,
 }

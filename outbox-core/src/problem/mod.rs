@@ -65,7 +65,7 @@ impl Problem {
         self.severity
     }
 
-    /// Whether nobody has to act yet. `outbox check` does not fail because of a notice.
+    /// Whether no action is needed yet. `outbox check` does not fail because of a notice.
     #[must_use]
     pub fn is_notice(&self) -> bool {
         self.severity == Severity::Notice

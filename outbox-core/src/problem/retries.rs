@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Problem, ProblemKind};
 use crate::{periods::Periods, text::counted};
 
-/// So many failures of one message are no accident.
+/// The number of failures from which one message counts as failing repeatedly.
 pub(super) const REPEATED: u32 = 3;
 
 /// The observations of one message.

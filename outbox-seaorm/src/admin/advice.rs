@@ -82,7 +82,7 @@ impl Advice {
             (K::Retrying, _) if problem.is_notice() => ("outbox tries again.", messages(MessageState::Retrying)),
             (K::Retrying, _) => ("Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.", messages(MessageState::Retrying)),
             (K::Settings, _) => ("Change the setting as the error says.", Show(View::Processes)),
-            _ if problem.is_notice() => ("Nobody has to act yet.", details),
+            _ if problem.is_notice() => ("No action is needed yet.", details),
             _ if problem.error().is_some() => ("Remove the cause of the error.", Show(View::Processes)),
             (K::NoProcess, Some(Consumer(_))) => ("If its process runs, read its log. Otherwise start one, or remove a consumer that is no longer in the code.", details),
             (K::NoProcess, _) => ("If the process runs, read its log. Otherwise start one.", Show(View::Processes)),

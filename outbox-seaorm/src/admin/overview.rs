@@ -48,7 +48,7 @@ pub struct Overview {
     /// Its processes, including those that have ended in the last hour.
     #[serde(skip)]
     pub processes: Vec<Process>,
-    /// The problems, the most urgent first. If all are [notices](Problem::is_notice), nobody has to act.
+    /// The problems, the most urgent first. If all are [notices](Problem::is_notice), no action is needed.
     pub problems: Vec<Problem>,
 }
 

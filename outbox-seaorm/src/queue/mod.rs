@@ -44,8 +44,7 @@ use crate::SeaOrm;
 pub(crate) use self::stream::search::all;
 
 pub(crate) use self::{
-    enqueue::add,
-    enqueue::check_insert,
+    enqueue::{add, check_insert},
     error::broker_error,
     level::{Level, count_blocked, level},
     source_gate::{times_caught_up, transfer_lease},

@@ -107,7 +107,7 @@ fn trouble(
         count => counted(count as u64, "problem"),
     };
     let verdict = html! {
-        @if worst.is_notice() { p.count { "Nobody has to act. " (count) ":" } }
+        @if worst.is_notice() { p.count { "No action is needed. " (count) ":" } }
         @else if !others.is_empty() { p.count { (count) ". The worst:" } }
         (problems::list(&frame.user, worst, &others.iter().collect::<Vec<_>>(), &facts.unwrap_or_default()))
     };

@@ -1,4 +1,4 @@
-//! Situations in which nobody has to act.
+//! Situations in which no action is needed.
 
 use std::time::Duration;
 
