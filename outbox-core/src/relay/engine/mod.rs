@@ -49,8 +49,6 @@ use crate::{
 
 pub(super) use self::done::Undeleted;
 
-/// A deletion waits this long for more acknowledgements.
-const SETTLE_WITHIN: Duration = Duration::from_millis(4);
 /// How long the relay sends slowly over a new connection. The first row may be one that its stream never answers.
 const SLOWLY: Duration = Duration::from_millis(500);
 /// How often the connection is looked at while it is down.
@@ -133,7 +131,8 @@ pub(super) struct Engine<S: RelayStore> {
     slowly_until: Instant,
     /// The row that was sent last while no other was in flight, and the connection that it was sent over.
     alone: Option<(i64, u64)>,
-    first_confirmed: Option<Instant>,
+    /// Confirmed rows collect until then.
+    delete_at: Instant,
     store_retry_at: Option<Instant>,
     store_outage: OutageLog,
     broker_down_since: Option<Instant>,
@@ -171,7 +170,7 @@ impl<S: RelayStore> Engine<S> {
             allowed: usize::MAX,
             slowly_until: now,
             alone: None,
-            first_confirmed: None,
+            delete_at: now,
             store_retry_at: None,
             store_outage: OutageLog::new("the relay's database"),
             broker_down_since: None,
@@ -396,7 +395,6 @@ impl<S: RelayStore> Engine<S> {
                 {
                     telemetry::publish_lag(&self.lease.target, lag);
                 }
-                self.first_confirmed.get_or_insert(now);
                 self.scheduler.confirmed(seq, &receipt, now);
             }
             Err(failure) if failure.kind() == FailureKind::Disconnected => {
@@ -467,10 +465,8 @@ impl<S: RelayStore> Engine<S> {
             if self.prunes_now() {
                 at(self.prune_at);
             }
-            if let Some(since) = self.first_confirmed
-                && !self.busy.delete
-            {
-                at(since + SETTLE_WITHIN);
+            if !self.busy.delete && self.scheduler.confirmed_len() > 0 {
+                at(self.delete_at);
             }
         }
         wake.max(now + Duration::from_millis(1))

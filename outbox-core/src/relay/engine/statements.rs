@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{
-    Engine, Mode, SETTLE_WITHIN,
+    Engine, Mode,
     done::{Done, Found, PRUNE_ROWS, Pruned, Read, delete},
 };
 use crate::{
@@ -21,7 +21,8 @@ use crate::{
 
 /// Rows in one fenced transaction.
 const FENCED_ROWS: usize = 1000;
-/// A deletion waits for this many rows while more acknowledgements are on their way.
+/// The time between two deletions, unless [`SETTLE_ROWS`] are confirmed earlier. In steady traffic, each event would otherwise cost a commit.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 const SETTLE_ROWS: usize = 500;
 const MINUTE: Duration = Duration::from_mins(1);
 
@@ -81,14 +82,12 @@ impl<S: RelayStore> Engine<S> {
 
     pub(super) fn start_deletion(&mut self, now: Instant) {
         let confirmed = self.scheduler.confirmed_len();
-        let waited = |since: Instant| now - since >= SETTLE_WITHIN;
-        let due = confirmed >= SETTLE_ROWS
-            || self.stopping
-            || !self.scheduler.has_ready()
-            || self.first_confirmed.is_some_and(waited);
+        let is_awaited =
+            !self.scheduler.has_ready() && (self.mode == Mode::Once || !self.has_room());
+        let due = confirmed >= SETTLE_ROWS || self.stopping || is_awaited || now >= self.delete_at;
         if !self.busy.delete && confirmed > 0 && due {
             self.busy.delete = true;
-            self.first_confirmed = None;
+            self.delete_at = now + SETTLE_INTERVAL;
             let rows = self.scheduler.take_confirmed();
             let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
             let keep = self.keeps();
