@@ -1,6 +1,7 @@
 //! The SeaORM store keeps the contract of every trait method, on every database.
 
 mod blocked_keys;
+mod chains;
 mod classify;
 mod confirmed;
 mod costs;

@@ -181,6 +181,20 @@ pub(crate) async fn lock(
     Ok(tx.fetch(statement, Head::read).await?.pop())
 }
 
+/// Locks a queue. `None` if it does not exist, or if another transaction has locked it.
+pub(crate) async fn try_lock(
+    tx: &SystemTransaction<'_>,
+    name: &str,
+) -> Result<Option<Head>, StoreError> {
+    Ok(tx
+        .fetch(
+            select(tx.db, name, tx.db.dialect().skip_locked()),
+            Head::read,
+        )
+        .await?
+        .pop())
+}
+
 /// Locks the live queues of all services that may want one of these subjects.
 ///
 /// The caller has locked the stream, so no queue becomes live or changes its subjects meanwhile.

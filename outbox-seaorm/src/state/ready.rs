@@ -18,6 +18,8 @@ use super::{stored::Taken, tail::Tail};
 const QUICKLY: Duration = Duration::from_secs(1);
 /// How many are fetched then at most.
 const AHEAD: usize = 100;
+/// An ordered consumer fetches ahead only for about this time, because each message keeps its key from the other processes.
+const ORDERED_AHEAD: Duration = Duration::from_millis(200);
 
 /// The subscriptions of this process.
 #[derive(Debug, Default)]
@@ -143,11 +145,12 @@ impl Ready {
     /// How many messages to fetch, even if fewer are asked for.
     pub(crate) fn ahead(&self) -> usize {
         let state = self.state();
-        if state.last.elapsed() < QUICKLY {
-            (state.count * 2).min(AHEAD)
-        } else {
-            0
-        }
+        let growth = match state.last.elapsed() {
+            elapsed if elapsed >= QUICKLY => 0.0,
+            elapsed if self.ordered => ORDERED_AHEAD.div_duration_f64(elapsed).min(2.0),
+            _ => 2.0,
+        };
+        ((state.count as f64 * growth) as usize).min(AHEAD)
     }
 
     /// How long ago the last messages came.

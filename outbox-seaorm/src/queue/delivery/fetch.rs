@@ -83,13 +83,13 @@ pub(crate) async fn fetch(
         demand
     };
     let redeliveries = if is_due && !new_only { limit } else { 0 };
-    let (messages, claimed) = take(queue, limit, redeliveries).await?;
+    let (messages, claimed) = take(queue, limit, redeliveries, waiting > 0).await?;
     let has_new = messages.iter().any(|(_, deliveries, ..)| *deliveries == 1);
     Ok(Fetched {
         starved: waiting > 0 && !messages.is_empty() && !has_new,
         messages,
         claimed,
-        more: waiting > limit || is_backfilling,
+        more: waiting > limit || waiting > 0 && !has_new || is_backfilling,
         due_in,
         is_drained: false,
     })
@@ -140,12 +140,18 @@ async fn take(
     queue: &Queue,
     limit: i64,
     redeliveries: i64,
+    has_unread: bool,
 ) -> Result<(Vec<Taken>, Instant), StoreError> {
     let (store, name) = (&queue.store, queue.name.as_ref());
     // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
     let _in_flight = store.inner.in_flight.clone();
-    let head = head::lock(&tx, name).await?;
+    // Only new messages need the lock. Processes that waited for it with each released message of a key would take turns.
+    let head = match redeliveries {
+        0 => head::lock(&tx, name).await?,
+        _ if has_unread => head::try_lock(&tx, name).await?,
+        _ => None,
+    };
     let claimed = Instant::now();
     let mut deliveries = match redeliveries {
         0 => HashMap::new(),
@@ -170,10 +176,7 @@ async fn claim_due(
     let (store, name) = (&queue.store, queue.name.as_ref());
     let tables = store.tables();
     // A claim that is being settled is not waited for.
-    let skip = match store.dialect().for_update() {
-        "" => "",
-        _ => " FOR UPDATE SKIP LOCKED",
-    };
+    let skip = store.dialect().skip_locked();
     let sql = format!(
         "SELECT seq, deliveries FROM {} AND due_at >= {} AND due_at <= {} \
          ORDER BY due_at LIMIT ?{skip}",

@@ -4,7 +4,8 @@
 //! chain is delivered. The others are blocked. When a message is settled, the next one of
 //! its chain is released.
 //!
-//! Blocking and releasing lock the queue's row, so neither misses what the other one does.
+//! Blocking a message locks the queue's row, and so does settling the last message of a chain. So no message is blocked behind one that is gone.
+//! Settling any other message needs no lock, because its chain stays.
 
 use std::collections::HashSet;
 
@@ -141,7 +142,7 @@ async fn not_empty(
         .await
 }
 
-/// The first message of each of these chains if it is blocked. The caller has locked the queue's row, and releases them.
+/// The first message of each of these chains if it is blocked. The caller releases them.
 pub(crate) async fn blocked(
     queue: &Queue,
     tx: &SystemTransaction<'_>,

@@ -1,6 +1,12 @@
 //! Settling deliveries.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use outbox_core::{
@@ -33,7 +39,7 @@ pub(crate) type Settling = Batches<(i64, Option<i64>), bool>;
 
 impl Queue {
     pub(crate) fn settling(&self) -> Settling {
-        let queue = self.clone();
+        let (queue, is_chained) = (self.clone(), Arc::<AtomicBool>::default());
         // The next message of a key waits for the deletion.
         let pause = if self.order.is_some() {
             Duration::ZERO
@@ -41,11 +47,11 @@ impl Queue {
             PAUSE
         };
         Batches::new(MESSAGES, pause, move |settled: Vec<(i64, Option<i64>)>| {
-            let queue = queue.clone();
+            let (queue, is_chained) = (queue.clone(), Arc::clone(&is_chained));
             async move {
                 let (seqs, chains): (Vec<_>, Vec<_>) = settled.into_iter().unzip();
-                let chains = chains.into_iter().flatten().collect();
-                let deleted = queue.settle(&seqs, chains).await;
+                let chains = Vec::from_iter(chains.into_iter().flatten());
+                let deleted = queue.settle(&seqs, &chains, &is_chained).await;
                 if let Err(error) = &deleted {
                     tracing::debug!(queue = %queue.name, %error, "settled messages could not be deleted");
                 }
@@ -54,26 +60,45 @@ impl Queue {
         })
     }
 
-    async fn settle(&self, seqs: &[i64], chains: Vec<i64>) -> Result<(), StoreError> {
-        // If a crash of the database loses this commit, the messages are redelivered, and the inbox finds the duplicates.
-        let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
-        if !chains.is_empty() {
-            head::lock(&tx, &self.name).await?;
-        }
-        let next = self.remove(&tx, seqs, chains).await?;
-        if next.is_empty() {
-            return tx.commit().await;
-        }
-        let asking = self.store.inner.subscriptions.asking(&self.name);
-        let ready = asking.filter(|(_, room)| *room >= next.len());
-        let claimed = Instant::now();
+    /// Deletes messages, and releases the next one of each chain.
+    ///
+    /// `is_chained` says that each chain of the last call had a next message. This call then first tries without the queue's lock.
+    async fn settle(
+        &self,
+        seqs: &[i64],
+        chains: &[i64],
+        is_chained: &AtomicBool,
+    ) -> Result<(), StoreError> {
         let _in_flight = self.store.inner.in_flight.clone();
-        let release = match &ready {
-            Some(_) => self.claim(&next),
-            None => self.release(&next),
+        let (next, ready, claimed) = loop {
+            // If a crash of the database loses this commit, the messages are redelivered, and the inbox finds the duplicates.
+            let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
+            let locks = !chains.is_empty() && !is_chained.load(Ordering::Relaxed);
+            if locks {
+                head::lock(&tx, &self.name).await?;
+            }
+            let next = self.remove(&tx, seqs, chains.to_vec()).await?;
+            let asking = self.store.inner.subscriptions.asking(&self.name);
+            let (ready, claimed) = (
+                asking.filter(|(_, room)| *room >= next.len()),
+                Instant::now(),
+            );
+            let released = match &ready {
+                _ if next.is_empty() => 0,
+                Some(_) => tx.execute(self.claim(&next)).await?,
+                None => tx.execute(self.release(&next)).await?,
+            };
+            let all_continue = released == chains.len() as u64;
+            is_chained.store(all_continue && released > 0, Ordering::Relaxed);
+            if locks || all_continue {
+                tx.commit().await?;
+                break (next, ready, claimed);
+            }
+            tx.rollback().await;
         };
-        tx.execute(release).await?;
-        tx.commit().await?;
+        if next.is_empty() {
+            return Ok(());
+        }
         let Some((ready, _)) = ready else {
             self.notify();
             return Ok(());
@@ -87,7 +112,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Deletes messages. Returns the next one of each chain, which the caller releases. With chains, the queue is locked.
+    /// Deletes messages. Returns the next one of each chain, which the caller releases. If a chain ends, the queue must be locked.
     pub(crate) async fn remove(
         &self,
         tx: &SystemTransaction<'_>,
