@@ -23,7 +23,7 @@ impl Topics {
                 )));
             }
             for filter in filters {
-                if !is_filter(&filter) {
+                if !subject::is_filter(&filter) {
                     return Err(BrokerError::configuration(format!(
                         "the filter {filter:?} of the Kafka topic `{topic}` must be a subject, with `*` for one token or a last `>` for the rest"
                     )));
@@ -87,10 +87,4 @@ impl Topics {
 fn is_legal(topic: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     !matches!(topic, "" | "." | "..") && topic.len() <= 249 && topic.bytes().all(is_allowed)
-}
-
-fn is_filter(filter: &str) -> bool {
-    let start = filter.strip_suffix(".>").unwrap_or(filter);
-    let is_token = |token| token == "*" || subject::validate(&format!("a.{token}")).is_ok();
-    filter == ">" || start.split('.').all(is_token)
 }

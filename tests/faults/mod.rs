@@ -20,3 +20,5 @@ mod pooler;
 mod pooler_sessions;
 #[cfg(feature = "all")]
 mod rolling_deploy;
+#[cfg(feature = "all")]
+mod several_databases;

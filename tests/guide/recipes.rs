@@ -227,7 +227,11 @@ fn the_pages_show_the_tested_code() {
         include_str!("../../docs/recipes.md"),
         include_str!("../../docs/scaling.md"),
     ] {
-        assert_eq!(not_quoted(page, include_str!("recipes.rs")), [""; 0]);
+        let tests = concat!(
+            include_str!("recipes.rs"),
+            include_str!("../faults/several_databases.rs")
+        );
+        assert_eq!(not_quoted(page, tests), [""; 0]);
     }
 }
 

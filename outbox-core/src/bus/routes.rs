@@ -45,7 +45,7 @@ impl Routes {
         let route = |(subject, targets): (String, Vec<Arc<str>>)| {
             if targets.is_empty() {
                 problem = Some(format!("the route for `{subject}` has no target"));
-            } else if !is_filter(&subject) {
+            } else if !subject::is_filter(&subject) {
                 problem = Some(format!("the route for `{subject}` matches no subject"));
             }
             let unknown = targets.iter().find_map(|target| unknown(target, known));
@@ -118,15 +118,4 @@ pub(super) fn unknown(target: &str, known: &[String]) -> Option<String> {
 
 pub(super) fn refused(problem: String) -> StoreError {
     StoreError::new(StoreErrorKind::Configuration, "find the outbox", problem)
-}
-
-/// Whether a subject with wildcards can match any subject.
-fn is_filter(subject: &str) -> bool {
-    let subject = subject
-        .strip_suffix('>')
-        .map_or_else(|| subject.to_owned(), |rest| format!("{rest}x"));
-    let tokens = subject
-        .split('.')
-        .map(|token| if token == "*" { "x" } else { token });
-    subject::validate(&tokens.collect::<Vec<_>>().join(".")).is_ok()
 }

@@ -4,13 +4,15 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use tower::{Layer, service_fn};
 
-use super::settings::{ConsumerError, Grouping, HandlerSettings, Settings};
+use super::{
+    settings::{ConsumerError, Grouping, HandlerSettings, Settings},
+    subjects::subscribed,
+};
 use crate::{
     broker::StartAt,
     bus::{Bus, BusId},
     error::check_settings,
     handler::{Handler, HandlerInfo, HandlerOptions, Missing, Requirements, StateMap},
-    message::subject,
     middleware::{
         BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack, TransactionLayer,
         TransactionService, call_handler, inboxes_of, without_inbox,
@@ -61,6 +63,7 @@ type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 pub struct Consumer {
     name: Option<String>,
     handlers: Vec<Mounted>,
+    filters: Option<Vec<String>>,
     change_options: Vec<ChangeOptions>,
     concurrency: Option<u32>,
     /// The time between two calls, per rate limit. Zero if the limit is not valid.
@@ -94,6 +97,7 @@ impl Consumer {
         Self {
             name: None,
             handlers: Vec::new(),
+            filters: None,
             change_options: Vec::new(),
             concurrency: None,
             call_intervals: Vec::new(),
@@ -157,6 +161,28 @@ impl Consumer {
     /// 64 ASCII letters, digits, `-` and `_`.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Narrows the subjects of the handlers to those that match one of `filters`. Default: no filter. Further calls add filters.
+    ///
+    /// A filter can have the wildcards `*` (one token) and `>` (all further tokens). Use this to divide events among several databases,
+    /// for example by the field in `shop.{tenant}.orders.placed`:
+    ///
+    /// ```
+    /// # fn example(consumer: outbox_core::Consumer, tenants: &[String]) -> outbox_core::Consumer {
+    /// consumer.subjects(tenants.iter().map(|tenant| format!("shop.{tenant}.>")))
+    /// # }
+    /// ```
+    ///
+    /// Give all processes of a consumer the same filters. A filter that a deploy adds begins at [`start_at`](Self::start_at).
+    /// If a deploy removes a filter, the messages that the consumer still receives for it become dead letters.
+    ///
+    /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that overlap in part.
+    pub fn subjects(mut self, filters: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.filters
+            .get_or_insert_default()
+            .extend(filters.into_iter().map(Into::into));
         self
     }
 
@@ -384,6 +410,8 @@ impl Consumer {
             );
             return Err(ConsumerError::new(self.name(), why));
         }
+        let subjects = subscribed(&Vec::from_iter(self.handlers()), self.filters.as_deref());
+        let subjects = subjects.map_err(|why| ConsumerError::new(self.name(), why))?;
         let checked = self
             .handlers
             .iter()
@@ -394,7 +422,7 @@ impl Consumer {
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
         Ok(Built {
-            settings: self.settings(connections),
+            settings: self.settings(subjects, connections),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),
             connections: self.with_inbox.then(|| bus.budget().join()),
@@ -478,7 +506,7 @@ impl Consumer {
     }
 
     /// The consumer can get up to `connections` connections.
-    fn settings(&self, connections: usize) -> Settings {
+    fn settings(&self, subjects: Vec<String>, connections: usize) -> Settings {
         let shares_transactions = self.per_transaction > 1;
         let (size, linger, mut concurrency) = if self.takes_batches() {
             let linger = self.linger.unwrap_or(Duration::from_millis(20));
@@ -506,7 +534,7 @@ impl Consumer {
         });
         Settings {
             name: Arc::from(self.name()),
-            subjects: subject::union(self.handlers.iter().map(|it| it.info.subject)),
+            subjects,
             handlers: handlers.collect(),
             concurrency: self
                 .concurrency
@@ -554,20 +582,6 @@ impl Consumer {
                     std::any::type_name::<S::Tx>()
                 ));
             }
-        }
-        let own = mounted.info.subject;
-        let crosses = |other: &str| {
-            subject::overlaps(own, other)
-                && !subject::covers(own, other)
-                && !subject::covers(other, own)
-        };
-        if let Some(Mounted { info, .. }) = self.handlers.iter().find(|it| crosses(it.info.subject))
-        {
-            return Err(format!(
-                "the subjects `{own}` of handler `{handler}` and `{}` of handler `{}` overlap, and neither includes the other: \
-                 change one, or give the handlers different consumers",
-                info.subject, info.name
-            ));
         }
         if mounted.options.timeout.is_zero() {
             return Err(format!(

@@ -27,6 +27,7 @@ mod settings;
 mod settle;
 mod shared;
 mod status;
+mod subjects;
 mod unhandled;
 
 pub(crate) use builder::Built;

@@ -10,6 +10,7 @@ use crate::{
         envelope::Envelope,
         foreign::{KeyFunctions, UserFunction},
         route::{Route, Routes},
+        subject::matches,
     },
     middleware::InboxMode,
     policy::DeadKeyPolicy,
@@ -77,6 +78,8 @@ pub(crate) struct Settings {
 pub(crate) struct HandlerSettings {
     pub(crate) name: &'static str,
     pub(crate) route: Route<'static>,
+    /// As the handler declares it.
+    subject: &'static str,
     pub(crate) id: Option<UserFunction>,
     pub(crate) key: Option<UserFunction>,
     pub(crate) options: HandlerOptions,
@@ -99,6 +102,7 @@ impl HandlerSettings {
         Self {
             name: info.name,
             route: info.route,
+            subject: info.subject,
             id: info.id,
             key: info.key,
             options,
@@ -111,7 +115,19 @@ impl HandlerSettings {
 impl Settings {
     /// The settings of the handler that takes this message.
     pub(crate) fn handler<T>(&self, message: &Envelope<T>) -> Option<&HandlerSettings> {
-        self.handlers.find(&message.event_type, &message.subject)
+        self.handlers
+            .find(&message.event_type, &message.subject)
+            .filter(|_| !self.excludes(&message.subject))
+    }
+
+    /// Whether [`Consumer::subjects`](super::Consumer::subjects) leaves this subject out.
+    pub(super) fn excludes(&self, subject: &str) -> bool {
+        // After a subject transform in the broker, a wanted message matches no filter at all.
+        !self.subjects.iter().any(|filter| matches(filter, subject))
+            && self
+                .handlers
+                .values()
+                .any(|it| matches(it.subject, subject))
     }
 
     /// The limits for this message. Without a handler, it has the defaults.

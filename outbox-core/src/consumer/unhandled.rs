@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
     broker::{BrokerErrorKind, DeadReason},
-    message::envelope::Envelope,
+    message::{envelope::Envelope, subject::matches},
     policy::Backoff,
     store::{Process, RuntimeStore},
     telemetry::Chain,
@@ -36,16 +36,19 @@ impl<S: RuntimeStore> Shared<S> {
         let own = processes
             .iter()
             .filter(|it| it.service == *self.service_name);
+        let is_excluded = self.settings.excludes(subject);
         let has_handler = |process: &Process| {
-            let mut handlers = process
-                .consumer(name)
-                .into_iter()
-                .flat_map(|it| &it.handlers);
-            handlers.any(|handler| handler.route().takes(event_type, subject))
+            process.consumer(name).is_some_and(|it| {
+                it.handlers
+                    .iter()
+                    .any(|handler| handler.route().takes(event_type, subject))
+                    && (!is_excluded || it.subjects.iter().any(|filter| matches(filter, subject)))
+            })
         };
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
         }
+        let excluded = is_excluded.then(|| format!("the `subjects` of consumer `{name}` leave out `{}`; discard the message, or add a filter and replay it", one_line(subject, 200)));
         // An operator has asked for a replayed message, so it waits for a deploy.
         if !attempt.message.replayed {
             let mut spec = self.settings.spec();
@@ -62,10 +65,9 @@ impl<S: RuntimeStore> Shared<S> {
             }
             match self.store.unsubscribe(&self.broker, &spec, subject).await {
                 Ok(true) => {
-                    let error = format!(
+                    let error = excluded.unwrap_or_else(|| format!(
                         "consumer `{name}` no longer has a handler for the subject `{}`; discard the message, or add a handler and replay it",
-                        one_line(subject, 200)
-                    );
+                        one_line(subject, 200)));
                     let (key, log) = (Some(attempt.message.key), attempt.log.clone());
                     return self
                         .dead_letter(flight, key, DeadReason::HandlerRemoved, error, log)
@@ -86,7 +88,12 @@ impl<S: RuntimeStore> Shared<S> {
             .values()
             .map(|it| it.route.to_string())
             .collect();
-        let failure = if event_type.is_empty() {
+        let failure = if let Some(text) = excluded {
+            Failure {
+                class: FailureClass::Unsupported(DeadReason::HandlerRemoved),
+                text,
+            }
+        } else if event_type.is_empty() {
             Failure {
                 class: FailureClass::Fatal(DeadReason::Undecodable),
                 text: format!(

@@ -150,6 +150,29 @@ pub fn union<'a>(filters: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         .collect()
 }
 
+/// The filter of the subjects that two overlapping filters both match.
+#[must_use]
+pub fn intersection(one: &str, other: &str) -> String {
+    let (mut one, mut other, mut tokens) = (one.split('.'), other.split('.'), Vec::new());
+    while let Some(pair) = one.next().zip(other.next()) {
+        match pair {
+            (">", token) => tokens.extend([token].into_iter().chain(&mut other)),
+            (token, ">") => tokens.extend([token].into_iter().chain(&mut one)),
+            ("*", token) | (token, _) => tokens.push(token),
+        }
+    }
+    tokens.join(".")
+}
+
+/// Whether `filter` consists of valid tokens, the wildcard `*`, and a last `>`.
+#[must_use]
+pub fn is_filter(filter: &str) -> bool {
+    let start = filter.strip_suffix(".>").unwrap_or(filter);
+    // The prefix lets a token begin with `$`.
+    let is_token = |token| token == "*" || validate(&format!("a.{token}")).is_ok();
+    filter == ">" || filter.len() <= MAX_LEN && start.split('.').all(is_token)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     consumer::ConsumerError,
+    message::subject::overlaps,
     periods::Periods,
     problem::Problem,
     store::{ConsumerDescription, Process},
@@ -27,9 +28,13 @@ fn signatures(consumer: &ConsumerDescription) -> BTreeSet<(Option<&str>, String)
         .collect()
 }
 
-/// Whether a consumer of another service is probably the same code.
+/// Whether a consumer of another service is probably the same code, and gets the same messages.
 fn is_twin(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
-    share_a_function(a, b) || a.name == b.name && signatures(a) == signatures(b)
+    let is_same_code = share_a_function(a, b) || a.name == b.name && signatures(a) == signatures(b);
+    is_same_code
+        && a.subjects
+            .iter()
+            .any(|a| b.subjects.iter().any(|b| overlaps(a, b)))
 }
 
 /// The consumers of all processes, those of the latest process first.

@@ -4,7 +4,7 @@
 //! says whose reply it is. An entry lives until its reply, its time-out, the end of the connection,
 //! a refusal of its subject, or the drop of its [`PendingRequest`], whichever comes first.
 //!
-//! With the requests of async-nats, the relay is a tenth slower. See `docs/profiles.md` in the repository.
+//! With the requests of async-nats, the relay is a tenth slower.
 
 use std::{
     fmt,

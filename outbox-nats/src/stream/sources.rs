@@ -2,7 +2,7 @@
 //!
 //! A wildcard that overlaps such a stream can match the copies, too. The consumer reads the originals, and would get them twice.
 
-use outbox_core::subject::overlaps;
+use outbox_core::subject::{intersection, overlaps};
 use serde_json::Value;
 
 use super::ensure::subjects;
@@ -21,17 +21,4 @@ pub(crate) fn without_copies(stream: &Settings, filters: &[String]) -> Vec<Strin
         narrow.extend(overlapping.map(|filter| intersection(filter, own)));
     }
     narrow
-}
-
-/// The filter of the subjects that two overlapping filters both match.
-fn intersection(one: &str, other: &str) -> String {
-    let (mut one, mut other, mut tokens) = (one.split('.'), other.split('.'), Vec::new());
-    while let Some(pair) = one.next().zip(other.next()) {
-        match pair {
-            (">", token) => tokens.extend([token].into_iter().chain(&mut other)),
-            (token, ">") => tokens.extend([token].into_iter().chain(&mut one)),
-            ("*", token) | (token, _) => tokens.push(token),
-        }
-    }
-    tokens.join(".")
 }
