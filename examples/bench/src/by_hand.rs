@@ -1,26 +1,21 @@
-//! A hand-written relay and its bare steps, for comparison.
+//! A hand-written relay, for comparison.
 
-use std::{collections::VecDeque, future::IntoFuture, sync::Arc, time::Instant};
+use std::{collections::VecDeque, future::IntoFuture, time::Instant};
 
 use async_nats::{
     HeaderMap,
     jetstream::{Context, context::PublishAckFuture},
 };
 use bytes::Bytes;
-use outbox_core::{
-    store::{OutboxRow, ReadQuery, RelayStore, SeqRuns, Settled},
-    wire,
-};
+use outbox_core::{store::OutboxRow, wire};
 use outbox_tests::Database;
 use sea_orm::{ConnectionTrait, DatabaseConnection, Statement, TransactionTrait};
 
-use crate::{Outcome, world::World};
+use crate::{traffic::driver::Outcome, world::World};
 
 /// Rows of a batch, and messages that are not confirmed: those of the relay.
 const BATCH: u32 = 1000;
-pub(crate) const WINDOW: usize = 512;
-
-const MAX_BYTES: usize = 8 << 20;
+const WINDOW: usize = 512;
 
 /// A message with the headers that the framework gives it.
 #[derive(Debug, Clone)]
@@ -84,87 +79,6 @@ impl Pipeline {
         }
         Ok(())
     }
-}
-
-fn rate(count: usize, began: Instant) -> f64 {
-    count as f64 / began.elapsed().as_secs_f64()
-}
-
-/// Converts each row of the outbox.
-pub(crate) async fn read_all<T>(
-    world: &World,
-    convert: impl Fn(&OutboxRow) -> Outcome<T>,
-) -> Outcome<Vec<T>> {
-    let mut messages = Vec::new();
-    let mut low_watermark = 0;
-    loop {
-        let rows = world
-            .bus
-            .store()
-            .read("default", &query(low_watermark))
-            .await?;
-        let Some(last) = rows.last() else {
-            return Ok(messages);
-        };
-        low_watermark = last.seq;
-        for row in &rows {
-            messages.push(convert(row)?);
-        }
-    }
-}
-
-/// Messages per second of publishing alone: the rows as they are, from memory.
-pub(crate) async fn publish(world: &World) -> Outcome<f64> {
-    let messages = read_all(world, Message::of).await?;
-    let mut pipeline = Pipeline::new(world.jetstream().await);
-    let count = messages.len();
-    tokio::spawn(async move {
-        let began = Instant::now();
-        for message in messages {
-            pipeline.send(message).await?;
-        }
-        pipeline.finish().await?;
-        Ok(rate(count, began))
-    })
-    .await?
-}
-
-fn query(low_watermark: i64) -> ReadQuery {
-    ReadQuery {
-        low_watermark,
-        exclude: SeqRuns::default(),
-        limit: BATCH,
-        max_bytes: MAX_BYTES,
-        all: false,
-    }
-}
-
-/// Rows per second of reading and deleting them in batches, with a broker that does nothing.
-pub(crate) async fn read_and_delete(world: &World) -> Outcome<f64> {
-    let store = world.bus.store().clone();
-    tokio::spawn(async move {
-        let began = Instant::now();
-        let stream: Arc<str> = Arc::from("none");
-        let mut count = 0;
-        loop {
-            let rows = store.read("default", &query(0)).await?;
-            if rows.is_empty() {
-                return Ok(rate(count, began));
-            }
-            count += rows.len();
-            let settled: Vec<_> = rows
-                .iter()
-                .map(|row| Settled {
-                    seq: row.seq,
-                    id: row.id,
-                    stream: Arc::clone(&stream),
-                    stream_seq: 1,
-                })
-                .collect();
-            store.settle("default", &settled).await?;
-        }
-    })
-    .await?
 }
 
 /// The table of the hand-written relay, with the outbox's rows.
@@ -236,7 +150,7 @@ pub(crate) async fn relay(world: &World) -> Outcome<f64> {
         loop {
             let done = batch(&db, backend, &mut pipeline).await?;
             if done == 0 {
-                return Ok(rate(count, began));
+                return Ok(count as f64 / began.elapsed().as_secs_f64());
             }
             count += done;
         }

@@ -1,6 +1,6 @@
-//! A proxy that counts the round trips and the statements of PostgreSQL's clients.
+//! A proxy that counts the statements of PostgreSQL's clients.
 //!
-//! The server ends each statement with `CommandComplete`, and each round trip with `ReadyForQuery`. See the
+//! The server ends each statement with `CommandComplete`. See the
 //! [message flow](https://www.postgresql.org/docs/current/protocol-flow.html).
 
 use std::{
@@ -18,21 +18,15 @@ use tokio::{
     task::JoinSet,
 };
 
-use crate::Outcome;
+use crate::traffic::driver::Outcome;
 
 /// A message begins with its type, and with a length of four bytes that includes itself.
 const HEADER: usize = 5;
 
-#[derive(Default)]
-struct Counts {
-    round_trips: AtomicUsize,
-    statements: AtomicUsize,
-}
-
 pub(crate) struct Counter {
     /// The URL of the database through this proxy.
     pub(crate) url: String,
-    counts: Arc<Counts>,
+    statements: Arc<AtomicUsize>,
     _accepting: JoinSet<()>,
 }
 
@@ -44,8 +38,8 @@ impl Counter {
         let server = server.ok_or("the URL of the database has no address")?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = url.replace(&server.to_string(), &listener.local_addr()?.to_string());
-        let (counts, mut accepting) = (Arc::<Counts>::default(), JoinSet::new());
-        let shared = Arc::clone(&counts);
+        let (statements, mut accepting) = (Arc::<AtomicUsize>::default(), JoinSet::new());
+        let shared = Arc::clone(&statements);
         accepting.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(forward(client, server, Arc::clone(&shared)));
@@ -53,18 +47,22 @@ impl Counter {
         });
         Ok(Self {
             url,
-            counts,
+            statements,
             _accepting: accepting,
         })
     }
 
-    /// The round trips and the statements since the last call.
-    pub(crate) fn take(&self) -> [usize; 2] {
-        [&self.counts.round_trips, &self.counts.statements].map(|it| it.swap(0, Ordering::Relaxed))
+    /// The statements since the last call.
+    pub(crate) fn take(&self) -> usize {
+        self.statements.swap(0, Ordering::Relaxed)
     }
 }
 
-async fn forward(mut client: TcpStream, server: SocketAddr, counts: Arc<Counts>) -> io::Result<()> {
+async fn forward(
+    mut client: TcpStream,
+    server: SocketAddr,
+    statements: Arc<AtomicUsize>,
+) -> io::Result<()> {
     let mut server = TcpStream::connect(server).await?;
     client
         .set_nodelay(true)
@@ -86,12 +84,7 @@ async fn forward(mut client: TcpStream, server: SocketAddr, counts: Arc<Counts>)
                 if end > buffer.len() {
                     break;
                 }
-                counts
-                    .round_trips
-                    .fetch_add((kind == b'Z').into(), Ordering::Relaxed);
-                counts
-                    .statements
-                    .fetch_add((kind == b'C').into(), Ordering::Relaxed);
+                statements.fetch_add((kind == b'C').into(), Ordering::Relaxed);
                 start = end;
             }
             buffer.drain(..start);

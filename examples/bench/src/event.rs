@@ -1,37 +1,37 @@
 //! The event that everything is measured with.
 
-use outbox::IntegrationEvent;
+use outbox::{Bus, IntegrationEvent};
 use serde::{Deserialize, Serialize};
 
-/// A payload of about `size` bytes of JSON, with or without an ordering key.
+use crate::traffic::driver::{BODY, Outcome};
+
+/// About 256 bytes of JSON.
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "bench.placed", key = key)]
 pub(crate) struct Placed {
     pub(crate) number: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    key: Option<String>,
     body: String,
 }
 
-/// How the rows of a drain look.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Shape {
-    /// Bytes of a payload.
-    pub(crate) size: usize,
-    /// How many ordering keys there are; zero for events without one.
-    pub(crate) keys: usize,
-}
-
 impl Placed {
-    pub(crate) fn new(number: u64, shape: Shape) -> Self {
-        const FRAME: usize = 30;
+    /// The event has one of so many ordering keys, or none if `keys` is zero.
+    pub(crate) fn new(number: u64, keys: usize) -> Self {
         Self {
             number,
-            key: (shape.keys > 0).then(|| format!("key-{}", fastrand::usize(..shape.keys))),
-            body: "x".repeat(shape.size.saturating_sub(FRAME)),
+            key: (keys > 0).then(|| format!("key-{}", fastrand::usize(..keys))),
+            body: "x".repeat(BODY),
         }
     }
 }
 
-/// 256 bytes without a key.
-pub(crate) const PLAIN: Shape = Shape { size: 256, keys: 0 };
+pub(crate) async fn publish_many(bus: &Bus, events: usize, keys: usize) -> Outcome {
+    for first in (0..events).step_by(1000) {
+        let page = (first..events.min(first + 1000)).map(|number| Placed::new(number as u64, keys));
+        let tx = bus.begin().await?;
+        bus.publish_all(&tx, &Vec::from_iter(page)).await?;
+        tx.commit().await?;
+    }
+    Ok(())
+}

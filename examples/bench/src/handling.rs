@@ -8,62 +8,46 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{
-    Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers, relay::Relay,
-};
+use outbox::{Broker, Consumer, HandlerError, JetStream, Runtime, State, handler, relay::Relay};
 use outbox_core::{
     broker::{ConsumerSpec, History, StartAt},
     store::QueueStore,
 };
 use outbox_tests::Database;
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::{
-    Outcome, Plan,
-    event::{PLAIN, Placed, Shape},
-    usage::CpuTime,
-    world::{STREAM, World},
+    event::Placed,
+    traffic::driver::{EFFECT, Outcome},
+    world::{STREAM, World, execute},
 };
 
 const POLL: Duration = Duration::from_millis(5);
-
-/// A prepared statement, as in the handlers of the other libraries.
-pub(crate) async fn insert_effect(db: &impl ConnectionTrait) -> Result<(), DbErr> {
-    let sql = "INSERT INTO effects (number) VALUES (1)";
-    let statement = Statement::from_string(db.get_database_backend(), sql);
-    db.execute_raw(statement).await.map(drop)
-}
 
 /// Counts the handled messages.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Handled(Arc<AtomicUsize>);
 
 impl Handled {
-    pub(crate) fn add(&self, messages: usize) {
+    fn add(&self, messages: usize) {
         self.0.fetch_add(messages, Ordering::Relaxed);
     }
 
-    pub(crate) fn count(&self) -> usize {
+    fn count(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Messages per second, from the first message until `messages` are handled or `longest` has passed.
-    pub(crate) async fn rate(&self, messages: usize, longest: Duration) -> f64 {
+    /// Messages per second, from the first message until `messages` are handled.
+    async fn rate(&self, messages: usize) -> f64 {
         while self.count() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let (first, began) = (self.count(), Instant::now());
-        while self.count() < messages && began.elapsed() < longest {
+        while self.count() < messages {
             tokio::time::sleep(POLL).await;
         }
         (self.count() - first) as f64 / began.elapsed().as_secs_f64()
     }
-}
-
-#[handler(consumer = "nothing")]
-pub(crate) async fn nothing(_: Placed, handled: State<Handled>) -> Result<(), HandlerError> {
-    handled.add(1);
-    Ok(())
 }
 
 #[handler(consumer = "insert")]
@@ -72,7 +56,7 @@ pub(crate) async fn insert(
     tx: &DatabaseTransaction,
     handled: State<Handled>,
 ) -> Result<(), HandlerError> {
-    insert_effect(tx).await?;
+    execute(tx, EFFECT).await?;
     handled.add(1);
     Ok(())
 }
@@ -91,7 +75,7 @@ pub(crate) async fn insert_batches(
 }
 
 /// Removes the rows of an earlier measurement.
-pub(crate) async fn reset(world: &World) -> Outcome {
+async fn reset(world: &World) -> Outcome {
     for table in [
         "outbox_inbox",
         "outbox_attempt",
@@ -101,8 +85,8 @@ pub(crate) async fn reset(world: &World) -> Outcome {
         world.empty(table).await?;
     }
     for sql in [
-        "DELETE FROM outbox_queue_message WHERE queue <> 'shop.absent'",
-        "DELETE FROM outbox_queue WHERE name <> 'shop.absent'",
+        "DELETE FROM outbox_queue_message",
+        "DELETE FROM outbox_queue",
     ] {
         world.db.execute_unprepared(sql).await?;
     }
@@ -128,13 +112,20 @@ pub(crate) async fn in_jetstream(
 }
 
 /// Runs the consumer until it has handled `messages`, and returns how many that were per second.
-pub(crate) async fn handle(
+async fn handle(
     world: &World,
     runtime: Runtime,
     consumer: Consumer,
     messages: usize,
 ) -> Outcome<f64> {
-    let (_, rate) = run(runtime, consumer, messages, Duration::MAX).await?;
+    let handled = Handled::default();
+    let starting = runtime
+        .without_relay()
+        .state(handled.clone())
+        .consumer(consumer)
+        .start();
+    let (running, rate) = tokio::try_join!(starting, async { Ok(handled.rate(messages).await) })?;
+    running.stop().await?;
     let recorded = world.count("outbox_inbox").await?;
     if usize::try_from(recorded)? < messages {
         return Err(format!("{messages} messages were handled, and {recorded} recorded").into());
@@ -142,34 +133,8 @@ pub(crate) async fn handle(
     Ok(rate)
 }
 
-/// The same for at most `longest`, without a look into the inbox. Also returns the number of handled messages.
-pub(crate) async fn run(
-    runtime: Runtime,
-    consumer: Consumer,
-    messages: usize,
-    longest: Duration,
-) -> Outcome<(usize, f64)> {
-    let handled = Handled::default();
-    let runtime = runtime.without_relay().state(handled.clone());
-    let starting = runtime.consumer(consumer).start();
-    let measuring = async { Ok(handled.rate(messages, longest).await) };
-    let (running, rate) = tokio::try_join!(starting, measuring)?;
-    running.stop().await?;
-    Ok((handled.count(), rate))
-}
-
-/// The same with the broker in the database, whose log has all messages.
+/// The same with the broker in the database, whose stream has all messages.
 pub(crate) async fn in_database(
-    world: &World,
-    consumer: Consumer,
-    messages: usize,
-) -> Outcome<f64> {
-    in_database_of(&world.bus, world, consumer, messages).await
-}
-
-/// The same through another bus on the world's database.
-pub(crate) async fn in_database_of(
-    bus: &Bus,
     world: &World,
     consumer: Consumer,
     messages: usize,
@@ -178,11 +143,11 @@ pub(crate) async fn in_database_of(
     let waiting =
         usize::try_from(world.count("outbox_stream_message").await?)?.min(messages + 2000);
     fill_queue(world, &consumer, waiting).await?;
-    handle(world, bus.runtime(), consumer, messages).await
+    handle(world, world.bus.runtime(), consumer, messages).await
 }
 
 /// Copies messages of the log into the consumer's queue. Otherwise a measurement would include a backfill.
-pub(crate) async fn fill_queue(world: &World, consumer: &Consumer, messages: usize) -> Outcome {
+async fn fill_queue(world: &World, consumer: &Consumer, messages: usize) -> Outcome {
     reset(world).await?;
     let spec = ConsumerSpec {
         name: consumer.name().to_owned(),
@@ -220,36 +185,10 @@ pub(crate) async fn fill_queue(world: &World, consumer: &Consumer, messages: usi
     Ok(())
 }
 
-/// Fills the stream with `rows` messages.
-pub(crate) async fn fill(world: &World, rows: usize, shape: Shape) -> Outcome {
-    world.fill(rows, shape).await?;
-    let relay = Relay::new(world.bus.clone(), world.broker.clone());
-    while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
-        relay.dispatch_batch().await?;
-    }
-    Ok(())
-}
-
-/// Only handlers, for a profiler.
-pub(crate) async fn profile(world: &World, plan: &Plan) -> Outcome {
-    fill_log(world, plan.rows, PLAIN).await?;
-    for (concurrency, shared) in [(1, 1), (16, 1), (1, 32), (16, 32)] {
-        let consumer = handlers![insert].concurrency(concurrency);
-        let consumer = consumer.messages_per_transaction(shared);
-        fill_queue(world, &consumer, plan.rows).await?;
-        println!("handlers begin: {concurrency} at once, {shared} per transaction");
-        let before = CpuTime::now();
-        let rate = handle(world, world.bus.runtime(), consumer, plan.rows).await?;
-        let cpu = CpuTime::now().each(&before, plan.rows);
-        println!("{rate:.0}/s, µs of this process, the database and the broker: {cpu:.1?}");
-    }
-    Ok(())
-}
-
-/// Fills the log of the broker in the database with `rows` messages.
-pub(crate) async fn fill_log(world: &World, rows: usize, shape: Shape) -> Outcome {
-    world.fill(rows, shape).await?;
-    let relay = Relay::new(world.bus.clone(), world.bus.broker());
+/// Fills the broker's stream with `rows` messages that have 1,000 ordering keys.
+pub(crate) async fn fill(world: &World, broker: Broker, rows: usize) -> Outcome {
+    world.fill(rows, 1000).await?;
+    let relay = Relay::new(world.bus.clone(), broker);
     while world.exists("SELECT 1 FROM outbox_event LIMIT 1").await? {
         relay.dispatch_batch().await?;
     }

@@ -1,42 +1,26 @@
 //! The comparisons with other programs, as a picture.
 
-use crate::report::{Figure, Report, median};
+use crate::report::Bar;
 
 const WIDTH: f64 = 820.0;
 /// The width of the labels.
-const LEFT: f64 = 400.0;
+const LEFT: f64 = 260.0;
 const ROW: f64 = 18.0;
 /// The pixels of a ratio of 1.
-const SCALE: f64 = 90.0;
+const SCALE: f64 = 125.0;
 /// Longer bars are cut.
 const LONGEST: f64 = 4.0;
 
 /// An SVG with one bar per ratio of speeds. A bar is red if outbox is slower.
-pub(crate) fn draw(report: &Report) -> String {
-    let database = report.figures.first().map(|it| &it.database);
-    let is_shown = |it: &&Figure| {
-        Some(&it.database) == database
-            && ["libraries", "drain"]
-                .iter()
-                .any(|name| it.scenario.starts_with(name))
-            && !it.against.is_empty()
-            && !it.name.starts_with("limit")
-    };
-    let figures: Vec<_> = report.figures.iter().filter(is_shown).collect();
+pub(crate) fn draw(bars: &[Bar]) -> String {
     let (mut shapes, mut y) = (String::new(), 0.0);
-    for scenario in figures.chunk_by(|a, b| a.scenario == b.scenario) {
+    for group in bars.chunk_by(|a, b| a.group == b.group) {
         y += 1.5 * ROW;
-        let title = &scenario[0].scenario;
+        let title = &group[0].group;
         shapes += &format!("<text x=\"8\" y=\"{y}\" font-weight=\"bold\">{title}</text>\n");
-        for figure in scenario {
-            for ratio in &figure.against {
-                y += ROW;
-                shapes += &bar(
-                    &format!("{} ÷ {}", figure.name, ratio.of),
-                    median(&ratio.values),
-                    y,
-                );
-            }
+        for Bar { peer, ratio, .. } in group {
+            y += ROW;
+            shapes += &bar(peer, *ratio, y);
         }
     }
     let (height, one) = (y + ROW, LEFT + SCALE);

@@ -8,11 +8,11 @@ use outbox_core::broker::PublishingBroker;
 use outbox_tests::{
     Database, MySql, MySqlConfig, NatsServer, Postgres, PostgresConfig, SqliteFile, connect,
 };
-use sea_orm::{ConnectionTrait, DatabaseConnection, Statement, TransactionTrait};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement};
 
 use crate::{
-    Outcome,
-    event::{Placed, Shape},
+    event::publish_many,
+    traffic::driver::{Load, Outcome, Run},
 };
 
 /// The stream.
@@ -26,6 +26,8 @@ pub(crate) struct World {
     pub(crate) bus: Bus,
     pub(crate) broker: JetStream,
     pub(crate) nats: NatsServer,
+    #[cfg(feature = "rabbitmq")]
+    pub(crate) rabbitmq: tokio::sync::OnceCell<outbox_tests::RabbitMqServer>,
     _server: Server,
 }
 
@@ -88,21 +90,14 @@ impl World {
             bus,
             broker,
             nats,
+            #[cfg(feature = "rabbitmq")]
+            rabbitmq: tokio::sync::OnceCell::new(),
             _server: server,
         })
     }
 
-    pub(crate) fn name(&self) -> &'static str {
-        match self.database {
-            Database::Postgres => "PostgreSQL",
-            Database::MariaDb => "MariaDB",
-            Database::MySql => "MySQL",
-            Database::Sqlite => "SQLite",
-        }
-    }
-
-    /// The names and versions of the two servers.
-    pub(crate) async fn versions(&self) -> Outcome<[String; 2]> {
+    /// The names and versions of the servers. The database is the first.
+    pub(crate) async fn versions(&self) -> Outcome<Vec<String>> {
         let sql = match self.database {
             Database::Postgres => "SELECT current_setting('server_version')",
             Database::MariaDb | Database::MySql => "SELECT VERSION()",
@@ -113,10 +108,16 @@ impl World {
         let version: String = row.ok_or("no version")?.try_get_by_index(0)?;
         let number = version.split([' ', '-']).next().unwrap_or_default();
         let nats = self.nats.nats().connect().await.server_info().version;
-        Ok([
-            format!("{} {number}", self.name()),
+        let versions = vec![
+            format!("{} {number}", name(self.database)),
             format!("nats-server {nats}"),
-        ])
+        ];
+        #[cfg(feature = "rabbitmq")]
+        if let Some(server) = self.rabbitmq.get() {
+            let version = format!("RabbitMQ {}", server.control(&["version"]).await.trim());
+            return Ok([versions, vec![version]].concat());
+        }
+        Ok(versions)
     }
 
     pub(crate) async fn jetstream(&self) -> Context {
@@ -134,27 +135,11 @@ impl World {
     }
 
     /// An empty stream, and an outbox with so many rows in a settled database.
-    pub(crate) async fn fill(&self, rows: usize, shape: Shape) -> Outcome {
+    pub(crate) async fn fill(&self, rows: usize, keys: usize) -> Outcome {
         self.empty("outbox_event").await?;
-        self.add(rows, shape).await?;
+        publish_many(&self.bus, rows, keys).await?;
         self.vacuum().await?;
         self.purge().await
-    }
-
-    /// Adds rows to the outbox.
-    pub(crate) async fn add(&self, rows: usize, shape: Shape) -> Outcome {
-        let mut number = 0;
-        while number < rows {
-            let end = rows.min(number + 1000);
-            let events: Vec<_> = (number..end)
-                .map(|number| Placed::new(number as u64, shape))
-                .collect();
-            number = end;
-            let tx = self.db.begin().await?;
-            self.bus.publish_all(&tx, &events).await?;
-            tx.commit().await?;
-        }
-        Ok(())
     }
 
     /// Runs the background work of the database now, so that it does not disturb a measurement.
@@ -185,12 +170,6 @@ impl World {
         Ok(())
     }
 
-    /// How many messages the stream has.
-    pub(crate) async fn stored(&self) -> Outcome<u64> {
-        let stream = self.jetstream().await.get_stream(STREAM).await?;
-        Ok(stream.cached_info().state.messages)
-    }
-
     pub(crate) async fn exists(&self, sql: &str) -> Outcome<bool> {
         let statement = Statement::from_string(self.db.get_database_backend(), sql);
         Ok(self.db.query_one_raw(statement).await?.is_some())
@@ -202,4 +181,54 @@ impl World {
         let row = self.db.query_one_raw(statement).await?;
         Ok(row.ok_or("a count without a row")?.try_get_by_index(0)?)
     }
+
+    /// The value of a numeric expression in PostgreSQL.
+    pub(crate) async fn value(&self, expression: &str) -> Outcome<f64> {
+        let statement = Statement::from_string(
+            self.db.get_database_backend(),
+            format!("SELECT ({expression})::float8"),
+        );
+        Ok(self
+            .db
+            .query_one_raw(statement)
+            .await?
+            .ok_or("no value")?
+            .try_get_by_index(0)?)
+    }
+
+    /// The events of a drain.
+    pub(crate) fn rows(&self) -> usize {
+        if self.database == Database::Postgres {
+            60_000
+        } else {
+            20_000
+        }
+    }
+
+    /// A run in this database, with as many workers as a consumer has by default.
+    pub(crate) fn run(&self, load: Load, period: Duration) -> Run {
+        Run {
+            setup_url: self.url.clone(),
+            url: self.url.clone(),
+            workers: 10,
+            load,
+            period,
+        }
+    }
+}
+
+pub(crate) fn name(database: Database) -> &'static str {
+    match database {
+        Database::Postgres => "PostgreSQL",
+        Database::MariaDb => "MariaDB",
+        Database::MySql => "MySQL",
+        Database::Sqlite => "SQLite",
+    }
+}
+
+/// Runs a prepared statement, as the other libraries do.
+pub(crate) async fn execute(db: &impl ConnectionTrait, sql: &str) -> Result<(), DbErr> {
+    db.execute_raw(Statement::from_string(db.get_database_backend(), sql))
+        .await
+        .map(drop)
 }

@@ -1,16 +1,26 @@
 //! `awa`, with the settings of its quick start. The effect and the completion are separate commits.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{sync::OnceLock, time::Duration};
 
 use awa::{Client, JobArgs, JobError, JobResult, QueueConfig, migrations, model::insert::params};
 use serde::{Deserialize, Serialize};
 use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 
-use crate::{BODY, HANDLED, INSERT, Outcome, Run};
+use crate::driver::{
+    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
+};
 
 #[derive(Serialize, Deserialize, JobArgs)]
 struct Placed {
-    text: String,
+    planned: u64,
+    body: String,
+}
+
+fn placed(planned: u64) -> Placed {
+    Placed {
+        planned,
+        body: "x".repeat(BODY),
+    }
 }
 
 fn client(pool: PgPool, queue: &str, workers: u32) -> Outcome<Client> {
@@ -19,45 +29,70 @@ fn client(pool: PgPool, queue: &str, workers: u32) -> Outcome<Client> {
         ..QueueConfig::default()
     };
     let builder = Client::builder(pool).queue(queue, config);
-    let builder = builder.register::<Placed, _, _>(|_, context| {
+    let builder = builder.register::<Placed, _, _>(|placed, context| {
         let pool = context.pool().clone();
         async move {
-            let inserted = sqlx_awa::query(INSERT).execute(&pool).await;
+            let inserted = sqlx_awa::query(EFFECT).execute(&pool).await;
             inserted.map_err(JobError::retryable)?;
-            HANDLED.fetch_add(1, Ordering::Relaxed);
+            handled(placed.planned);
             Ok(JobResult::Completed)
         }
     });
     Ok(builder.build()?)
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
-    let pool = PgPool::connect(&run.url).await?;
-    sqlx_awa::query("DROP SCHEMA IF EXISTS awa CASCADE")
-        .execute(&pool)
-        .await?;
-    migrations::run(&pool).await?;
+/// awa has an older sqlx, so it cannot use the pools of the other libraries.
+fn pool(url: &str, size: u32) -> Outcome<PgPool> {
+    Ok(PgPoolOptions::new()
+        .max_connections(size)
+        .test_before_acquire(false)
+        .connect_lazy(url)?)
+}
+
+struct Awa {
+    setup: PgPool,
+    writers: PgPool,
+    client: OnceLock<Client>,
+}
+
+pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
+    let setup = pool(&run.setup_url, 10)?;
+    migrations::run(&setup).await?;
+    if !matches!(run.load, Load::Backlog(_)) {
+        // Its README advises shards for concurrent writers, which otherwise wait for one row.
+        sqlx_awa::query("INSERT INTO awa.queue_meta (queue, enqueue_shards) VALUES ('default', 8)")
+            .execute(&setup)
+            .await?;
+    }
     // The first start of a worker activates the storage engine, which then gets the jobs.
-    let first = client(pool.clone(), "other", 1)?;
+    let first = client(setup.clone(), "other", 1)?;
     first.start().await?;
     first.shutdown(Duration::from_secs(1)).await;
-    let job = params(&Placed {
-        text: "x".repeat(BODY),
-    })?;
-    for page in vec![job; run.messages].chunks(500) {
-        awa::insert_many(&pool, page).await?;
-    }
-    // As autovacuum would have done for the tables that are in use.
-    let analyze = "DO $$ DECLARE t regclass; BEGIN \
-        FOR t IN SELECT oid FROM pg_class WHERE relnamespace = 'awa'::regnamespace AND relkind = 'r' AND pg_relation_size(oid) > 0 \
-        LOOP EXECUTE format('ANALYZE %s', t); END LOOP; END $$";
-    sqlx_awa::query(analyze).execute(&pool).await?;
+    Ok(Awa {
+        setup,
+        writers: pool(&run.url, WRITERS)?,
+        client: OnceLock::new(),
+    })
+}
 
-    let pool = PgPoolOptions::new()
-        .max_connections(run.connections())
-        .connect(&run.worker_url)
-        .await?;
-    let client = client(pool, "default", run.concurrency.try_into()?)?;
-    client.start().await?;
-    Ok(run.handled().await)
+impl Library for Awa {
+    async fn fill(&self, messages: usize) -> Outcome {
+        for page in vec![params(&placed(0))?; messages].chunks(500) {
+            awa::insert_many(&self.setup, page).await?;
+        }
+        sqlx_awa::query(ANALYZE).execute(&self.setup).await?;
+        Ok(())
+    }
+
+    async fn place(&self, planned: u64) -> Outcome {
+        let mut tx = self.writers.begin().await?;
+        sqlx_awa::query(ORDER).execute(&mut *tx).await?;
+        awa::insert(&mut *tx, &placed(planned)).await?;
+        Ok(tx.commit().await?)
+    }
+
+    async fn start(&self, run: &Run) -> Outcome {
+        let client = client(pool(&run.url, CONNECTIONS)?, "default", run.workers)?;
+        Ok(self.client.get_or_init(|| client).start().await?)
+    }
 }

@@ -2,69 +2,93 @@
 //!
 //! Its documentation says that the fetch cooldown limits the throughput. So the cooldown is the shortest, and not the default of 100 ms.
 
-use std::sync::atomic::Ordering;
-
 use riverqueue::{
-    BoxError, Client, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome,
-    Workers, database::begin_postgres, migrate::PostgresMigrator,
+    BoxError, Client, FETCH_COOLDOWN_DEFAULT, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig,
+    WorkContext, WorkOutcome, Workers, database::begin_postgres, migrate::PostgresMigrator,
 };
 use serde::{Deserialize, Serialize};
-use sqlx::postgres::{PgPool, PgPoolOptions};
+use sqlx::PgPool;
 
-use crate::{BODY, HANDLED, INSERT, Outcome, Run};
+use crate::{
+    driver::{BODY, EFFECT, Library, Load, Outcome, Run, handled},
+    pools::Pools,
+};
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
 #[river(kind = "placed")]
 struct Placed {
-    text: String,
+    planned: u64,
+    body: String,
+}
+
+fn placed(planned: u64) -> Placed {
+    Placed {
+        planned,
+        body: "x".repeat(BODY),
+    }
 }
 
 async fn insert(
     context: WorkContext,
+    planned: u64,
     pool: PgPool,
     in_transaction: bool,
 ) -> Result<WorkOutcome, BoxError> {
     if in_transaction {
         let mut tx = begin_postgres(&pool).await?;
-        sqlx::query(INSERT).execute(&mut *tx).await?;
+        sqlx::query(EFFECT).execute(&mut *tx).await?;
+        handled(planned);
         context.job_complete_tx(&mut tx).await?;
         tx.commit().await?;
     } else {
-        sqlx::query(INSERT).execute(&pool).await?;
+        sqlx::query(EFFECT).execute(&pool).await?;
+        handled(planned);
     }
-    HANDLED.fetch_add(1, Ordering::Relaxed);
     Ok(WorkOutcome::Complete)
 }
 
-pub(crate) async fn run(run: &Run, in_transaction: bool) -> Outcome<(usize, f64)> {
-    let pool = PgPool::connect(&run.url).await?;
-    PostgresMigrator::new(pool.clone()).migrate_up().await?;
-    sqlx::query("TRUNCATE river_job, river_leader")
-        .execute(&pool)
-        .await?;
-    let job = Placed {
-        text: "x".repeat(BODY),
-    };
-    Client::builder(pool.clone())
-        .build()?
-        .insert_many::<Placed, _>(vec![job; run.messages])
-        .await?;
-    sqlx::query("VACUUM ANALYZE river_job")
-        .execute(&pool)
-        .await?;
+struct River {
+    pools: Pools,
+    client: Client,
+}
 
-    let pool = PgPoolOptions::new()
-        .max_connections(run.connections())
-        .connect(&run.worker_url)
+pub(crate) async fn open(run: &Run, in_transaction: bool) -> Outcome<impl Library> {
+    let pools = Pools::new(run)?;
+    PostgresMigrator::new(pools.setup.clone())
+        .migrate_up()
         .await?;
-    let (mut workers, for_jobs) = (Workers::new(), pool.clone());
-    workers
-        .add_fn(move |context, _: Job<Placed>| insert(context, for_jobs.clone(), in_transaction))?;
-    let queue = QueueConfig::new(run.concurrency).with_fetch_cooldown(FETCH_COOLDOWN_MIN);
-    let client = Client::builder(pool)
-        .workers(workers)
-        .queue("default", queue)
-        .build()?;
-    client.start()?.detach();
-    Ok(run.handled().await)
+    let (mut workers, pool) = (Workers::new(), pools.workers.clone());
+    workers.add_fn(move |context, job: Job<Placed>| {
+        insert(context, job.args.planned, pool.clone(), in_transaction)
+    })?;
+    // The client's cooldown limits its notifications. Many of them slow the writers down, and few of them raise the latency.
+    let notifications = match run.load {
+        Load::Fixed(_) => FETCH_COOLDOWN_MIN,
+        _ => FETCH_COOLDOWN_DEFAULT,
+    };
+    let queue = QueueConfig::new(run.workers as usize).with_fetch_cooldown(FETCH_COOLDOWN_MIN);
+    let builder = Client::builder(pools.workers.clone()).fetch_cooldown(notifications);
+    let client = builder.workers(workers).queue("default", queue).build()?;
+    Ok(River { pools, client })
+}
+
+impl Library for River {
+    async fn fill(&self, messages: usize) -> Outcome {
+        Client::builder(self.pools.setup.clone())
+            .build()?
+            .insert_many::<Placed, _>(vec![placed(0); messages])
+            .await?;
+        self.pools.analyze().await
+    }
+
+    async fn place(&self, planned: u64) -> Outcome {
+        let mut tx = self.pools.begin_order().await?;
+        self.client.insert(placed(planned)).tx(&mut tx).await?;
+        Ok(tx.commit().await?)
+    }
+
+    async fn start(&self, _: &Run) -> Outcome {
+        self.client.start()?.detach();
+        Ok(())
+    }
 }

@@ -1,13 +1,17 @@
-//! `ruststream-sqlx`: its row lock form in transactional mode, with a connection for each worker.
+//! `ruststream-sqlx`: its row lock form in transactional mode.
+//!
+//! The application inserts the row of a message. A `pg_notify` beside it gives the lowest latency, and polling gives the highest rate.
 
-use std::{num::NonZeroUsize, sync::atomic::Ordering};
+use std::{num::NonZeroUsize, time::Duration};
 
-use ruststream::OutgoingMessage;
 use ruststream_sqlx::prelude::*;
 use serde::{Deserialize, Serialize};
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, Postgres};
+use sqlx::Postgres;
 
-use crate::{BODY, HANDLED, INSERT, Outcome, Run};
+use crate::{
+    driver::{self, BODY, EFFECT, Library, Load, Outcome, Run, handled},
+    pools::Pools,
+};
 
 #[derive(Inbox, sqlx::FromRow)]
 #[inbox(table = "effect_jobs")]
@@ -18,68 +22,84 @@ struct Job {
     payload: Vec<u8>,
 }
 
-impl Publish<Postgres> for Job {
-    async fn publish(
-        connection: &mut PgConnection,
-        message: &OutgoingMessage<'_>,
-    ) -> Result<(), sqlx::Error> {
-        sqlx::query("INSERT INTO effect_jobs (payload) VALUES ($1)")
-            .bind(message.payload())
-            .execute(connection)
-            .await?;
-        Ok(())
+#[derive(Debug, Serialize, Deserialize)]
+struct Placed {
+    planned: u64,
+    body: String,
+}
+
+fn placed(planned: u64) -> Placed {
+    Placed {
+        planned,
+        body: "x".repeat(BODY),
     }
 }
 
-#[derive(Debug, Serialize, Deserialize, Outgoing)]
-#[outgoing(name = "effects")]
-struct Placed {
-    text: String,
-}
-
 #[subscriber(InboxQueue::<Job>::new("effects"))]
-async fn insert(_placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> HandlerOutcome {
-    match sqlx::query(INSERT).execute(&mut *tx).await {
+async fn insert(placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> HandlerOutcome {
+    match sqlx::query(EFFECT).execute(&mut *tx).await {
         Ok(_) => {
-            HANDLED.fetch_add(1, Ordering::Relaxed);
+            handled(placed.planned);
             HandlerOutcome::ack()
         }
         Err(_) => HandlerOutcome::retry(),
     }
 }
 
-pub(crate) async fn run(run: &Run) -> Outcome<(usize, f64)> {
-    let pool = PgPoolOptions::new().connect(&run.url).await?;
-    for sql in [
-        "CREATE TABLE IF NOT EXISTS effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)",
-        "TRUNCATE effect_jobs",
-    ] {
-        sqlx::query(sql).execute(&pool).await?;
+struct Service {
+    pools: Pools,
+    notifies: bool,
+}
+
+pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
+    let pools = Pools::new(run)?;
+    sqlx::query("CREATE TABLE effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)")
+        .execute(&pools.setup)
+        .await?;
+    Ok(Service {
+        pools,
+        notifies: matches!(run.load, Load::Fixed(_)),
+    })
+}
+
+impl Library for Service {
+    async fn fill(&self, messages: usize) -> Outcome {
+        sqlx::query("INSERT INTO effect_jobs (payload) SELECT $1 FROM generate_series(1, $2)")
+            .bind(serde_json::to_vec(&placed(0))?)
+            .bind(i64::try_from(messages)?)
+            .execute(&self.pools.setup)
+            .await?;
+        self.pools.analyze().await
     }
-    let body = serde_json::to_vec(&Placed {
-        text: "x".repeat(BODY),
-    })?;
-    sqlx::query("INSERT INTO effect_jobs (payload) SELECT $1 FROM generate_series(1, $2)")
-        .bind(body)
-        .bind(i64::try_from(run.messages)?)
-        .execute(&pool)
-        .await?;
-    // As autovacuum would have done for a table that is in use.
-    sqlx::query("VACUUM ANALYZE effect_jobs")
-        .execute(&pool)
-        .await?;
-    let options: PgConnectOptions = run.worker_url.parse()?;
-    let connections = PgPoolOptions::new().max_connections(run.connections());
-    let broker = SqlxBroker::from_connect_options(options, connections);
-    let workers = NonZeroUsize::new(run.concurrency).ok_or("no workers")?;
-    let app = RustStream::new(AppInfo::new("effects", "0.1.0")).with_broker(
-        broker.route::<Job>("effects"),
-        |broker| {
+
+    async fn place(&self, planned: u64) -> Outcome {
+        let sql = match self.notifies {
+            true => {
+                "INSERT INTO effect_jobs (payload) VALUES ($1) RETURNING pg_notify('effect_jobs', '')"
+            }
+            false => "INSERT INTO effect_jobs (payload) VALUES ($1)",
+        };
+        let mut tx = self.pools.begin_order().await?;
+        sqlx::query(sql)
+            .bind(serde_json::to_vec(&placed(planned))?)
+            .execute(&mut *tx)
+            .await?;
+        Ok(tx.commit().await?)
+    }
+
+    async fn start(&self, run: &Run) -> Outcome {
+        let broker =
+            SqlxBroker::new(self.pools.workers.clone()).poll_interval(Duration::from_millis(50));
+        let broker = if self.notifies {
+            broker.listen_notify()
+        } else {
+            broker
+        };
+        let workers = NonZeroUsize::new(run.workers as usize).ok_or("no workers")?;
+        let app = RustStream::new(AppInfo::new("effects", "0.1.0")).with_broker(broker, |broker| {
             broker.include(insert.transactional().workers(workers));
-        },
-    );
-    tokio::select! {
-        ended = app.run() => Err(format!("the service ended: {ended:?}").into()),
-        handled = run.handled() => Ok(handled),
+        });
+        driver::spawn(async { Ok(app.run().await?) });
+        Ok(())
     }
 }

@@ -1,250 +1,291 @@
 //! The broker in the database against other libraries with queues in PostgreSQL, nearby and behind a network delay.
-//!
-//! No other library promises more than the mode of outbox that it is compared with. Each handler inserts one row.
 
-use std::{path::Path, time::Duration};
+use std::time::{Duration, Instant};
 
-use Contender::{Bare, LargePool, Ours, Peer};
-use outbox::{Bus, Consumer, HandlerError, SeaOrm, State, handler, handlers};
-use outbox_tests::{Proxy, connect};
-use sea_orm::DatabaseConnection;
+use outbox_tests::{Database, Proxy, connect, eventually};
+use sea_orm::{ConnectionTrait, TransactionTrait};
 
-use super::{
-    consume::{DELAY, round_trip},
-    limits::Limit,
-};
+use self::Program::{Outbox, Peer};
 use crate::{
-    Outcome, Plan,
-    counter::Counter,
-    event::{PLAIN, Placed},
-    handling::{Handled, fill_log, fill_queue, insert, insert_effect, reset, run},
-    report::{Figure, Report},
+    plan::Plan,
+    report::{Bar, Report, median, number, ratios, spread},
+    traffic::{
+        driver::{Load, Outcome, Run},
+        process::{Process, Sample},
+        service::{Mode, Service},
+    },
     world::World,
 };
 
-/// A measurement ends after this time, even if messages are left. The program of the peers has the same limit.
-const LONGEST: Duration = Duration::from_millis(1500);
-
-#[handler(consumer = "insert")]
-async fn autocommit(
-    _: Placed,
-    db: State<DatabaseConnection>,
-    handled: State<Handled>,
-) -> Result<(), HandlerError> {
-    insert_effect(&*db).await?;
-    handled.add(1);
-    Ok(())
-}
+const WORKERS: [u32; 3] = [16, 100, 500];
+/// The length of a run that only chooses the number of workers.
+const TRIAL: Duration = Duration::from_secs(2);
+/// Orders per second while latency is measured. Each library must keep up with them.
+const FIXED_RATE: u32 = 100;
+/// Per direction. Timers round it up to a millisecond or more, so the round trip is measured.
+const DELAY: Duration = Duration::from_micros(400);
 
 #[derive(Clone, Copy)]
-enum Contender {
-    /// outbox with its default pool.
-    Ours(fn() -> Consumer),
-    /// outbox with a connection per handler, and its four other connections.
-    LargePool(fn() -> Consumer),
+enum Program {
+    Outbox(Mode),
     /// The library's name in the program of the peers.
     Peer(&'static str),
-    Bare(Limit),
 }
 
-const RUSTSTREAM: &str = "ruststream-sqlx";
-
-/// A name, the contender, and the names that it is compared with. `awa` and `riverqueue` get no ratio: these few workers
-/// limit their speed.
-const CONTENDERS: [(&str, Contender, &[&str]); 12] = [
-    ("outbox", Ours(|| handlers![insert]), &[RUSTSTREAM]),
+/// Each promise with the libraries that make it. outbox is the first.
+const PROMISES: [(&str, &[(&str, Program)]); 2] = [
     (
-        "outbox, a connection per handler",
-        LargePool(|| handlers![insert]),
-        &[RUSTSTREAM],
+        "exactly once",
+        &[
+            ("outbox", Outbox(Mode::Inbox)),
+            ("riverqueue", Peer("riverqueue-tx")),
+            ("ruststream-sqlx", Peer("ruststream-sqlx")),
+        ],
     ),
     (
-        "outbox, 32 per transaction",
-        Ours(|| handlers![insert].messages_per_transaction(32)),
-        &["apalis"],
-    ),
-    ("riverqueue, one transaction", Peer("riverqueue-tx"), &[]),
-    (RUSTSTREAM, Peer(RUSTSTREAM), &[]),
-    (
-        "outbox, at least once",
-        Ours(|| handlers![autocommit].without_inbox()),
-        &["apalis"],
-    ),
-    ("apalis", Peer("apalis"), &[]),
-    ("awa", Peer("awa"), &[]),
-    ("riverqueue", Peer("riverqueue"), &[]),
-    (
-        "limit: the inbox's statements",
-        Bare(Limit::Inbox(1)),
-        &[RUSTSTREAM],
-    ),
-    (
-        "limit: the same, 32 per transaction",
-        Bare(Limit::Inbox(32)),
-        &["apalis"],
-    ),
-    (
-        "limit: only the `INSERT`",
-        Bare(Limit::Autocommit),
-        &["apalis"],
+        "at least once",
+        &[
+            ("outbox", Outbox(Mode::WithoutInbox)),
+            ("riverqueue", Peer("riverqueue")),
+            ("apalis", Peer("apalis")),
+            ("awa", Peer("awa")),
+        ],
     ),
 ];
 
-/// The way to the database, and the load.
-struct Setup<'a> {
-    url: &'a str,
-    concurrency: u32,
-    messages: usize,
-    /// Set behind the network delay.
-    counter: Option<&'a Counter>,
+#[derive(Clone, Copy)]
+struct Network {
+    name: &'static str,
+    has_delay: bool,
+    /// The messages of a backlog.
+    backlog: usize,
 }
 
-impl Setup<'_> {
-    /// The application's pool has the size that the peers have.
-    async fn pool(&self) -> Outcome<DatabaseConnection> {
-        Ok(connect(self.url, self.concurrency + 4).await?)
+const NETWORKS: [Network; 2] = [
+    Network {
+        name: "nearby",
+        has_delay: false,
+        backlog: 8_000,
+    },
+    Network {
+        name: "behind the delay",
+        has_delay: true,
+        backlog: 4_000,
+    },
+];
+
+/// A library on one network.
+struct Contender {
+    name: &'static str,
+    promise: &'static str,
+    program: Program,
+    network: Network,
+    workers: u32,
+    /// Messages per second in each round.
+    rates: Vec<f64>,
+}
+
+pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
+    report.blocks.insert(
+        "delay".to_owned(),
+        format!(
+            "Behind the delay, a round trip to the database takes {:.1?}.\n",
+            round_trip().await?
+        ),
+    );
+    for network in NETWORKS {
+        let table = format!("steady traffic, {}", network.name);
+        let all = compare(plan, network, Load::Highest, report).await?;
+        for contender in &all {
+            let latency = contender
+                .run(plan, Load::Fixed(FIXED_RATE), plan.length)
+                .await?;
+            let mut cells = contender.cells(&all, &table, report);
+            cells.extend([
+                ("median latency", format!("{} ms", number(latency.median))),
+                ("99th percentile", format!("{} ms", number(latency.p99))),
+            ]);
+            report.row(&table, &cells);
+        }
     }
+    Ok(())
 }
 
-pub(crate) async fn measure(world: &World, plan: &Plan, report: &mut Report) -> Outcome {
-    let Some(program) = &plan.peers else {
-        return Err("the scenario `libraries` needs `--peers`".into());
-    };
-    fill_log(world, plan.rows / 8, PLAIN).await?;
-    for (concurrency, messages) in [(1, plan.rows / 16), (16, plan.rows / 8)] {
-        let setup = Setup {
-            url: &world.url,
-            concurrency,
-            messages,
-            counter: None,
-        };
-        let scenario = format!("libraries, {concurrency} at once");
-        compare(world, plan, program, &setup, &scenario, report).await?;
+pub(crate) async fn backlog(plan: &Plan, report: &mut Report) -> Outcome {
+    for network in NETWORKS {
+        let all = compare(plan, network, Load::Backlog(network.backlog), report).await?;
+        for contender in &all {
+            let mut cells = vec![("database", network.name.to_owned())];
+            cells.extend(contender.cells(&all, &format!("backlog, {}", network.name), report));
+            report.row("backlog", &cells);
+        }
     }
-    let counter = Counter::start(&world.url).await?;
-    let proxy = Proxy::start(&counter.url).await;
-    proxy.delay(DELAY);
-    let url = proxy.through(&counter.url);
-    let millis = round_trip(&connect(&url, 1).await?).await?.as_secs_f64() * 1000.0;
-    let setup = Setup {
-        url: &url,
-        concurrency: 16,
-        messages: plan.rows / 16,
-        counter: Some(&counter),
-    };
-    let scenario = format!("libraries, 16 at once, behind a round trip of {millis:.1} ms");
-    compare(world, plan, program, &setup, &scenario, report).await
+    Ok(())
 }
 
+/// Measures the speed of each library, with its best number of workers.
 async fn compare(
-    world: &World,
     plan: &Plan,
-    program: &Path,
-    setup: &Setup<'_>,
-    scenario: &str,
+    network: Network,
+    load: Load,
+
     report: &mut Report,
-) -> Outcome {
-    // Nearby, the processors are the limit and not the connections.
-    let contenders = CONTENDERS
-        .iter()
-        .filter(|(_, contender, _)| setup.counter.is_some() || !matches!(contender, LargePool(_)));
-    // Per contender: messages per second, round trips and statements.
-    let mut results: Vec<_> = contenders
-        .map(|it| (it, [vec![], vec![], vec![]]))
-        .collect();
-    for _ in 0..plan.rounds {
-        for ((_, contender, _), [rates, round_trips, statements]) in &mut results {
-            setup.counter.map(Counter::take);
-            let (handled, rate) = match *contender {
-                Ours(consumer) => ours(world, consumer(), setup, None).await?,
-                LargePool(consumer) => {
-                    ours(world, consumer(), setup, Some(setup.concurrency + 4)).await?
-                }
-                Peer(name) => peer(world, program, name, setup).await?,
-                Bare(limit) => {
-                    reset(world).await?;
-                    limit
-                        .run(&setup.pool().await?, setup.concurrency, LONGEST / 2)
-                        .await?
-                }
-            };
-            rates.push(rate);
-            let counts = setup.counter.into_iter().flat_map(Counter::take);
-            for (values, count) in [round_trips, statements].into_iter().zip(counts) {
-                values.push(count as f64 / handled as f64);
+) -> Outcome<Vec<Contender>> {
+    let mut all = Vec::new();
+    for (promise, libraries) in PROMISES {
+        let mut group = Vec::new();
+        for &(name, program) in libraries {
+            if plan.includes(&format!("{name} {promise} {}", network.name))
+                && (plan.peers.is_some() || matches!(program, Outbox(_)))
+            {
+                let mut contender = Contender {
+                    name,
+                    promise,
+                    program,
+                    network,
+                    workers: 0,
+                    rates: Vec::new(),
+                };
+                contender.workers = match plan.workers {
+                    Some(workers) => workers,
+                    None => contender.best_workers(plan, load, report).await?,
+                };
+                group.push(contender);
             }
         }
-    }
-    for ((name, _, peers), [rates, ..]) in &results {
-        let figure = Figure::new(world.name(), scenario, name, "/s").of(rates.clone());
-        let peers = results
-            .iter()
-            .filter(|((other, ..), _)| peers.contains(other));
-        report.add(peers.fold(figure, |figure, ((peer, ..), [rates, ..])| {
-            figure.against(peer, rates)
-        }));
-    }
-    let counted = results.iter().filter(|((_, contender, _), _)| {
-        setup.counter.is_some() && matches!(contender, Ours(_) | Peer(_))
-    });
-    for (place, unit) in [(1, "round trips"), (2, "statements")] {
-        for ((name, ..), values) in counted.clone() {
-            let scenario = format!("libraries, {unit} per message");
-            report.add(Figure::new(world.name(), &scenario, name, "").of(values[place].clone()));
+        let mut order = Vec::from_iter(&mut group);
+        for _ in 0..plan.rounds {
+            for contender in &mut order {
+                let sample = contender.run(plan, load, plan.length).await?;
+                contender.rates.push(sample.rate);
+            }
+            // A drift in the machine's speed must not favour one library.
+            order.reverse();
         }
+        all.extend(group);
     }
-    Ok(())
+    Ok(all)
 }
 
-/// The handled messages, and their number per second.
-async fn ours(
-    world: &World,
-    consumer: Consumer,
-    setup: &Setup<'_>,
-    connections: Option<u32>,
-) -> Outcome<(usize, f64)> {
-    fill_queue(world, &consumer, setup.messages).await?;
-    let db = setup.pool().await?;
-    let store = connections
-        .into_iter()
-        .fold(SeaOrm::builder(db.clone()), |store, most| {
-            store.max_connections(most)
+impl Contender {
+    async fn best_workers(&mut self, plan: &Plan, load: Load, report: &mut Report) -> Outcome<u32> {
+        let kind = if matches!(load, Load::Highest) {
+            "steady traffic"
+        } else {
+            "backlog"
+        };
+        let mut cells = vec![
+            ("load", format!("{kind}, {}", self.network.name)),
+            ("library", format!("{}, {}", self.name, self.promise)),
+        ];
+        let (headings, mut best) = (
+            WORKERS.map(|workers| format!("{workers} workers")),
+            (0.0, WORKERS[0]),
+        );
+        for (workers, heading) in WORKERS.into_iter().zip(&headings) {
+            self.workers = workers;
+            let rate = self.run(plan, load, TRIAL).await?.rate;
+            cells.push((heading, number(rate)));
+            if rate > best.0 {
+                best = (rate, workers);
+            }
+        }
+        report.row("workers", &cells);
+        Ok(best.1)
+    }
+
+    /// Each run has a new server, so that no library pays for the vacuum of another one.
+    async fn run(&self, plan: &Plan, load: Load, period: Duration) -> Outcome<Sample> {
+        let world = World::start(Database::Postgres).await?;
+        let proxy = delaying(&world).await;
+        let url = if self.network.has_delay {
+            proxy.through(&world.url)
+        } else {
+            world.url.clone()
+        };
+        let run = Run {
+            url,
+            workers: self.workers,
+            ..world.run(load, period)
+        };
+        let mut process = match self.program {
+            Outbox(mode) => {
+                Process::of_outbox(
+                    &Service {
+                        mode,
+                        large_pool: true,
+                        ..Service::default()
+                    },
+                    &run,
+                )
+                .await?
+            }
+            Peer(name) => {
+                Process::start(
+                    plan.peers.as_ref().ok_or("`--peers` is missing")?,
+                    &[name],
+                    &run,
+                )
+                .await?
+            }
+        };
+        let sample = process.sample().await?;
+        let committed = async || {
+            world
+                .count("effects")
+                .await
+                .is_ok_and(|effects| effects as f64 >= sample.handled)
+        };
+        eventually(
+            "an effect for each handled message",
+            Duration::from_secs(10),
+            committed,
+        )
+        .await;
+        Ok(sample)
+    }
+
+    /// The first cells of its row. Also adds its bar to the plot.
+    fn cells(&self, all: &[Self], group: &str, report: &mut Report) -> Vec<(&'static str, String)> {
+        let ours = all.iter().find(|it| {
+            it.promise == self.promise && matches!((it.program, self.program), (Outbox(_), Peer(_)))
         });
-    let runtime = Bus::new("shop", store.build()?).runtime().state(db.clone());
-    let consumer = consumer.concurrency(setup.concurrency);
-    let (handled, rate) = run(runtime, consumer, setup.messages, LONGEST).await?;
-    db.close().await?;
-    check_effects(world, "outbox", handled).await?;
-    Ok((handled, rate))
-}
-
-async fn check_effects(world: &World, name: &str, handled: usize) -> Outcome {
-    if usize::try_from(world.count("effects").await?)? < handled {
-        return Err(format!("{name} has counted messages without an effect").into());
+        let lead = ours.map(|ours| ratios(&ours.rates, &self.rates));
+        report.bars.extend(lead.iter().map(|lead| Bar {
+            group: group.to_owned(),
+            peer: format!("{}, {}", self.name, self.promise),
+            ratio: median(lead),
+        }));
+        vec![
+            ("effect", self.promise.to_owned()),
+            ("library", self.name.to_owned()),
+            ("workers", self.workers.to_string()),
+            ("messages per second", number(median(&self.rates))),
+            (
+                "relative speed of outbox",
+                lead.as_deref().map(spread).unwrap_or_default(),
+            ),
+        ]
     }
-    Ok(())
 }
 
-async fn peer(
-    world: &World,
-    program: &Path,
-    name: &str,
-    setup: &Setup<'_>,
-) -> Outcome<(usize, f64)> {
-    world.empty("effects").await?;
-    let (concurrency, messages) = (setup.concurrency.to_string(), setup.messages.to_string());
-    let mut command = tokio::process::Command::new(program);
-    let done = command
-        .args([name, &world.url, setup.url, &concurrency, &messages])
-        .output()
+async fn delaying(world: &World) -> Proxy {
+    let proxy = Proxy::start(&world.url).await;
+    proxy.delay(DELAY);
+    proxy
+}
+
+async fn round_trip() -> Outcome<Duration> {
+    const STATEMENTS: u32 = 50;
+    let world = World::start(Database::Postgres).await?;
+    let proxy = delaying(&world).await;
+    let tx = connect(&proxy.through(&world.url), 1)
+        .await?
+        .begin()
         .await?;
-    let (output, error) = (
-        String::from_utf8_lossy(&done.stdout),
-        String::from_utf8_lossy(&done.stderr),
-    );
-    let last = output.lines().last().and_then(|line| line.split_once(' '));
-    let (handled, rate) = last.ok_or_else(|| format!("{} {name}: {error}", program.display()))?;
-    let handled = handled.parse()?;
-    check_effects(world, name, handled).await?;
-    Ok((handled, rate.parse()?))
+    let began = Instant::now();
+    for _ in 0..STATEMENTS {
+        tx.execute_unprepared("SELECT 1").await?;
+    }
+    Ok(began.elapsed() / STATEMENTS)
 }

@@ -11,13 +11,13 @@ use sea_orm::{ConnectionTrait, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, sleep};
 
-use super::idle::{MEASURED, WARM_UP};
 use crate::{
-    Outcome,
+    brokers::Broker,
     counter::Counter,
-    event::{PLAIN, Placed},
+    event::Placed,
     handling::{Handled, insert},
-    report::{Figure, Report},
+    report::{Report, number},
+    traffic::driver::{ORDER, Outcome},
     world::World,
 };
 
@@ -30,13 +30,10 @@ async fn idle(_: Unused) -> Result<(), HandlerError> {
     Ok(())
 }
 
-#[derive(Clone, Copy)]
-enum Broker {
-    Database,
-    JetStream,
-    #[cfg(feature = "rabbitmq")]
-    RabbitMq,
-}
+/// The start's statements and the first round of each background task are not counted.
+const WARM_UP: Duration = Duration::from_secs(10);
+/// The slowest background tasks run once per minute.
+const MEASURED: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy)]
 struct Case {
@@ -99,16 +96,22 @@ const CASES: &[Case] = &[
     },
 ];
 
-pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
+pub(crate) async fn measure(report: &mut Report) -> Outcome {
     for (case, rate) in CASES
         .iter()
         .zip(try_join_all(CASES.iter().copied().map(per_second)).await?)
     {
         let (unit, value) = match case.per_second {
-            0 => ("/s", rate),
+            0 => ("per second", rate),
             messages => ("per message", rate / f64::from(messages)),
         };
-        report.add(Figure::new(world.name(), "statements", case.name, unit).of(vec![value]));
+        report.row(
+            "statements",
+            &[
+                ("case", case.name.to_owned()),
+                ("statements", format!("{} {unit}", number(value))),
+            ],
+        );
     }
     Ok(())
 }
@@ -116,8 +119,7 @@ pub(crate) async fn measure(world: &World, report: &mut Report) -> Outcome {
 async fn per_second(case: Case) -> Outcome<f64> {
     let world = World::start(Database::Postgres).await?;
     let counter = Counter::start(&world.url).await?;
-    #[cfg(feature = "rabbitmq")]
-    let rabbitmq = tokio::sync::OnceCell::new();
+
     let mut processes = Vec::new();
     for &consumers in case.consumers {
         let db = connect(&counter.url, 1).await?;
@@ -139,11 +141,9 @@ async fn per_second(case: Case) -> Outcome<f64> {
             Broker::Database => runtime.start().await?,
             #[cfg(feature = "rabbitmq")]
             Broker::RabbitMq => {
-                let server = rabbitmq
-                    .get_or_init(outbox_tests::RabbitMqServer::start)
-                    .await;
+                let url = case.broker.start(&world).await?.unwrap_or_default();
                 runtime
-                    .broker(outbox::RabbitMq::connect(&server.url()).await?)
+                    .broker(outbox::RabbitMq::connect(&url).await?)
                     .start()
                     .await?
             }
@@ -156,9 +156,8 @@ async fn per_second(case: Case) -> Outcome<f64> {
     let messages = u32::try_from(MEASURED.as_secs())? * case.per_second;
     let (end, mut ticks) = (sleep(MEASURED), interval(MEASURED / messages.max(1)));
     for number in 0..messages {
-        const ORDER: &str = "INSERT INTO orders (note) VALUES ('')";
         ticks.tick().await;
-        let event = Placed::new(number.into(), PLAIN);
+        let event = Placed::new(number.into(), 0);
         if case.plain_transaction {
             let tx = db.begin().await?;
             tx.execute_unprepared(ORDER).await?;
@@ -172,7 +171,7 @@ async fn per_second(case: Case) -> Outcome<f64> {
         }
     }
     end.await;
-    let [_, statements] = counter.take();
+    let statements = counter.take();
     let all_handled = async || {
         world
             .count("effects")

@@ -1,0 +1,94 @@
+//! The options of a run.
+
+use std::{path::PathBuf, time::Duration};
+
+use lexopt::{Arg, ValueExt};
+
+use crate::traffic::driver::Outcome;
+
+pub(crate) const HELP: &str = "\
+outbox-bench [SCENARIO..] [--peers PROGRAM] [--only WORDS] [--workers N] [--seconds N] [--rounds N] [--write]
+
+Scenarios of a complete run, which is the default:
+    steady backlog processes costs publish drain consume latency statements
+On request:
+    hour
+
+--peers    the program that examples/bench/peers builds. Without it, only outbox is measured
+--only     measures only the cases whose names contain all these words, such as 'outbox nearby' or 'JetStream ordered'
+--workers  the workers of each library (default: its best of 16, 100 and 500)
+--seconds  the length of steady traffic (default: 30). The lengths of `processes`, `costs` and `hour` change with it
+--rounds   how often a speed is measured (default: 2)
+--write    writes the tables and the plot into the docs, after a complete run or `hour`";
+
+const SCENARIOS: [&str; 9] = [
+    "steady",
+    "backlog",
+    "processes",
+    "costs",
+    "publish",
+    "drain",
+    "consume",
+    "latency",
+    "statements",
+];
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Plan {
+    pub(crate) scenarios: Vec<String>,
+    pub(crate) peers: Option<PathBuf>,
+    only: String,
+    pub(crate) workers: Option<u32>,
+    pub(crate) length: Duration,
+    pub(crate) rounds: usize,
+    pub(crate) write: bool,
+}
+
+impl Plan {
+    /// `None` after `--help`.
+    pub(crate) fn parse() -> Outcome<Option<Self>> {
+        let default = Self {
+            scenarios: Vec::new(),
+            peers: None,
+            only: String::new(),
+            workers: None,
+            length: Duration::from_secs(30),
+            rounds: 2,
+            write: false,
+        };
+        let (mut plan, mut arguments) = (default.clone(), lexopt::Parser::from_env());
+        let (mut scenarios, mut peers, mut write) = (Vec::new(), None, false);
+        while let Some(argument) = arguments.next()? {
+            match argument {
+                Arg::Long("help") | Arg::Short('h') => return Ok(None),
+                Arg::Long("peers") => peers = Some(arguments.value()?.into()),
+                Arg::Long("only") => plan.only = arguments.value()?.string()?,
+                Arg::Long("workers") => plan.workers = Some(arguments.value()?.parse()?),
+                Arg::Long("seconds") => {
+                    plan.length = Duration::from_secs(arguments.value()?.parse()?)
+                }
+                Arg::Long("rounds") => plan.rounds = arguments.value()?.parse()?,
+                Arg::Long("write") => write = true,
+                Arg::Value(name) => scenarios.push(name.string()?),
+                other => return Err(format!("{}: see `--help`", other.unexpected()).into()),
+            }
+        }
+        let is_complete = scenarios.is_empty() && peers.is_some() && cfg!(feature = "rabbitmq");
+        if write && (plan != default || !is_complete && scenarios != ["hour"]) {
+            return Err("`--write` needs the default options, and either `hour`, or `--peers` and `--features rabbitmq`".into());
+        }
+        if scenarios.is_empty() {
+            scenarios = SCENARIOS.map(String::from).into();
+        }
+        Ok(Some(Self {
+            scenarios,
+            peers,
+            write,
+            ..plan
+        }))
+    }
+
+    pub(crate) fn includes(&self, case: &str) -> bool {
+        self.only.split_whitespace().all(|word| case.contains(word))
+    }
+}

@@ -1,0 +1,5 @@
+//! Traffic from end to end, in separate processes.
+
+pub(crate) mod driver;
+pub(crate) mod process;
+pub(crate) mod service;
