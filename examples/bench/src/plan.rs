@@ -10,7 +10,7 @@ pub(crate) const HELP: &str = "\
 outbox-bench [SCENARIO..] [--peers PROGRAM] [--only WORDS] [--workers N] [--seconds N] [--rounds N] [--write]
 
 Scenarios of a complete run, which is the default:
-    steady backlog processes costs publish drain consume latency statements
+    publish drain consume latency statements costs processes steady backlog
 On request:
     hour
 
@@ -22,15 +22,15 @@ On request:
 --write    writes the tables and the plot into the docs, after a complete run or `hour`";
 
 const SCENARIOS: [&str; 9] = [
-    "steady",
-    "backlog",
-    "processes",
-    "costs",
     "publish",
     "drain",
     "consume",
     "latency",
     "statements",
+    "costs",
+    "processes",
+    "steady",
+    "backlog",
 ];
 
 #[derive(Debug, Clone, PartialEq)]

@@ -175,7 +175,8 @@ impl Consumer {
     /// # }
     /// ```
     ///
-    /// Give all processes of a consumer the same filters. A filter that a deploy adds begins at [`start_at`](Self::start_at).
+    /// Give all processes of a consumer the same filters. Deploy a new filter before its first event is published,
+    /// because RabbitMQ and Kafka may not deliver earlier events.
     /// If a deploy removes a filter, the messages that the consumer still receives for it become dead letters.
     ///
     /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that overlap in part.

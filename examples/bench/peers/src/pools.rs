@@ -1,8 +1,13 @@
 //! The connections of a service.
 
+use std::time::Duration;
+
 use sqlx::{PgPool, Postgres, Transaction, postgres::PgPoolOptions};
 
 use crate::driver::{ANALYZE, CONNECTIONS, ORDER, Outcome, Run, WRITERS};
+
+/// How often a library polls the database. With their defaults, some would idle while the writers wait for them.
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Pools {
     pub(crate) setup: PgPool,

@@ -9,6 +9,7 @@ use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 use crate::driver::{
     ANALYZE, BODY, CONNECTIONS, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
 };
+use crate::pools::POLL;
 
 #[derive(Serialize, Deserialize, JobArgs)]
 struct Placed {
@@ -26,6 +27,7 @@ fn placed(planned: u64) -> Placed {
 fn client(pool: PgPool, queue: &str, workers: u32) -> Outcome<Client> {
     let config = QueueConfig {
         max_workers: workers,
+        poll_interval: POLL,
         ..QueueConfig::default()
     };
     let builder = Client::builder(pool).queue(queue, config);

@@ -11,7 +11,7 @@ use sqlx::PgPool;
 
 use crate::{
     driver::{BODY, EFFECT, Library, Load, Outcome, Run, handled},
-    pools::Pools,
+    pools::{POLL, Pools},
 };
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
@@ -66,7 +66,9 @@ pub(crate) async fn open(run: &Run, in_transaction: bool) -> Outcome<impl Librar
         Load::Fixed(_) => FETCH_COOLDOWN_MIN,
         _ => FETCH_COOLDOWN_DEFAULT,
     };
-    let queue = QueueConfig::new(run.workers as usize).with_fetch_cooldown(FETCH_COOLDOWN_MIN);
+    let queue = QueueConfig::new(run.workers as usize)
+        .with_fetch_cooldown(FETCH_COOLDOWN_MIN)
+        .with_fetch_poll_interval(POLL);
     let builder = Client::builder(pools.workers.clone()).fetch_cooldown(notifications);
     let client = builder.workers(workers).queue("default", queue).build()?;
     Ok(River { pools, client })

@@ -2,7 +2,7 @@
 //!
 //! The application inserts the row of a message. A `pg_notify` beside it gives the lowest latency, and polling gives the highest rate.
 
-use std::{num::NonZeroUsize, time::Duration};
+use std::num::NonZeroUsize;
 
 use ruststream_sqlx::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use sqlx::Postgres;
 
 use crate::{
     driver::{self, BODY, EFFECT, Library, Load, Outcome, Run, handled},
-    pools::Pools,
+    pools::{POLL, Pools},
 };
 
 #[derive(Inbox, sqlx::FromRow)]
@@ -88,8 +88,7 @@ impl Library for Service {
     }
 
     async fn start(&self, run: &Run) -> Outcome {
-        let broker =
-            SqlxBroker::new(self.pools.workers.clone()).poll_interval(Duration::from_millis(50));
+        let broker = SqlxBroker::new(self.pools.workers.clone()).poll_interval(POLL);
         let broker = if self.notifies {
             broker.listen_notify()
         } else {

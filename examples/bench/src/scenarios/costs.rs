@@ -39,7 +39,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
     for &(name, broker) in BROKERS.iter().filter(|(name, _)| plan.includes(name)) {
         let mut measured = Vec::new();
         let (mut inbox, mut stream, mut in_nats) = (0.0, 0.0, 0.0);
-        for load in [Load::Fixed(10), Load::Fixed(1000), Load::Highest] {
+        for load in [Load::Fixed(10), Load::Highest] {
             let world = World::start(Database::Postgres).await?;
             let service = Service {
                 broker: broker.start(&world).await?,
@@ -57,7 +57,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
             }
             report.servers.extend(world.versions().await?);
         }
-        let [low, high, highest] = measured[..] else {
+        let [low, high] = measured[..] else {
             continue;
         };
         let both = |cost: fn(Costs) -> String| format!("{}; {}", cost(low), cost(high));
@@ -76,13 +76,12 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
                         "not kept".to_owned()
                     },
                 ),
-                ("reached of 1,000 per second", number(high.rate)),
-                ("highest rate", number(highest.rate)),
+                ("highest rate", number(high.rate)),
             ],
         );
         for (label, rate, costs, processes) in [
             ("10", 10.0, low, 1.0),
-            ("1,000", 1e3, high, 1.0),
+            ("1,000 (calculated)", 1e3, high, 1.0),
             ("100,000 (calculated)", 1e5, high, 100.0),
         ] {
             report.row(
@@ -107,7 +106,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
 async fn costs(world: &World, service: &Service, load: Load, plan: &Plan) -> Outcome<Costs> {
     execute(&world.db, "CREATE EXTENSION pg_walinspect").await?;
     let started = world.value("EXTRACT(epoch FROM now())").await?;
-    let run = world.run(load, plan.length / 3);
+    let run = world.run(load, plan.length / 2);
     let mut process = Process::of_outbox(service, &run).await?;
     let before = world.value(LOG).await?;
     let rate = process.sample().await?.rate;
