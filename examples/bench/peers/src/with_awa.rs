@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 
 use crate::driver::{
-    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
+    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled,
 };
 use crate::pools::POLL;
 
@@ -60,12 +60,6 @@ struct Awa {
 pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
     let setup = pool(&run.setup_url, 10)?;
     migrations::run(&setup).await?;
-    if !matches!(run.load, Load::Backlog(_)) {
-        // Its README advises shards for concurrent writers, which otherwise wait for one row.
-        sqlx_awa::query("INSERT INTO awa.queue_meta (queue, enqueue_shards) VALUES ('default', 8)")
-            .execute(&setup)
-            .await?;
-    }
     // The first start of a worker activates the storage engine, which then gets the jobs.
     let first = client(setup.clone(), "other", 1)?;
     first.start().await?;

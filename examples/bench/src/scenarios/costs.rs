@@ -53,7 +53,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
             );
             if let Ok(found) = world.jetstream().await.get_stream(STREAM).await {
                 let state = &found.cached_info().state;
-                in_nats = state.bytes as f64 / state.messages as f64;
+                in_nats = state.bytes as f64 / state.messages.max(1) as f64;
             }
             report.servers.extend(world.versions().await?);
         }
