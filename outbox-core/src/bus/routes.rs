@@ -45,7 +45,7 @@ impl Routes {
         let route = |(subject, targets): (String, Vec<Arc<str>>)| {
             if targets.is_empty() {
                 problem = Some(format!("the route for `{subject}` has no target"));
-            } else if !subject::is_filter(&subject) {
+            } else if !can_match(&subject) {
                 problem = Some(format!("the route for `{subject}` matches no subject"));
             }
             let unknown = targets.iter().find_map(|target| unknown(target, known));
@@ -118,4 +118,9 @@ pub(super) fn unknown(target: &str, known: &[String]) -> Option<String> {
 
 pub(super) fn refused(problem: String) -> StoreError {
     StoreError::new(StoreErrorKind::Configuration, "find the outbox", problem)
+}
+
+/// Whether a filter matches a subject that `publish` accepts. For example, `$SYS.>` does not.
+fn can_match(filter: &str) -> bool {
+    subject::is_filter(filter) && subject::validate(&filter.replace(['*', '>'], "x")).is_ok()
 }

@@ -19,7 +19,7 @@ use crate::{
 
 const WORKERS: [u32; 3] = [16, 100, 500];
 /// The length of a run that only chooses the number of workers.
-const TRIAL: Duration = Duration::from_secs(2);
+const SHORT_RUN: Duration = Duration::from_secs(2);
 /// Orders per second while latency is measured. Each library must keep up with them.
 const FIXED_RATE: u32 = 100;
 /// Per direction. Timers round it up to a millisecond or more, so the round trip is measured.
@@ -184,7 +184,7 @@ impl Contender {
         );
         for (workers, heading) in WORKERS.into_iter().zip(&headings) {
             self.workers = workers;
-            let rate = self.run(plan, load, TRIAL).await?.rate;
+            let rate = self.run(plan, load, SHORT_RUN).await?.rate;
             cells.push((heading, number(rate)));
             if rate > best.0 {
                 best = (rate, workers);

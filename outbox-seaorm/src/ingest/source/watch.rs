@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::ingest::problems::Problems;
 
-/// Longer than a rebalance. If a dead reader stays for longer, its problem is only a notice at first.
+/// Longer than a rebalance.
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
