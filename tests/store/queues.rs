@@ -88,6 +88,24 @@ on_every_database! {
         }
     }
 
+    /// The filter is narrowed before the backfill of the wide one, and again after it.
+    async fn a_narrower_filter_repeats_no_message(db: TestDatabase) {
+        let store = store(&db).await;
+        let publisher = store.broker().publisher().await.expect("a publisher");
+        publisher.publish(message()).await.expect("stored");
+        let spec = |filter: &str| ConsumerSpec { subjects: vec![filter.to_owned()], ..spec("c".to_owned()) };
+        drop(store.subscribe(&store.broker(), &spec(">")).await.expect("subscribe"));
+        for (filter, sequence) in [("shop.>", 1), (&*message().subject, 2)] {
+            let mut subscription = store.subscribe(&store.broker(), &spec(filter)).await.expect("subscribe");
+            let pulled = timeout(MINUTE, subscription.pull(1)).await.expect("a message").expect("pull");
+            assert_eq!(pulled[0].origin.sequence, sequence);
+            pulled[0].handle.ack().await.expect("acknowledge");
+            subscription.close().await;
+            publisher.publish(message()).await.expect("stored");
+        }
+        assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_queue_message").await, 1);
+    }
+
     async fn old_messages_are_deleted_while_nothing_is_published(db: TestDatabase) {
         let store = store(&db).await;
         store.subscribe(&store.broker(), &spec("c".to_owned())).await.expect("subscribe");

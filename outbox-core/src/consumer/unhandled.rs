@@ -48,7 +48,16 @@ impl<S: RuntimeStore> Shared<S> {
         if own.clone().any(|it| it.is_live() && has_handler(it)) {
             return self.nak(flight, delay).await;
         }
-        let excluded = is_excluded.then(|| format!("the `subjects` of consumer `{name}` leave out `{}`; discard the message, or add a filter and replay it", one_line(subject, 200)));
+        let shown = one_line(subject, 200);
+        let reason = if is_excluded {
+            format!(
+                "the `subjects` of consumer `{name}` leave out `{shown}`; discard the message, or add a filter and replay it"
+            )
+        } else {
+            format!(
+                "consumer `{name}` no longer has a handler for the subject `{shown}`; discard the message, or add a handler and replay it"
+            )
+        };
         // An operator has asked for a replayed message, so it waits for a deploy.
         if !attempt.message.replayed {
             let mut spec = self.settings.spec();
@@ -65,12 +74,9 @@ impl<S: RuntimeStore> Shared<S> {
             }
             match self.store.unsubscribe(&self.broker, &spec, subject).await {
                 Ok(true) => {
-                    let error = excluded.unwrap_or_else(|| format!(
-                        "consumer `{name}` no longer has a handler for the subject `{}`; discard the message, or add a handler and replay it",
-                        one_line(subject, 200)));
                     let (key, log) = (Some(attempt.message.key), attempt.log.clone());
                     return self
-                        .dead_letter(flight, key, DeadReason::HandlerRemoved, error, log)
+                        .dead_letter(flight, key, DeadReason::HandlerRemoved, reason, log)
                         .await;
                 }
                 Ok(false) => {}
@@ -88,10 +94,10 @@ impl<S: RuntimeStore> Shared<S> {
             .values()
             .map(|it| it.route.to_string())
             .collect();
-        let failure = if let Some(text) = excluded {
+        let failure = if is_excluded {
             Failure {
                 class: FailureClass::Unsupported(DeadReason::HandlerRemoved),
-                text,
+                text: reason,
             }
         } else if event_type.is_empty() {
             Failure {

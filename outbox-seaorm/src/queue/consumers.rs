@@ -42,7 +42,20 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
     let mut added = spec.subjects.clone();
     added.retain(|subject| !head.subjects.contains(subject));
     let start = start.map_or(stream.last_seq, |start| start.max(stream.pruned_seq));
-    if !added.is_empty() && (start < stream.last_seq || head.state != State::Live) {
+    // A narrower filter continues where the wider one is. Its earlier messages are copied already.
+    let position = |narrow: &String| {
+        let wider = head
+            .subjects
+            .iter()
+            .filter(|wide| subject::covers(wide, narrow));
+        let copied = wider.map(|wide| *head.copied.get(wide).unwrap_or(&stream.last_seq));
+        (narrow.clone(), copied.min().unwrap_or(start))
+    };
+    let positions = BTreeMap::from_iter(added.iter().map(position));
+    if positions
+        .values()
+        .any(|seq| *seq < stream.last_seq || head.state != State::Live)
+    {
         if head.state == State::Live {
             head.copied.extend(
                 head.subjects
@@ -50,8 +63,7 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
                     .map(|subject| (subject.clone(), stream.last_seq)),
             );
         }
-        head.copied
-            .extend(added.iter().map(|subject| (subject.clone(), start)));
+        head.copied.extend(positions);
         let must_merge = spec.order.is_some() && head.last_seq > head.delivered_seq;
         if head.state != State::Rewinding {
             head.state = if must_merge {
