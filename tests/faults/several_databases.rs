@@ -100,13 +100,14 @@ async fn serve(settings: &str) {
         connect(&url, 2).await.unwrap(),
         broker.connect(&nats).await.unwrap(),
     );
-    let consumers = [
+    let mut consumers = [
         handlers![place].ordered(),
         handlers![bill].ordered(),
         handlers![mail],
     ];
-    // Only to shorten the test.
-    let consumers = consumers.map(|consumer| consumer.ack_wait(Duration::from_secs(3)));
+    if env::var(outbox_tests::PERIODS).as_deref() == Ok("short") {
+        consumers = consumers.map(|consumer| consumer.ack_wait(Duration::from_secs(3)));
+    }
     let tenants = Vec::from_iter(tenants(database).map(|tenant| tenant.to_string()));
     let _running = page::start(
         &format!("shop-{database}"),

@@ -327,13 +327,13 @@ on_every_database! {
         let delay = std::time::Duration::from_millis(1500);
         let tx = shop.db.connection.begin().await.unwrap();
         shop.bus.publish_with(&tx, &event(1), PublishOptions::new().delay(delay)).await.unwrap();
+        shop.bus.publish_with(&tx, &event(3), PublishOptions::new().delay(1000 * delay)).await.unwrap();
         shop.bus.publish(&tx, &event(2)).await.unwrap();
         tx.commit().await.unwrap();
-        shop.await_published([2]).await;
-        assert_eq!(numbers(&shop.db.connection, "SELECT COUNT(*) AS number FROM outbox_held").await, [1]);
         shop.await_published([1, 2]).await;
         assert!(began.elapsed() >= delay, "it went out after {:?}", began.elapsed());
         relay.stop().await;
+        assert_eq!(numbers(&shop.db.connection, "SELECT COUNT(*) AS number FROM outbox_held").await, [1]);
     }
 }
 

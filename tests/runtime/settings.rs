@@ -49,6 +49,7 @@ async fn a_setting_that_cannot_apply_is_refused() {
         ("max_wait", with(local().options(|it| it.max_wait(2 * DAY)))),
         ("max_attempts", with(handlers![mail].options(|it| it.max_attempts(0)))),
         ("timeout", with(handlers![mail].options(|it| it.timeout(Duration::MAX)))),
+        ("$SYS.>", Bus::builder("shop", db.connection.clone()).route("$SYS.>", ["default"]).build().runtime()),
         ("stop_timeout", bus.runtime().stop_timeout(Duration::MAX)),
         ("lease_duration", bus.runtime().relay(relay().lease_duration(Duration::ZERO))),
         ("idle_poll", bus.runtime().relay(relay().idle_poll(DAY))),

@@ -1,14 +1,14 @@
 //! An event in Protobuf with a field in its subject, and consumers of some values of that field.
 
 use outbox::{
-    BoxError, Bus, Context, Envelope, IntegrationEvent, Json, Running, codec::Prost, handler,
-    handlers,
+    BoxError, Bus, Context, Envelope, IntegrationEvent, Json, Running, State, codec::Prost,
+    handler, handlers,
 };
 use outbox_tests::{Database, chain};
-use sea_orm::{ConnectionTrait, DatabaseTransaction};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction};
 
 use crate::consume::{
-    cell::{Cell, Mode, matrix},
+    cell::{Broker, Cell, Mode, matrix},
     world::World,
 };
 
@@ -141,6 +141,34 @@ async fn a_narrowed_consumer_handles_no_other_subject(cell: Cell) {
     let wider = start(&world, &[1, 2]).await;
     world.replay(&letter).await;
     finish(&world, wider, &[1, 2, 11, 12, 21, 31]).await;
+}
+
+#[handler(consumer = "cache")]
+async fn remember(placed: Placed, db: State<DatabaseConnection>) -> Result<(), BoxError> {
+    let insert = format!("INSERT INTO effects (number) VALUES ({})", placed.number);
+    db.execute_unprepared(&insert).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_instance_gets_only_its_subjects() {
+    for broker in [Broker::Database, Broker::JetStream] {
+        let world = World::open(Cell {
+            broker,
+            mode: Mode::Plain,
+            database: Database::Postgres,
+        })
+        .await;
+        let cache = handlers![remember]
+            .on_every_instance()
+            .subjects(["shop.tenant-1.>"]);
+        let runtime = world.bus.runtime().state(world.db.connection.clone());
+        let running = world.start_as_it_is(runtime.consumer(cache)).await;
+        publish(&world, &[2, 1, 12, 11]).await;
+        world.until_effects(2).await;
+        running.stop().await.unwrap();
+        assert_eq!(world.effects().await, [1, 11]);
+    }
 }
 
 #[handler(consumer = "worker", subject = "scans.*.*")]
