@@ -42,6 +42,10 @@ async fn main() -> Outcome {
     let commit = plan.write.then(page::commit).transpose()?;
     for scenario in &plan.scenarios {
         measure(scenario, &plan, &mut report).await?;
+        if plan.write {
+            // A later scenario can fail.
+            page::write(&report)?;
+        }
         println!(
             "`{scenario}` has ended after {} s.",
             began.elapsed().as_secs()

@@ -70,16 +70,21 @@ pub(crate) fn number(value: f64) -> String {
     match value {
         999.5.. => {
             let step = 10_f64.powf(value.log10().floor() - 2.0);
-            let mut text = format!("{:.0}", (value / step).round() * step);
-            for comma in (1..text.len().saturating_sub(2)).rev().step_by(3) {
-                text.insert(comma, ',');
-            }
-            text
+            whole((value / step).round() * step)
         }
         100.0.. => format!("{value:.0}"),
         10.0.. => format!("{value:.1}"),
         _ => format!("{value:.2}"),
     }
+}
+
+/// A whole number, with commas between thousands.
+pub(crate) fn whole(value: f64) -> String {
+    let mut text = format!("{value:.0}");
+    for comma in (1..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(comma, ',');
+    }
+    text
 }
 
 /// A number of bytes, with a decimal prefix.

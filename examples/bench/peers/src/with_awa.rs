@@ -1,15 +1,20 @@
-//! `awa`, with the settings of its quick start. The effect and the completion are separate commits.
+//! `awa`, with the settings of its quick start, and shards for concurrent writers. The effect and the completion are separate commits.
 
 use std::{sync::OnceLock, time::Duration};
 
-use awa::{Client, JobArgs, JobError, JobResult, QueueConfig, migrations, model::insert::params};
+use awa::{
+    AwaError, Client, JobArgs, JobError, JobResult, QueueConfig, migrations, model::insert::params,
+};
 use serde::{Deserialize, Serialize};
 use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 
 use crate::driver::{
-    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled,
+    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
 };
 use crate::pools::POLL;
+
+/// With one shard, each writer waits for the commit of the previous one.
+const SHARDS: u32 = 8;
 
 #[derive(Serialize, Deserialize, JobArgs)]
 struct Placed {
@@ -64,6 +69,13 @@ pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
     let first = client(setup.clone(), "other", 1)?;
     first.start().await?;
     first.shutdown(Duration::from_secs(1)).await;
+    // One shard has the lower latency.
+    if matches!(run.load, Load::Highest) {
+        let insert = format!(
+            "INSERT INTO awa.queue_meta (queue, enqueue_shards) VALUES ('default', {SHARDS})"
+        );
+        sqlx_awa::query(&insert).execute(&setup).await?;
+    }
     Ok(Awa {
         setup,
         writers: pool(&run.url, WRITERS)?,
@@ -81,10 +93,16 @@ impl Library for Awa {
     }
 
     async fn place(&self, planned: u64) -> Outcome {
-        let mut tx = self.writers.begin().await?;
-        sqlx_awa::query(ORDER).execute(&mut *tx).await?;
-        awa::insert(&mut *tx, &placed(planned)).await?;
-        Ok(tx.commit().await?)
+        loop {
+            let mut tx = self.writers.begin().await?;
+            sqlx_awa::query(ORDER).execute(&mut *tx).await?;
+            match awa::insert(&mut *tx, &placed(planned)).await {
+                Ok(_) => return Ok(tx.commit().await?),
+                // Two writers can insert the first job of a shard at once.
+                Err(AwaError::UniqueConflict { .. }) => tx.rollback().await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 
     async fn start(&self, run: &Run) -> Outcome {

@@ -5,7 +5,7 @@ use outbox_tests::Database;
 use crate::{
     brokers::BROKERS,
     plan::Plan,
-    report::{Report, bytes, number},
+    report::{Report, bytes, number, whole},
     traffic::{
         driver::{Load, Outcome},
         process::Process,
@@ -95,7 +95,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
                         "storage (calculated)",
                         bytes(rate * DAY * (inbox * INBOX_DAYS + stream)),
                     ),
-                    ("connections", (costs.connections * processes).to_string()),
+                    ("connections", whole(costs.connections * processes)),
                 ],
             );
         }

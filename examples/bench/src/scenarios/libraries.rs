@@ -128,7 +128,6 @@ async fn compare(
     plan: &Plan,
     network: Network,
     load: Load,
-
     report: &mut Report,
 ) -> Outcome<Vec<Contender>> {
     let mut all = Vec::new();
