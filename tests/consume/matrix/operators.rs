@@ -53,9 +53,12 @@ async fn end_delays(world: &World, admin: &Admin) {
             "{message:?}"
         );
         assert_eq!(
-            (message.attempts, message.error.as_deref()),
-            (1, Some("the handler failed: the carrier is busy"))
+            message.error.as_deref(),
+            Some("the handler failed: the carrier is busy")
         );
+        // A batch of several messages waits without an attempt, because the cause is unknown.
+        let least = u32::from(world.cell.mode != Mode::Batch);
+        assert!((least..=1).contains(&message.attempts), "{message:?}");
         assert!(message.max_attempts > Some(1), "{message:?}");
     }
     let problems = admin.overview().await.problems;
