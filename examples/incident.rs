@@ -1,4 +1,4 @@
-//! Breaks a small shop, so that you can practise with the runbook in `docs/operating.md`.
+//! Breaks a small shop, so that you can practise with the runbook in `examples/incidents.md`.
 //!
 //! ```text
 //! cargo run --example incident -- 1

@@ -1,4 +1,4 @@
-//! Incident 5 of the runbook in `docs/operating.md`: NATS loses its last minute.
+//! Incident 5 of the runbook in `examples/incidents.md`: NATS loses its last minute.
 //!
 //! ```text
 //! cargo run --features nats --example incident-nats

@@ -1,4 +1,4 @@
-//! Moves events from a hand-made outbox table into the outbox. `docs/recipes.md` describes all steps.
+//! Moves events from a hand-made outbox table into the outbox. `docs/start/existing-service.md` describes all steps.
 //!
 //! ```text
 //! cargo run --example own-table

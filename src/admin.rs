@@ -9,7 +9,8 @@
 //!
 //! async fn discard_test_orders(bus: &Bus) -> Result<(), AdminError> {
 //!     let admin = bus.admin(); // with NATS: bus.admin().broker(jetstream.clone())
-//!     let filter = MessageFilter { text: Some("test order".to_owned()), ..Default::default() };
+//!     let mut filter = MessageFilter::default();
+//!     filter.text = Some("test order".to_owned());
 //!     let plan = admin.plan(Action::Discard(filter.into())).await?;
 //!     println!("{}?", plan.question()); // Discard 2 dead letters?
 //!     let outcome = admin.apply(&plan, "ann", "left over from a load test").await?;

@@ -160,12 +160,6 @@ pub mod __private {
     impl TransactionArgument for DatabaseTransaction {}
 }
 
-/// The README's example of a layer, so that it is compiled. `tests/readme.rs` compiles and runs its program.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-#[derive(Debug)]
-pub struct Readme;
-
 /// The code of the guides, so that it is compiled.
 #[cfg(all(
     doctest,
@@ -176,28 +170,30 @@ pub struct Readme;
     feature = "nats",
     feature = "prost",
     feature = "rabbitmq",
+    feature = "replication",
     feature = "testing"
 ))]
-#[doc = include_str!("../docs/guide/publish.md")]
-#[doc = include_str!("../docs/guide/handle.md")]
-#[doc = include_str!("../docs/guide/retries.md")]
-#[doc = include_str!("../docs/guide/jobs.md")]
-#[doc = include_str!("../docs/guide/order.md")]
-#[doc = include_str!("../docs/guide/timers.md")]
+#[doc = include_str!("../docs/brokers/choose.md")]
+#[doc = include_str!("../docs/brokers/kafka.md")]
+#[doc = include_str!("../docs/brokers/nats.md")]
+#[doc = include_str!("../docs/brokers/rabbitmq.md")]
+#[doc = include_str!("../docs/guide/deploys.md")]
 #[doc = include_str!("../docs/guide/every-instance.md")]
 #[doc = include_str!("../docs/guide/foreign.md")]
+#[doc = include_str!("../docs/guide/handle.md")]
+#[doc = include_str!("../docs/guide/jobs.md")]
 #[doc = include_str!("../docs/guide/layers.md")]
-#[doc = include_str!("../docs/guide/seaorm.md")]
-#[doc = include_str!("../docs/guide/test.md")]
-#[doc = include_str!("../docs/guide/run.md")]
-#[doc = include_str!("../docs/guide/rabbitmq.md")]
-#[doc = include_str!("../docs/guide/kafka.md")]
+#[doc = include_str!("../docs/guide/order.md")]
+#[doc = include_str!("../docs/guide/publish.md")]
+#[doc = include_str!("../docs/guide/recipes.md")]
 #[doc = include_str!("../docs/guide/services.md")]
-#[doc = include_str!("../docs/guide/upgrade.md")]
-#[doc = include_str!("../docs/guide/languages.md")]
-#[doc = include_str!("../docs/operating.md")]
-#[doc = include_str!("../docs/recipes.md")]
-#[doc = include_str!("../docs/scaling.md")]
+#[doc = include_str!("../docs/guide/test.md")]
+#[doc = include_str!("../docs/guide/timers.md")]
+#[doc = include_str!("../docs/production/dashboard.md")]
+#[doc = include_str!("../docs/production/scaling.md")]
+#[doc = include_str!("../docs/reference/commands.md")]
+#[doc = include_str!("../docs/reference/replication.md")]
+#[doc = include_str!("../docs/start/existing-service.md")]
 #[doc = include_str!("../outbox-macros/docs/event.md")]
 #[doc = include_str!("../outbox-macros/docs/handler.md")]
 #[derive(Debug)]

@@ -3,6 +3,9 @@
 //! It is compiled with the libraries of the tests. If `OUTBOX_TEST_OUTSIDE` is set, Cargo builds it with the README's
 //! `Cargo.toml` instead, outside the workspace. These tests are a separate program, so that a change of the README compiles little.
 
+#[path = "guide/tutorial.rs"]
+mod tutorial;
+
 use std::{env, fs, path::Path, path::PathBuf, process::Command, time::Duration};
 
 use outbox_tests::{Child, Database, Rustc, TestDatabase, eventually, on_every_database};

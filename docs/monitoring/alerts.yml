@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Adjust the thresholds to your service. `docs/operating.md` explains each alert.
+# Alert rules for Prometheus. Adjust the thresholds to your service. `docs/production/runbook.md` says what to do.
 groups:
   - name: outbox
     rules:

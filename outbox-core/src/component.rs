@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A consumer or a relay. As text it is `consumer shipping` or `relay default`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Component {
     /// A consumer, by its name. While it is paused, its messages wait in the broker.
     Consumer(String),

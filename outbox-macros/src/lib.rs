@@ -1,4 +1,4 @@
-//! The macros of `outbox`, which re-exports them: use that crate.
+//! The macros of `outbox`, which re-exports them: use that crate. This crate is internal: its interface can change in any release.
 //!
 //! Each macro reads its attribute (`attr`), checks the item (`check`), and writes the code (`expand`). All mistakes are
 //! reported together, each at its place. The code is written even after a mistake, so that one mistake gives one error.

@@ -67,7 +67,8 @@ impl Root {
     /// Refuses to use `::outbox` if the manifest shows that there is no such dependency. The compiler's own error would
     /// not mention `crate = ".."`.
     pub(crate) fn check(&self, attribute: &str) -> syn::Result<()> {
-        if self.path.is_some() || !self.is_absent() {
+        // The package of `outbox_core` can have any name, so a manifest does not show that it is absent.
+        if self.path.is_some() || self.name == CORE.0 || !self.is_absent() {
             return Ok(());
         }
         let (name, package) = (self.name, self.package);

@@ -363,10 +363,7 @@ impl Inspect for JetStream {
         let warnings = streams
             .iter()
             .flat_map(|(stream, info)| losses(stream, &info.config));
-        Ok(ServerInfo {
-            version,
-            warnings: warnings.collect(),
-        })
+        Ok(ServerInfo::new(version, warnings.collect()))
     }
 
     async fn check_permissions(

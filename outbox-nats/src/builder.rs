@@ -274,6 +274,9 @@ impl JetStreamBuilder {
     /// [`BrokerError`] if the server refuses the credentials, is older than 2.10.25 or has no JetStream, if a stream
     /// cannot be created, or if the namespace is not allowed.
     pub async fn connect(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
+        // Without an installed provider, rustls panics if another crate enables a second one. An installed provider stays.
+        #[cfg(feature = "ring")]
+        let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
         let scope = Scope {
             namespace: Namespace::new(self.namespace.as_deref())?,
             owner: None,
@@ -344,6 +347,9 @@ impl fmt::Debug for JetStreamBuilder {
             .field("namespace", &self.namespace)
             .field("streams", &self.streams)
             .field("topology", &self.topology)
+            .field("connect_timeout", &self.connect_timeout)
+            .field("ping_interval", &self.ping_interval)
+            .field("request_timeout", &self.request_timeout)
             .finish_non_exhaustive()
     }
 }

@@ -114,6 +114,7 @@ impl Scope {
             service,
             installation,
             database,
+            ..
         } = &**owner;
         let message = match self.ownership(settings, consumer) {
             Ownership::Unrecorded if required => format!(

@@ -166,7 +166,8 @@ impl SeaOrmBuilder {
     /// setting `wal_level = logical`. The relay reads the table as long as the replication does not work, and logs the
     /// reason.
     ///
-    /// For TLS, set `sslmode=verify-full` in the URL, and enable the feature `tls-rustls` of the crate `pgwire-replication`.
+    /// For TLS, set `sslmode=verify-full` in the URL, and enable the feature `replication-tls`. `sslrootcert=FILE` names your
+    /// certificate authority. `sslmode=prefer` uses no TLS.
     #[cfg(feature = "replication")]
     #[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
     pub fn replication(mut self, url: &str) -> Self {
@@ -308,6 +309,13 @@ impl fmt::Debug for SeaOrmBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SeaOrmBuilder")
             .field("names", &self.names)
+            .field(
+                "max_connections",
+                &self
+                    .max_connections
+                    .unwrap_or(self.limits.consumers + self.limits.system + 1),
+            )
+            .field("message_retention", &self.message_retention)
             .field("limits", &self.limits)
             .finish_non_exhaustive()
     }

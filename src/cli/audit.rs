@@ -29,8 +29,8 @@ pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Err
                 plain(&entry.reason),
                 match entry.state {
                     AuditState::Started => warning("running, or interrupted"),
-                    AuditState::Done => plain(&entry.result),
                     AuditState::Failed => bad("failed") + plain(format!(": {}", entry.result)),
+                    _ => plain(&entry.result),
                 },
             ]
         });

@@ -40,11 +40,8 @@ pub(crate) async fn list(session: &Session<'_>) -> Result<(), Error> {
 }
 
 pub(crate) async fn show(session: &Session<'_>, name: &str) -> Result<(), Error> {
-    let filter = MessageFilter {
-        consumer: Some(name.to_owned()),
-        limit: LATEST_FAILURES,
-        ..MessageFilter::default()
-    };
+    let mut filter = MessageFilter::for_consumer(name);
+    filter.limit = LATEST_FAILURES;
     // This refuses an unknown name, with a suggestion.
     let retrying = session
         .admin

@@ -23,8 +23,6 @@ pub fn command_line(program: &str, step: &Step) -> String {
         Step::Apply(Action::AcknowledgeLoss(name)) => {
             (format!("acknowledge-loss {}", quote(name)), None)
         }
-        // No advice has another action.
-        Step::Apply(_) | Step::Show(View::Overview) => ("status".to_owned(), None),
         Step::Show(View::Processes) => ("processes".to_owned(), None),
         Step::Show(View::Consumer(name)) => (format!("consumers {}", quote(name)), None),
         Step::Show(View::DeadLetters(consumer)) => ("dead causes".to_owned(), consumer.as_ref()),
@@ -32,6 +30,7 @@ pub fn command_line(program: &str, step: &Step) -> String {
             (format!("messages {state}"), consumer.as_ref())
         }
         Step::Show(View::Message(id)) => (format!("trace {id}"), None),
+        _ => ("status".to_owned(), None),
     };
     match consumer {
         Some(name) => format!("{program} {words} --consumer {}", quote(name)),
@@ -43,6 +42,7 @@ fn name(component: &Component) -> String {
     match component {
         Component::Consumer(name) => quote(name),
         Component::Relay(target) => format!("--relay {}", quote(target)),
+        other => quote(&other.to_string()),
     }
 }
 

@@ -75,6 +75,10 @@ pub(crate) fn show_table(state: MessageState, messages: &[PendingMessage], out: 
                 ]
             }),
         ),
+        _ => out.table(
+            ["ID", "TYPE", "KEY"],
+            rows.map(|(id, kind, key, _)| [id, kind, key]),
+        ),
     }
 }
 

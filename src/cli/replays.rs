@@ -90,9 +90,9 @@ pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Err
                 plain(&replay.subject),
                 plain(format!("{} of {}", replay.replayed, replay.planned)),
                 match &replay.state {
-                    ReplayState::Running => plain("running"),
                     ReplayState::Done => good("done"),
                     ReplayState::Stopped(reason) => bad("stopped") + plain(format!(": {reason}")),
+                    _ => plain("running"),
                 },
             ]
         });

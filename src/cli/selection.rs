@@ -31,23 +31,21 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(crate) fn all(&self) -> MessageFilter {
-        MessageFilter {
-            consumer: self.consumer.clone(),
-            cause: self.cause.clone(),
-            event_type: self.event_type.clone(),
-            text: self.contains.clone(),
-            since: self
-                .since
-                .and_then(|age| SystemTime::now().checked_sub(age)),
-            ..MessageFilter::default()
-        }
+        let mut filter = MessageFilter::default();
+        filter.consumer = self.consumer.clone();
+        filter.cause = self.cause.clone();
+        filter.event_type = self.event_type.clone();
+        filter.text = self.contains.clone();
+        filter.since = self
+            .since
+            .and_then(|age| SystemTime::now().checked_sub(age));
+        filter
     }
 
     pub(crate) fn page(&self, limit: &Limit) -> MessageFilter {
-        MessageFilter {
-            limit: limit.to_read(),
-            ..self.all()
-        }
+        let mut filter = self.all();
+        filter.limit = limit.to_read();
+        filter
     }
 }
 

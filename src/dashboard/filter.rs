@@ -34,16 +34,15 @@ impl Filter {
         let given = |value: &str| (!value.is_empty()).then(|| value.to_owned());
         let minutes = self.minutes.parse::<u16>().ok();
         let period = minutes.map(|minutes| Duration::from_mins(minutes.into()));
-        MessageFilter {
-            text: given(self.text.trim()),
-            consumer: given(&self.consumer),
-            event_type: given(&self.event),
-            cause: given(&self.cause),
-            since: period.and_then(|period| SystemTime::now().checked_sub(period)),
-            after: self.after.parse().ok(),
-            limit: PAGE_SIZE,
-            ..MessageFilter::default()
-        }
+        let mut filter = MessageFilter::default();
+        filter.text = given(self.text.trim());
+        filter.consumer = given(&self.consumer);
+        filter.event_type = given(&self.event);
+        filter.cause = given(&self.cause);
+        filter.since = period.and_then(|period| SystemTime::now().checked_sub(period));
+        filter.after = self.after.parse().ok();
+        filter.limit = PAGE_SIZE;
+        filter
     }
 
     pub(super) fn is_empty(&self) -> bool {

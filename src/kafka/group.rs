@@ -181,14 +181,13 @@ impl Group {
                 Members::Counted(count) => Some(count),
                 _ => None,
             };
-            Ok(SourceBacklog {
-                pending,
-                readers,
-                is_missing: false,
-                problem: self.intruder(members).or(unreadable),
-                loss,
-                checkpoint,
-            })
+            let mut backlog = SourceBacklog::default();
+            backlog.pending = pending;
+            backlog.readers = readers;
+            backlog.problem = self.intruder(members).or(unreadable);
+            backlog.loss = loss;
+            backlog.checkpoint = checkpoint;
+            Ok(backlog)
         })
     }
 

@@ -198,11 +198,10 @@ impl PublishingBroker for Kafka {
     }
 
     fn describe(&self) -> BrokerInfo {
-        BrokerInfo {
-            addresses: self.settings.servers.clone(),
-            // The services of a database share one relay, so they must agree on the topics.
-            namespace: self.topics.describe(),
-            ..BrokerInfo::new("Kafka")
-        }
+        let mut info = BrokerInfo::new("Kafka");
+        info.addresses = self.settings.servers.clone();
+        // The services of a database share one relay, so they must agree on the topics.
+        info.namespace = self.topics.describe();
+        info
     }
 }

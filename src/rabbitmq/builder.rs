@@ -146,9 +146,12 @@ impl RabbitMqBuilder {
             let (pem, key) = (read(certificate)?.into(), read(key)?.into());
             tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
         }
-        // Without a provider, rustls panics.
-        let has_provider =
-            cfg!(feature = "ring") || rustls::crypto::CryptoProvider::get_default().is_some();
+        // Without an installed provider, rustls panics if the program has none or several.
+        #[cfg(feature = "ring")]
+        if uri.scheme == AMQPScheme::AMQPS {
+            let _ = rustls::crypto::ring::default_provider().install_default();
+        }
+        let has_provider = rustls::crypto::CryptoProvider::get_default().is_some();
         match uri.scheme {
             AMQPScheme::AMQP if tls.cert_chain.is_some() || tls.identity.is_some() => {
                 Err(BrokerError::configuration(

@@ -57,11 +57,10 @@ impl Endpoint {
 
     pub(super) fn describe(&self) -> BrokerInfo {
         let (server, vhost) = (&self.uri.authority, self.uri.vhost.trim_end_matches('/'));
-        BrokerInfo {
-            addresses: vec![format!("{}:{}", server.host, server.port)],
-            namespace: Some(format!("{vhost}/{}", self.exchange)),
-            ..BrokerInfo::new("RabbitMQ")
-        }
+        let mut info = BrokerInfo::new("RabbitMQ");
+        info.addresses = vec![format!("{}:{}", server.host, server.port)];
+        info.namespace = Some(format!("{vhost}/{}", self.exchange));
+        info
     }
 
     /// `action` continues the words "cannot ..".

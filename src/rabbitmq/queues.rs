@@ -164,12 +164,11 @@ impl SourceBroker for RabbitMq {
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let queue = self.inspect(&self.queue(&spec.name)?).await?;
-        Ok(SourceBacklog {
-            pending: queue.as_ref().map_or(0, |it| it.message_count().into()),
-            readers: Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count)),
-            is_missing: queue.is_none(),
-            ..SourceBacklog::default()
-        })
+        let mut backlog = SourceBacklog::default();
+        backlog.pending = queue.as_ref().map_or(0, |it| it.message_count().into());
+        backlog.readers = Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count));
+        backlog.is_missing = queue.is_none();
+        Ok(backlog)
     }
 
     async fn unbind(&self, spec: &SourceSpec) -> Result<(), BrokerError> {

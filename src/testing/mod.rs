@@ -192,11 +192,11 @@ impl Test {
             payload: payload.into(),
         };
         static SEQUENCE: AtomicU64 = AtomicU64::new(1);
-        let origin = StreamPosition {
-            stream: "test".to_owned(),
-            sequence: SEQUENCE.fetch_add(1, Ordering::Relaxed),
-            stored_at: SystemTime::now(),
-        };
+        let origin = StreamPosition::new(
+            "test".to_owned(),
+            SEQUENCE.fetch_add(1, Ordering::Relaxed),
+            SystemTime::now(),
+        );
         outbox_core::foreign::normalize(&mut message, &origin);
         let publisher = self
             .bus

@@ -189,13 +189,11 @@ impl Service {
     }
 
     async fn in_broker(&self) -> i64 {
-        let spec = SourceSpec {
-            name: "shop.worker".to_owned(),
-            subjects: vec![Job::SUBJECT.to_owned()],
-            start: outbox::StartAt::Beginning,
-            ordered: false,
-            ..SourceSpec::default()
-        };
+        let mut spec = SourceSpec::default();
+        spec.name = "shop.worker".to_owned();
+        spec.subjects = vec![Job::SUBJECT.to_owned()];
+        spec.start = outbox::StartAt::Beginning;
+        spec.ordered = false;
         self.broker.backlog(&spec).await.unwrap().pending as i64
     }
 }

@@ -471,10 +471,7 @@ async fn strangers_and_hostile_messages_do_no_harm() {
     };
     // The application's own sign-in knows bob, and tokens work beside it.
     let bob = |headers: &HeaderMap| {
-        let operator = Operator {
-            name: "bob".to_owned(),
-            role: Role::Viewer,
-        };
+        let operator = Operator::new("bob".to_owned(), Role::Viewer);
         (headers[header::COOKIE] == "user=bob").then_some(operator)
     };
     let access = Access::from_fn(bob)

@@ -25,8 +25,8 @@ const MAX_REPETITIONS: u32 = 10;
 
 /// The runbook's section on an incident: the commands with the comments between them, and the steps in the dashboard.
 fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
-    let page = include_str!("../../docs/operating.md");
-    let heading = format!("#### Incident {number}:");
+    let page = include_str!("../../examples/incidents.md");
+    let heading = format!("## Incident {number}:");
     let (_, section) = page.split_once(&heading).expect("the incident");
     let (_, section) = section.split_once("```console\n").expect("its commands");
     let (commands, section) = section.split_once("```").expect("their end");

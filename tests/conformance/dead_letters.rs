@@ -51,10 +51,8 @@ impl Fixture {
     }
 
     async fn letters(&self, consumer: Option<&str>) -> Vec<DeadLetterSummary> {
-        let filter = MessageFilter {
-            consumer: consumer.map(str::to_owned),
-            ..MessageFilter::default()
-        };
+        let mut filter = MessageFilter::default();
+        filter.consumer = consumer.map(str::to_owned);
         self.admin()
             .dead_letters(&filter)
             .await
@@ -356,14 +354,8 @@ pub(crate) async fn letters_are_listed_in_pages(setup: Fixture) {
     for text in ["a", "b", "c", "d", "e"] {
         setup.give_up(&consumer, text).await;
     }
-    let (mut listed, mut filter) = (
-        Vec::new(),
-        MessageFilter {
-            consumer: Some(consumer),
-            limit: 2,
-            ..MessageFilter::default()
-        },
-    );
+    let (mut listed, mut filter) = (Vec::new(), MessageFilter::for_consumer(consumer));
+    filter.limit = 2;
     for size in [2, 2, 1, 0] {
         let page = setup.admin().dead_letters(&filter).await.expect("a page");
         assert_eq!(page.len(), size);

@@ -191,11 +191,7 @@ async fn the_dlq_follows_after_a_crash_at_each_step() {
             let now = SystemTime::now();
             let letter = DeadLetter {
                 consumer: "worker".to_owned(),
-                origin: StreamPosition {
-                    stream: "SHOP".to_owned(),
-                    sequence: 1,
-                    stored_at: now,
-                },
+                origin: StreamPosition::new("SHOP".to_owned(), 1, now),
                 message: message(&jobs(1, |_| Vec::new())[0]),
                 reason: DeadReason::Rejected,
                 error: String::new(),

@@ -165,11 +165,10 @@ impl Source {
 }
 
 fn spec(name: String, subjects: Vec<String>) -> SourceSpec {
-    SourceSpec {
-        name,
-        subjects,
-        start: StartAt::default(),
-        ordered: false,
-        ..SourceSpec::default()
-    }
+    let mut spec = SourceSpec::default();
+    spec.name = name;
+    spec.subjects = subjects;
+    spec.start = StartAt::default();
+    spec.ordered = false;
+    spec
 }

@@ -25,7 +25,13 @@ fn footnotes(page: &str) -> BTreeMap<&str, Vec<&str>> {
 #[test]
 fn every_test_of_the_guarantees_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(root.join("../docs/guarantees.md")).expect("read the page");
+    let page = [
+        "reference/guarantees",
+        "reference/failures",
+        "production/dashboard",
+    ]
+    .map(|name| fs::read_to_string(root.join(format!("../docs/{name}.md"))).expect("read the page"))
+    .concat();
     let mut code = String::new();
     for folder in [".", "../outbox-core/src"] {
         sources(&root.join(folder), &mut code);

@@ -1,4 +1,4 @@
-//! Three databases divide the tenants of one service, as `docs/scaling.md` describes. They share a NATS cluster.
+//! Three databases divide the tenants of one service, as `docs/production/scaling.md` describes. They share a NATS cluster.
 
 use std::{env, time::Duration};
 

@@ -1,5 +1,6 @@
 //! The procedures and the code of the documentation.
 
+mod defaults;
 mod own_table;
 pub(crate) mod procedures;
 mod recipes;

@@ -1,4 +1,4 @@
-//! Procedures of `docs/guide` and `docs/operating.md`, step by step. The first modules contain the code of the guide.
+//! Procedures of the documentation, step by step. The first modules contain the code of the guide.
 
 use std::{fs, ops::Range};
 
@@ -42,12 +42,8 @@ mod to_the_database {
 
 #[test]
 fn the_guide_shows_the_tested_code() {
-    let (_, brokers) = include_str!("../../docs/guide/run.md")
-        .split_once("## Several brokers")
-        .unwrap();
-    for text in [brokers, include_str!("../../docs/guide/services.md")] {
-        assert_eq!(not_quoted(text, include_str!("procedures.rs")), [""; 0]);
-    }
+    let page = include_str!("../../docs/brokers/choose.md");
+    assert_eq!(not_quoted(page, include_str!("procedures.rs")), [""; 0]);
 }
 
 async fn write_effect(tx: &DatabaseTransaction, number: i64) -> Result<(), HandlerError> {

@@ -1,4 +1,4 @@
-//! The recipes of `docs/recipes.md` and `docs/scaling.md`. The first modules contain the code of these pages.
+//! The recipes of `docs/guide/recipes.md` and `docs/production/scaling.md`. The first modules contain the code of these pages.
 
 use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, SeaOrm, handler, handlers, testing::Test,
@@ -224,8 +224,9 @@ pub(crate) fn not_quoted<'a>(page: &'a str, tests: &str) -> Vec<&'a str> {
 #[test]
 fn the_pages_show_the_tested_code() {
     for page in [
-        include_str!("../../docs/recipes.md"),
-        include_str!("../../docs/scaling.md"),
+        include_str!("../../docs/guide/services.md"),
+        include_str!("../../docs/guide/recipes.md"),
+        include_str!("../../docs/production/scaling.md"),
     ] {
         let tests = concat!(
             include_str!("recipes.rs"),

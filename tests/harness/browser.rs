@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use fantoccini::actions::{InputSource, KeyAction, KeyActions};
 use fantoccini::elements::Element;
 use fantoccini::wd::WebDriverCompatibleCommand;
@@ -216,23 +215,6 @@ impl Browser {
             let set = self.client.issue_cmd(DevTools(command, settings)).await;
             set.expect("it is set");
         }
-    }
-
-    /// A picture of the whole page, as PNG.
-    ///
-    /// # Panics
-    ///
-    /// When the browser does not answer.
-    pub async fn picture(&self) -> Vec<u8> {
-        let size = "const { scrollWidth: width, scrollHeight: height } = document.documentElement;\
-                    return { x: 0, y: 0, width, height, scale: 1 }";
-        let settings = json!({ "captureBeyondViewport": true, "clip": self.run(size, &[]).await });
-        let picture = self
-            .client
-            .issue_cmd(DevTools("Page.captureScreenshot", settings));
-        let picture = picture.await.expect("a picture");
-        let data = picture["data"].as_str().expect("its data");
-        BASE64_STANDARD.decode(data).expect("valid data")
     }
 }
 

@@ -56,6 +56,7 @@ mod stream;
 mod template;
 mod tools;
 mod tree;
+mod upgrade;
 mod user;
 mod workdir;
 
@@ -87,5 +88,6 @@ pub use self::servers::sqlite::SqliteFile;
 pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
 pub use self::template::{TEMPLATES, templates};
 pub use self::tools::{is_enabled, program};
+pub use self::upgrade::version_2;
 pub use self::workdir::{DATA_DIR, WorkDir};
 pub use operate::{Operate, sentences};

@@ -59,11 +59,11 @@ pub(crate) fn spec(name: &str, subjects: &[&str]) -> ConsumerSpec {
 
 /// A service in a database. The same database name gives the same installation.
 fn owner(service: &str, database: &str) -> Owner {
-    Owner {
-        service: service.to_owned(),
-        installation: Uuid::new_v5(&Uuid::NAMESPACE_OID, database.as_bytes()),
-        database: database.to_owned(),
-    }
+    Owner::new(
+        service.to_owned(),
+        Uuid::new_v5(&Uuid::NAMESPACE_OID, database.as_bytes()),
+        database.to_owned(),
+    )
 }
 
 fn dead_letter(consumer: &str, delivered: &Delivered) -> DeadLetter {

@@ -317,10 +317,8 @@ async fn the_documented_permissions_cause_no_violation() {
         .config
         .metadata
         .clone();
-    let owner = Owner {
-        installation: metadata["outbox.installation"].parse().expect("an id"),
-        ..owner("shop", "")
-    };
+    let mut owner = owner("shop", "");
+    owner.installation = metadata["outbox.installation"].parse().expect("an id");
     let seen = Arc::<Mutex<Vec<i64>>>::default();
     let relay = bus
         .runtime()

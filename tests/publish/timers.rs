@@ -124,7 +124,8 @@ on_every_database! {
         assert!(cancel(bus, unnamed).await && cancel(bus, named).await && cancel(bus, "by-name").await);
         assert!(!cancel(bus, named).await && !cancel(bus, "by-id").await && !cancel(bus, replaced).await);
         assert!(!cancel(other, kept).await && !cancel(other, "kept").await);
-        let filter = MessageFilter { text: Some("by-operator".to_owned()), ..MessageFilter::default() };
+        let mut filter = MessageFilter::default();
+        filter.text = Some("by-operator".to_owned());
         let listed = bus.admin().messages(MessageState::Scheduled, &filter).await.unwrap();
         assert_eq!(listed[0].name.as_deref(), Some("by-operator"));
         assert!(bus.admin().act(Action::Cancel(filter.into())).await.unwrap());

@@ -9,7 +9,7 @@ use sea_orm::{ConnectionTrait, DbBackend, Statement};
 
 use crate::support::shop::{OrderPlaced, Shop};
 
-/// The options of the outbox event router in `docs/comparison.md`.
+/// The options of the outbox event router in `docs/brokers/debezium.md`.
 fn options() -> BTreeMap<String, String> {
     let block = block("properties").replace("\\\n  ", "");
     let option = |line: &str| {
@@ -21,8 +21,8 @@ fn options() -> BTreeMap<String, String> {
 
 /// The first block of code in this language in the section on Debezium.
 fn block(language: &str) -> &'static str {
-    let page = include_str!("../../docs/comparison.md");
-    let (_, section) = page.split_once("### Debezium as the relay").unwrap();
+    let page = include_str!("../../docs/brokers/debezium.md");
+    let (_, section) = page.split_once("# Debezium as the relay").unwrap();
     let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").expect("its end").0
 }
@@ -99,7 +99,7 @@ async fn the_outbox_event_router_finds_its_columns() {
     drop(tx);
 
     // The page's scheduled job deletes only old rows.
-    let page = include_str!("../../docs/comparison.md");
+    let page = include_str!("../../docs/brokers/debezium.md");
     let job = page.split('`').find(|code| code.starts_with("DELETE FROM"));
     query("UPDATE outbox_event SET occurred_at = now() - interval '2 days'").await;
     shop.order(8).await;

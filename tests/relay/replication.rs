@@ -306,3 +306,58 @@ async fn a_url_that_cannot_be_used_is_refused() {
         assert!(text.contains(problem) && !text.contains("secret"), "{text}");
     }
 }
+
+#[cfg(feature = "all")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stream_uses_tls_with_our_feature() {
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    let mut replicated = Replicated::open(PostgresConfig::default()).await;
+    let shop = Arc::clone(&replicated.shop);
+    let db = &shop.db.connection;
+    let row = db
+        .query_one_raw(Statement::from_string(
+            DbBackend::Postgres,
+            "SHOW data_directory",
+        ))
+        .await;
+    let data: String = row.unwrap().unwrap().try_get_by_index(0).unwrap();
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=localhost -keyout server.key \
+                   -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE -out server.crt";
+    let openssl = std::process::Command::new(outbox_tests::program("openssl", "openssl"))
+        .args(request.split(' '))
+        .current_dir(&data)
+        .output()
+        .unwrap();
+    assert!(openssl.status.success(), "{openssl:?}");
+    chown(
+        format!("{data}/server.key"),
+        Some(std::fs::metadata(&data).unwrap().uid()),
+        None,
+    )
+    .unwrap();
+    db.execute_unprepared("ALTER SYSTEM SET ssl = on")
+        .await
+        .unwrap();
+    replicated.server.restart().await;
+
+    let url = format!(
+        "{}?sslmode=verify-full&sslrootcert={data}/server.crt",
+        shop.db.url.replace("127.0.0.1", "localhost")
+    );
+    replicated.bus = Bus::new(
+        "shop",
+        SeaOrm::builder(db.clone())
+            .replication(&url)
+            .build()
+            .unwrap(),
+    );
+    let relay = replicated.relay();
+    replicated.await_stream().await;
+    let encrypted =
+        "SELECT count(*) FROM pg_stat_ssl JOIN pg_replication_slots ON active_pid = pid WHERE ssl";
+    assert_eq!(replicated.number(encrypted).await, 1);
+    shop.order(1).await;
+    shop.await_messages(1).await;
+    relay.stop().await;
+}

@@ -1,4 +1,4 @@
-//! A runtime as a whole: its start, its stop, its telemetry, and the data of earlier builds.
+//! A runtime as a whole: its start, its stop, its telemetry, and its formats.
 
 mod formats;
 mod observing;

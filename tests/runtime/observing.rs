@@ -250,7 +250,9 @@ on_every_database! {
         shop.await_empty("outbox_event").await;
         let letters = shop.dead_letters().await;
         assert_eq!(letters.len(), 25);
-        let filter = MessageFilter { after: Some(letters[9].id), limit: 12, ..MessageFilter::default() };
+        let mut filter = MessageFilter::default();
+        filter.after = Some(letters[9].id);
+        filter.limit = 12;
         let page = shop.bus.admin().broker(shop.broker.clone()).dead_letters(&filter).await.unwrap();
         assert_eq!(page, letters[10..22]);
         relay.stop().await;

@@ -19,7 +19,8 @@ pub async fn schema(db: &TestDatabase) -> Vec<String> {
         }
         Database::MariaDb | Database::MySql => {
             "SELECT CONCAT(table_name, '.', column_name, ' ', column_type, ' ', COALESCE(collation_name, '')) \
-            FROM information_schema.columns WHERE table_schema = DATABASE() ORDER BY 1"
+            FROM information_schema.columns WHERE table_schema = DATABASE() \
+            UNION ALL SELECT CONCAT(index_name, ' ', column_name) FROM information_schema.statistics WHERE table_schema = DATABASE() ORDER BY 1"
         }
         Database::Sqlite => "SELECT COALESCE(sql, '') FROM sqlite_schema ORDER BY 1",
     };
@@ -178,14 +179,6 @@ on_every_database! {
         run(&db.connection, "DROP TABLE outbox_event").await;
         use_all(&store(&db).await).await;
         run(&db.connection, "INSERT INTO outbox VALUES (1); INSERT INTO inbox VALUES (1)").await;
-    }
-
-    async fn tables_of_an_earlier_build_stay_untouched(db: TestDatabase) {
-        run(&db.connection, "CREATE TABLE outbox_migration (component VARCHAR(64), version INTEGER, applied_at BIGINT)").await;
-        run(&db.connection, "CREATE TABLE outbox_held (id BIGINT)").await;
-        assert_refused(&db, "outbox_migration", || SeaOrm::builder(db.connection.clone())).await;
-        let error = format!("{:?}", SeaOrm::new(db.connection.clone()).migrate().await);
-        assert!(error.contains("before version 1"), "{error}");
     }
 
     async fn the_script_stops_at_a_table_of_the_application(db: TestDatabase) {

@@ -17,4 +17,5 @@ mod pools;
 mod queues;
 mod read;
 pub(crate) mod support;
+mod v1;
 mod versions;

@@ -6,9 +6,10 @@ use std::{fs, process::Command};
 
 use crate::{plot, report::Report, traffic::driver::Outcome};
 
-const PAGES: [&str; 3] = [
-    "docs/benchmarks.md",
-    "docs/scaling.md",
+const PAGES: [&str; 4] = [
+    "docs/evaluate/benchmarks.md",
+    "docs/evaluate/scale.md",
+    "docs/production/scaling.md",
     "examples/bench/README.md",
 ];
 const PLOT: &str = "docs/pictures/benchmarks.svg";

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The id of a dead letter. As text it is `outbox:17` or `consumer:42`.
 ///
+/// A message fails either in the relay or in a consumer, so this enum will get no further variant.
+///
 /// ```
 /// use outbox_core::broker::DeadLetterId;
 ///

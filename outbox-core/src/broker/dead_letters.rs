@@ -15,7 +15,6 @@ pub struct Replayed {
 
 /// A message that a consumer gave up, with all that is needed to understand and replay it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct DeadLetter {
     /// The consumer that gave it up.
     pub consumer: String,

@@ -9,7 +9,7 @@ const DATABASE: &str = "the database";
 
 /// The owner of consumers and dead letters: one service in one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+#[non_exhaustive]
 pub struct Owner {
     /// The service's name: 1 to 64 ASCII letters, digits, `-` and `_`.
     pub service: String,
@@ -19,9 +19,21 @@ pub struct Owner {
     pub database: String,
 }
 
+impl Owner {
+    /// Creates an owner.
+    #[must_use]
+    pub const fn new(service: String, installation: Uuid, database: String) -> Self {
+        Self {
+            service,
+            installation,
+            database,
+        }
+    }
+}
+
 /// Identifies a broker. It is stored in the database, so it contains no credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+#[non_exhaustive]
 pub struct BrokerInfo {
     /// The product, such as `NATS JetStream`.
     pub kind: String,

@@ -12,7 +12,7 @@ use crate::message::{
 
 /// A database or broker server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[allow(clippy::exhaustive_structs, reason = "adapters build it")]
+#[non_exhaustive]
 pub struct ServerInfo {
     /// Its product and version, such as `PostgreSQL 17.2`.
     pub version: String,
@@ -20,9 +20,16 @@ pub struct ServerInfo {
     pub warnings: Vec<String>,
 }
 
+impl ServerInfo {
+    /// Describes a server.
+    #[must_use]
+    pub const fn new(version: String, warnings: Vec<String>) -> Self {
+        Self { version, warnings }
+    }
+}
+
 /// Which messages to look for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "broker adapters match it")]
 pub enum MessageQuery {
     /// The message with this id.
     Id(Uuid),
@@ -43,7 +50,6 @@ impl MessageQuery {
 
 /// A message that a broker stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct FoundMessage {
     /// Its id.
     pub id: Uuid,

@@ -8,7 +8,7 @@ use crate::serde_time;
 
 /// How far a consumer is, in all of its processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+#[non_exhaustive]
 pub struct ConsumerProgress {
     /// The consumer's name.
     pub name: String,
@@ -36,7 +36,6 @@ pub struct ConsumerProgress {
 
 /// A consumer's backlog in a stream that deletes old messages. Replayed dead letters do not count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct StreamWindow {
     /// The stream's name.
     pub stream: String,
@@ -66,7 +65,6 @@ pub struct StreamWindow {
 
 /// What has become of the stream of an earlier [`StreamWindow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "broker adapters build it")]
 pub enum StreamChange {
     /// It continues with the messages that it had.
     Continued,

@@ -67,7 +67,6 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
 
 /// The broker's confirmation that it has stored a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct PublishAck {
     /// The stream that stored it.
     pub stream: Arc<str>,
@@ -79,7 +78,6 @@ pub struct PublishAck {
 
 /// A message that a stream has confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct Confirmed {
     /// The message's id.
     pub id: Uuid,

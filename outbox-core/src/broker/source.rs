@@ -116,7 +116,7 @@ pub trait Source: Send + 'static {
 
 /// A consumer of a [`SourceBroker`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
+#[non_exhaustive]
 pub struct SourceSpec {
     /// The names of service and consumer, such as `shop.mails`.
     pub name: String,
@@ -141,7 +141,7 @@ pub struct SourceSpec {
 
 /// The messages and readers of one consumer in a [`SourceBroker`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+#[non_exhaustive]
 pub struct SourceBacklog {
     /// Messages that wait in the broker.
     pub pending: u64,

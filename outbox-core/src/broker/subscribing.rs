@@ -108,7 +108,6 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
 
 /// The settings of a consumer in the broker.
 #[derive(Debug, Clone)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct ConsumerSpec {
     /// The consumer's name: the durable.
     pub name: String,
@@ -130,7 +129,6 @@ pub struct ConsumerSpec {
 
 /// One runtime, as the reader of a consumer that runs on every instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters read it")]
 pub struct Instance {
     /// The runtime's id.
     pub id: Uuid,
@@ -142,7 +140,6 @@ pub struct Instance {
 
 /// The history of a consumer in the inbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "broker adapters match it")]
 pub enum History {
     /// The inbox was not asked.
     #[default]
@@ -273,7 +270,7 @@ pub trait Subscription: fmt::Debug + Send + 'static {
 
 /// The messages of a stream that its consumer has not settled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+#[non_exhaustive]
 pub struct ConsumerBacklog {
     /// Messages not delivered yet.
     pub pending: u64,
@@ -289,7 +286,6 @@ pub struct ConsumerBacklog {
 
 /// A delivered message.
 #[derive(Debug)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct Delivered {
     /// The message.
     pub message: WireMessage,

@@ -157,6 +157,8 @@ impl<S: Store> fmt::Debug for BusBuilder<S> {
         f.debug_struct("BusBuilder")
             .field("target", &self.target)
             .field("source", &self.source)
+            .field("max_message_bytes", &self.limit)
+            .field("verify_payloads", &self.verify)
             .finish_non_exhaustive()
     }
 }

@@ -25,6 +25,10 @@ use crate::{
 /// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.
 const MOST_SAVEPOINTS: u32 = 50;
 
+const BATCH_SIZE: u32 = 100;
+const LINGER: Duration = Duration::from_millis(20);
+const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
+
 type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 
 /// A group of handlers with a name, options and layers. Created with [`handlers!`](crate::handlers).
@@ -510,8 +514,8 @@ impl Consumer {
     fn settings(&self, subjects: Vec<String>, connections: usize) -> Settings {
         let shares_transactions = self.per_transaction > 1;
         let (size, linger, mut concurrency) = if self.takes_batches() {
-            let linger = self.linger.unwrap_or(Duration::from_millis(20));
-            (self.batch_size.unwrap_or(100), linger, 2)
+            let linger = self.linger.unwrap_or(LINGER);
+            (self.batch_size.unwrap_or(BATCH_SIZE), linger, 2)
         } else if shares_transactions {
             (self.per_transaction, Duration::ZERO, 4)
         } else {
@@ -546,7 +550,7 @@ impl Consumer {
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self
                 .unsupported_retry_delay
-                .unwrap_or(Duration::from_secs(60)),
+                .unwrap_or(UNSUPPORTED_RETRY_DELAY),
             with_inbox: self.with_inbox,
             grouping: Grouping {
                 size: size as usize,
@@ -685,6 +689,18 @@ impl fmt::Debug for Consumer {
         f.debug_struct("Consumer")
             .field("name", &self.name())
             .field("handlers", &handlers)
+            .field("ack_wait", &self.ack_wait)
+            .field("batch_size", &self.batch_size.unwrap_or(BATCH_SIZE))
+            .field("linger", &self.linger.unwrap_or(LINGER))
+            .field("messages_per_transaction", &self.per_transaction)
+            .field(
+                "unsupported_retry_delay",
+                &self
+                    .unsupported_retry_delay
+                    .unwrap_or(UNSUPPORTED_RETRY_DELAY),
+            )
+            .field("start_at", &self.start_at.unwrap_or_default())
+            .field("on_dead_event", &self.on_dead_event.unwrap_or_default())
             .finish_non_exhaustive()
     }
 }

@@ -74,7 +74,6 @@ impl fmt::Debug for OutboxRecord {
 
 /// A row of the outbox, as the relay reads it.
 #[derive(Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct OutboxRow {
     /// The database's sequence number: the relay's order.
     pub seq: i64,
@@ -127,7 +126,6 @@ impl OutboxRow {
 
 /// A row that the broker acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct Settled {
     /// Its sequence number.
     pub seq: i64,

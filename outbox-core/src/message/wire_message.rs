@@ -11,7 +11,6 @@ use crate::serde_time;
 
 /// A message as it travels: subject, headers, bytes.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
 pub struct WireMessage {
     /// The message's id, where it is known: the broker's duplicate detection may use it.
     pub id: Option<Uuid>,
@@ -42,7 +41,7 @@ impl fmt::Debug for WireMessage {
 
 /// Where a message is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "broker adapters build it")]
+#[non_exhaustive]
 pub struct StreamPosition {
     /// The stream. For a replayed dead letter, the original stream.
     pub stream: String,
@@ -51,4 +50,16 @@ pub struct StreamPosition {
     /// When the stream stored the message.
     #[serde(with = "serde_time")]
     pub stored_at: SystemTime,
+}
+
+impl StreamPosition {
+    /// Creates a position.
+    #[must_use]
+    pub const fn new(stream: String, sequence: u64, stored_at: SystemTime) -> Self {
+        Self {
+            stream,
+            sequence,
+            stored_at,
+        }
+    }
 }

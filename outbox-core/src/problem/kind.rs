@@ -60,6 +60,7 @@ impl ProblemKind {
 /// How urgent a [`Problem`](super::Problem) is. The most urgent one is the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Severity {
     /// Messages are lost or dead, or will be lost.
     Critical,

@@ -10,7 +10,6 @@ pub(super) const REPEATED: u32 = 3;
 
 /// The observations of one message.
 #[derive(Debug, Clone, Copy)]
-#[allow(clippy::exhaustive_structs, reason = "internal")]
 pub struct Retried {
     /// A wait that the handler has asked for is no failure.
     pub failures: u32,

@@ -22,7 +22,6 @@ pub struct Stage {
 
 /// Whether the work of a stage is being done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum Flow {
     /// A process works on it.
     Moving,

@@ -214,6 +214,8 @@ impl<S: RuntimeStore> fmt::Debug for Runtime<S> {
         f.debug_struct("Runtime")
             .field("bus", &self.bus)
             .field("consumers", &consumers)
+            .field("stop_timeout", &self.stop_timeout)
+            .field("inbox_retention", &self.inbox_retention)
             .finish_non_exhaustive()
     }
 }

@@ -6,7 +6,6 @@ use uuid::Uuid;
 
 /// The earlier attempts at a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct AttemptLog {
     /// Failures that were recorded and counted.
     pub attempts: u32,
@@ -47,7 +46,6 @@ pub enum OperatorRequest {
 
 /// Describes a message that waits for a retry, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct RetryNote {
     /// The message's id.
     pub message_id: Uuid,
@@ -63,7 +61,6 @@ pub struct RetryNote {
 
 /// A start that is recorded before the handler runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct AttemptStart {
     /// Identifies the start. Recording the same start again changes nothing but its expiry.
     pub start: Uuid,
@@ -77,7 +74,6 @@ pub struct AttemptStart {
 
 /// How a start ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct AttemptEnd {
     /// Identifies the start, even if that was not recorded. Recording its end again changes nothing.
     pub start: Uuid,

@@ -9,7 +9,7 @@ use crate::serde_time;
 
 /// The events that wait in an outbox.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+#[non_exhaustive]
 pub struct Backlog {
     /// Rows in the outbox, counted up to [`Backlog::COUNT_LIMIT`].
     pub pending: u64,
@@ -25,7 +25,7 @@ pub struct Backlog {
 
 /// The relay that publishes the events of an outbox.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+#[non_exhaustive]
 pub struct Leader {
     /// Its host and process, such as `web-1, process 17`.
     pub process: String,
@@ -34,6 +34,18 @@ pub struct Leader {
     pub since: SystemTime,
     /// How many events it published in the last minute, as counted a few seconds ago.
     pub per_minute: u32,
+}
+
+impl Leader {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(process: String, since: SystemTime, per_minute: u32) -> Self {
+        Self {
+            process,
+            since,
+            per_minute,
+        }
+    }
 }
 
 impl Backlog {

@@ -71,7 +71,6 @@ pub struct UnknownHeldReason(String);
 
 /// A held event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct HeldRow {
     /// The held table's own id.
     pub id: i64,
@@ -101,7 +100,6 @@ pub struct HeldRow {
 
 /// A move from the outbox to the held table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct HoldMove {
     /// The row's number.
     pub seq: i64,
@@ -119,7 +117,6 @@ pub struct HoldMove {
 
 /// A held row without its message, by which the relay decides whether it comes back to the outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct HeldHead {
     /// The held table's own id.
     pub id: i64,
@@ -141,7 +138,6 @@ pub struct HeldHead {
 
 /// A place among the held rows that have a number. Those without a key are ordered by number, the others by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
 pub enum HeldFrom {
     /// Rows without a key, from this number on.
     Number(i64),
@@ -151,7 +147,6 @@ pub enum HeldFrom {
 
 /// Which held rows.
 #[derive(Debug, Clone, Default)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct HeldFilter {
     /// Only these reasons; empty means all.
     pub reasons: Vec<HeldReason>,

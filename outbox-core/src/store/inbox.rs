@@ -14,7 +14,6 @@ use crate::error::StoreError;
 
 /// How far pruning has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters change it")]
 pub struct Pruned {
     /// How many rows were deleted.
     pub rows: u64,
@@ -28,7 +27,6 @@ pub struct Pruned {
 
 /// How the call of a handler has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
 pub enum CallFailure {
     /// The handler returned a database error. Some databases end the transaction at such an error.
     Database,

@@ -6,7 +6,6 @@ use uuid::Uuid;
 
 /// A lease that this process holds on the relay of one outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct Lease {
     /// The target whose outbox it is.
     pub target: String,

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 /// The loss of one consumer since an operator last acknowledged one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct Loss {
     /// The consumer's name.
     pub consumer: String,

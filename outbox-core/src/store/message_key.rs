@@ -90,7 +90,6 @@ pub fn in_source(source: &str, id: Uuid) -> Uuid {
 
 /// How a message relates to one with the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
 pub enum Identity {
     /// It is the same message.
     Same,
@@ -102,7 +101,6 @@ pub enum Identity {
 
 /// The state of a message in the inbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters build it")]
 pub enum Recorded {
     /// The message was not recorded before.
     New,

@@ -16,7 +16,7 @@ use crate::{broker::BrokerInfo, message::route::Route, serde_time};
 /// The entry of an ended runtime is deleted after an hour, unless it is the latest one of its service or of one of its
 /// consumers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
+#[non_exhaustive]
 pub struct Process {
     /// Random for each start.
     pub id: Uuid,
@@ -39,6 +39,26 @@ pub struct Process {
 }
 
 impl Process {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(
+        id: Uuid,
+        service: String,
+        description: ProcessDescription,
+        started_at: SystemTime,
+    ) -> Self {
+        Self {
+            id,
+            service,
+            description,
+            started_at,
+            heartbeat_age: Duration::ZERO,
+            stopped: false,
+            last_error: None,
+            status: ProcessStatus::default(),
+        }
+    }
+
     /// Whether it runs: it has not stopped, and its last heartbeat is less than 50 seconds old.
     #[must_use]
     pub fn is_live(&self) -> bool {

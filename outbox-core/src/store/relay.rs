@@ -55,7 +55,6 @@ impl SeqRuns {
 
 /// A read of the relay: the lowest rows above the low watermark that are not excluded.
 #[derive(Debug, Clone)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters read it")]
 pub struct ReadQuery {
     /// Only rows above this number. A bound for speed, proved to lie below every row to come.
     pub low_watermark: i64,
@@ -73,7 +72,6 @@ pub struct ReadQuery {
 
 /// A step of proving that no row at or below a number can appear any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct WatermarkProbe {
     /// The highest number handed out when the probe was made.
     pub candidate: i64,

@@ -6,7 +6,6 @@ use uuid::Uuid;
 
 /// A schedule, and the latest period for which a timer was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "store adapters build it")]
 pub struct StoredSchedule {
     /// The schedule's name.
     pub name: String,
@@ -20,7 +19,6 @@ pub struct StoredSchedule {
 
 /// The state of the timer of a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
 pub enum PeriodState {
     /// It was set. A relay or an operator can have taken it since.
     Set,

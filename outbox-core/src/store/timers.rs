@@ -7,7 +7,7 @@ pub const SCHEDULE_PREFIX: &str = "schedule:";
 
 /// Which delayed event to cancel. Converts from a name (`&str`, `String`) and from a message id (`Uuid`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "store adapters match it")]
+#[non_exhaustive]
 pub enum TimerRef {
     /// The event that was published with this [name](crate::PublishOptions::name).
     Name(String),
@@ -41,7 +41,7 @@ impl From<Uuid> for TimerRef {
 
 /// The result of [`Bus::cancel`](crate::Bus::cancel).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "there is no third result")]
+#[non_exhaustive]
 pub enum Cancellation {
     /// The event is never published if the transaction commits.
     Cancelled,

@@ -65,11 +65,7 @@ impl Stored {
 /// The origin of a message. Its time is truncated to microseconds, so that it is the same after the database has stored it.
 pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -> StreamPosition {
     let truncated = stored_at.replace_microsecond(stored_at.microsecond());
-    StreamPosition {
-        stream,
-        sequence,
-        stored_at: truncated.unwrap_or(stored_at).into(),
-    }
+    StreamPosition::new(stream, sequence, truncated.unwrap_or(stored_at).into())
 }
 
 /// Reads a header block as async-nats does; `None` if async-nats would not, and end its connection

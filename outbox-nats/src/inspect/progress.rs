@@ -62,21 +62,20 @@ pub(crate) async fn progress(
 /// The progress of a consumer in two of its streams.
 pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerProgress {
     let subjects = one.subjects.iter().chain(&other.subjects);
-    ConsumerProgress {
-        stream: format!("{}, {}", one.stream, other.stream),
-        subjects: union(subjects.map(String::as_str)),
-        pending: one.pending + other.pending,
-        ack_pending: one.ack_pending + other.ack_pending,
-        redelivered: one.redelivered + other.redelivered,
-        blocked_keys: 0,
-        oldest: one.oldest.max(other.oldest),
-        read: match (one.read, other.read) {
-            (Some(true), _) | (_, Some(true)) => Some(true),
-            (one, other) => one.and(other),
-        },
-        windows: [one.windows, other.windows].concat(),
-        name: one.name,
-    }
+    let mut progress = ConsumerProgress::default();
+    progress.stream = format!("{}, {}", one.stream, other.stream);
+    progress.subjects = union(subjects.map(String::as_str));
+    progress.pending = one.pending + other.pending;
+    progress.ack_pending = one.ack_pending + other.ack_pending;
+    progress.redelivered = one.redelivered + other.redelivered;
+    progress.oldest = one.oldest.max(other.oldest);
+    progress.read = match (one.read, other.read) {
+        (Some(true), _) | (_, Some(true)) => Some(true),
+        (one, other) => one.and(other),
+    };
+    progress.windows = [one.windows, other.windows].concat();
+    progress.name = one.name;
+    progress
 }
 
 /// The progress of one durable. This needs only the permissions of its consumer.
@@ -118,21 +117,20 @@ pub(crate) async fn of_durable(
         Err(error) if error.is_denied() || error.is_missing() => None,
         Err(error) => return Err(error.while_doing(format_args!("look up stream `{stream}`"))),
     };
-    Ok(ConsumerProgress {
-        read: is_read(info),
-        subjects: filters
-            .iter()
-            .map(|filter| scope.namespace.plain(filter))
-            .collect(),
-        name: consumer.to_owned(),
-        stream: stream.to_owned(),
-        pending: info.num_pending,
-        ack_pending: info.num_ack_pending,
-        redelivered: info.num_redelivered,
-        blocked_keys: 0,
-        oldest,
-        windows: Vec::from_iter(window),
-    })
+    let mut progress = ConsumerProgress::default();
+    progress.read = is_read(info);
+    progress.subjects = filters
+        .iter()
+        .map(|filter| scope.namespace.plain(filter))
+        .collect();
+    progress.name = consumer.to_owned();
+    progress.stream = stream.to_owned();
+    progress.pending = info.num_pending;
+    progress.ack_pending = info.num_ack_pending;
+    progress.redelivered = info.num_redelivered;
+    progress.oldest = oldest;
+    progress.windows = Vec::from_iter(window);
+    Ok(progress)
 }
 
 /// Whether a process reads a durable; `None` if that is unknown.

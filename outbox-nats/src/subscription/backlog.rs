@@ -44,15 +44,14 @@ impl BacklogQuery {
             changed.get_or_init(|| (BrokerErrorKind::Other, message));
         }
         position.update(&info);
-        Ok(ConsumerBacklog {
-            pending: info.num_pending,
-            ack_pending: info.num_ack_pending,
-            blocked_keys: 0,
-            needs_backfill: BackfillState::read(&info.config).is_pending(),
-            paused_for: info
-                .paused
-                .then(|| Duration::from_nanos(info.pause_remaining)),
-        })
+        let mut backlog = ConsumerBacklog::default();
+        backlog.pending = info.num_pending;
+        backlog.ack_pending = info.num_ack_pending;
+        backlog.needs_backfill = BackfillState::read(&info.config).is_pending();
+        backlog.paused_for = info
+            .paused
+            .then(|| Duration::from_nanos(info.pause_remaining));
+        Ok(backlog)
     }
 
     /// Whether the durable had a pending backfill at its last answer.

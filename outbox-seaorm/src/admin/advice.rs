@@ -18,6 +18,7 @@ pub struct Advice {
 /// A step that an operator takes in a tool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Step {
     /// Make a change.
     Apply(Action),
@@ -30,6 +31,7 @@ pub enum Step {
 /// A listing or a page of a tool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum View {
     /// The problems, read again.
     Overview,

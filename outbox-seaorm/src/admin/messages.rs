@@ -29,6 +29,7 @@ pub(super) const SEARCHED: u32 = 100_000;
 /// Why a message is not handled yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum MessageState {
     /// Its handler has failed, or the broker has refused it. It is tried again.
     Retrying,

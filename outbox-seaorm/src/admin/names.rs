@@ -18,6 +18,7 @@ impl Admin {
         match component {
             Component::Consumer(name) => self.check_consumer(name).await,
             Component::Relay(name) => check_name("target", name, self.store().targets()),
+            _ => Ok(()),
         }
     }
 

@@ -113,10 +113,7 @@ impl TryFrom<String> for MessageRef {
 /// Conditions for messages. The default matches all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(
-    clippy::exhaustive_structs,
-    reason = "callers build it with `..Default::default()`"
-)]
+#[non_exhaustive]
 pub struct MessageFilter {
     /// Only messages of this consumer, and no events of the outbox.
     pub consumer: Option<String>,
@@ -139,6 +136,14 @@ pub struct MessageFilter {
 }
 
 impl MessageFilter {
+    /// The messages of one consumer. To narrow the filter further, set its fields.
+    pub fn for_consumer(name: impl Into<String>) -> Self {
+        Self {
+            consumer: Some(name.into()),
+            ..Self::default()
+        }
+    }
+
     pub(super) const fn limit(&self) -> usize {
         match self.limit {
             0 => 100,

@@ -42,6 +42,7 @@ impl AuditEntry {
 /// Whether an action has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum AuditState {
     /// The action runs, or its process has ended before the action did.
     Started,

@@ -209,7 +209,7 @@ impl SeaOrm {
                 Component::Consumer(self.service.qualify(name)),
                 self.service.literal(),
             ),
-            shared @ Component::Relay(_) => (shared.clone(), "NULL".to_owned()),
+            shared => (shared.clone(), "NULL".to_owned()),
         };
         let (table, component) = (&self.tables().pause, Value::from(component.to_string()));
         let Some(entry) = entry else {

@@ -85,6 +85,8 @@ impl Code {
                     | 1049
                     | 1053
                     | 1054
+                    | 1060
+                    | 1061
                     | 1114
                     | 1142
                     | 1146
@@ -94,6 +96,7 @@ impl Code {
                     | 1290
                     | 1305
                     | 1317
+                    | 1412
                     | 1175
                     | 1665
                     | 1792
@@ -171,8 +174,8 @@ fn postgres(code: &str) -> StoreErrorKind {
 const fn mysql(code: u16) -> StoreErrorKind {
     match code {
         // Lock wait time-out, deadlock, changed since last read, XA deadlock, NOWAIT, statement
-        // time-outs, an interrupted query, a prepared statement that no longer fits.
-        1205 | 1213 | 1020 | 1614 | 3572 | 1969 | 3024 | 1317 | 1615 => StoreErrorKind::Busy,
+        // time-outs, an interrupted query, a prepared statement that no longer fits, a snapshot that is older than an index.
+        1205 | 1213 | 1020 | 1614 | 3572 | 1969 | 3024 | 1317 | 1615 | 1412 => StoreErrorKind::Busy,
         // No such column, table.
         1054 | 1146 => StoreErrorKind::Schema,
         // No such database, which no migration makes; `sql_safe_updates`; a `binlog_format` that InnoDB refuses.

@@ -110,23 +110,22 @@ impl Subscription for QueuedSubscription {
                 Box::pin(async move {
                     let backlog = answer(&broker, broker.backlog(&spec)).await?;
                     problems.set_of_broker(backlog.problem);
-                    Ok(ConsumerBacklog {
-                        pending: backlog.pending,
-                        ..ConsumerBacklog::default()
-                    })
+                    let mut total = ConsumerBacklog::default();
+                    total.pending = backlog.pending;
+                    Ok(total)
                 })
             }
         };
         let queue = self.queue.pending();
         Box::pin(async move {
             let (broker, queue) = (upstream.await?, queue.await?);
-            Ok(ConsumerBacklog {
-                pending: broker.pending + queue.pending,
-                ack_pending: broker.ack_pending + queue.ack_pending,
-                blocked_keys: queue.blocked_keys,
-                paused_for: broker.paused_for,
-                needs_backfill: broker.needs_backfill || queue.needs_backfill,
-            })
+            let mut backlog = ConsumerBacklog::default();
+            backlog.pending = broker.pending + queue.pending;
+            backlog.ack_pending = broker.ack_pending + queue.ack_pending;
+            backlog.blocked_keys = queue.blocked_keys;
+            backlog.paused_for = broker.paused_for;
+            backlog.needs_backfill = broker.needs_backfill || queue.needs_backfill;
+            Ok(backlog)
         })
     }
 

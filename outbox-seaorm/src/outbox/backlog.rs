@@ -81,11 +81,11 @@ pub(crate) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
         match (name.as_str(), name.parse::<HeldReason>()) {
             ("outbox", _) => backlog.pending = number,
             ("relay", _) => {
-                backlog.relay = Some(Leader {
-                    process: holder,
-                    since: moment(age.unwrap_or_default()),
-                    per_minute: number.try_into().unwrap_or(u32::MAX),
-                });
+                backlog.relay = Some(Leader::new(
+                    holder,
+                    moment(age.unwrap_or_default()),
+                    number.try_into().unwrap_or(u32::MAX),
+                ));
                 continue;
             }
             (_, Ok(reason)) if number > 0 => {

@@ -114,6 +114,7 @@ impl<'a> Timers<'a> {
                 });
                 (rows, slots)
             }
+            _ => return Ok(Cancellation::TooLate),
         };
         let result = self.delete_rows(&rows).await?;
         for slot in &slots {

@@ -91,19 +91,20 @@ pub(crate) async fn list(store: &SeaOrm, with_status: bool) -> Result<Vec<Proces
     );
     let processes = store.fetch(READ, store.sql(&sql, vec![]), |row| {
         let description = serde_json::from_str(&row.get::<String>("description")?);
-        Ok(Process {
-            id: row.get("id")?,
-            service: row.get("service")?,
-            description: description.map_err(|error| DbErr::Type(error.to_string()))?,
-            started_at: row.get("started")?,
-            heartbeat_age: row.get("heartbeat_age")?,
-            stopped: row.get("stopped")?,
-            last_error: row.get("last_error")?,
-            status: row
-                .get::<Option<String>>("status")?
-                .and_then(|json| serde_json::from_str(&json).ok())
-                .unwrap_or_default(),
-        })
+        let mut process = Process::new(
+            row.get("id")?,
+            row.get("service")?,
+            description.map_err(|error| DbErr::Type(error.to_string()))?,
+            row.get("started")?,
+        );
+        process.heartbeat_age = row.get("heartbeat_age")?;
+        process.stopped = row.get("stopped")?;
+        process.last_error = row.get("last_error")?;
+        process.status = row
+            .get::<Option<String>>("status")?
+            .and_then(|json| serde_json::from_str(&json).ok())
+            .unwrap_or_default();
+        Ok(process)
     });
     processes.await
 }

@@ -303,11 +303,11 @@ impl Copy<'_> {
     fn taken(&self, store: &SeaOrm) -> Taken {
         let stored = Stored {
             message: self.message.clone(),
-            origin: StreamPosition {
-                stream: self.stream.to_owned(),
-                sequence: self.number.try_into().unwrap_or_default(),
-                stored_at: self.stored_at,
-            },
+            origin: StreamPosition::new(
+                self.stream.to_owned(),
+                self.number.try_into().unwrap_or_default(),
+                self.stored_at,
+            ),
         };
         (self.seq, 1, stored, store.inner.in_flight.clone())
     }

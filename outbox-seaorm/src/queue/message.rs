@@ -93,10 +93,10 @@ pub(crate) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
             headers: headers(&row.get::<String>("headers")?),
             payload: row.get("payload")?,
         },
-        origin: StreamPosition {
-            stream: row.get("origin_stream")?,
-            sequence: row.get("origin_seq")?,
-            stored_at: row.get("stored_micros")?,
-        },
+        origin: StreamPosition::new(
+            row.get("origin_stream")?,
+            row.get("origin_seq")?,
+            row.get("stored_micros")?,
+        ),
     })
 }

@@ -104,13 +104,12 @@ pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
             row.get("read_at")?,
         );
         let unread = (head.last_seq - head.delivered_seq).max(0).cast_unsigned();
+        let mut backlog = ConsumerBacklog::default();
+        backlog.pending = unread + row.get::<u64>("undelivered")?;
+        backlog.ack_pending = row.get("unsettled")?;
+        backlog.blocked_keys = row.get("dead")?;
         let progress = Progress {
-            pending: ConsumerBacklog {
-                pending: unread + row.get::<u64>("undelivered")?,
-                ack_pending: row.get("unsettled")?,
-                blocked_keys: row.get("dead")?,
-                ..ConsumerBacklog::default()
-            },
+            pending: backlog,
             redelivered: row.get("redelivered")?,
             blocked: row.get("blocked")?,
             first_seq,
@@ -178,18 +177,16 @@ pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
     let (mut consumers, now) = (Vec::new(), Instant::now());
     for (consumer, head) in heads.await? {
         let own = of(&Queue::named(store, head.name), now).await?;
-        consumers.push(ConsumerProgress {
-            name: consumer,
-            stream: BrokerInfo::database().kind,
-            subjects: head.subjects,
-            pending: own.pending.pending,
-            ack_pending: own.pending.ack_pending,
-            redelivered: own.redelivered,
-            oldest: own.oldest_not_dead,
-            blocked_keys: own.pending.blocked_keys,
-            read: None,
-            windows: Vec::new(),
-        });
+        let mut progress = ConsumerProgress::default();
+        progress.name = consumer;
+        progress.stream = BrokerInfo::database().kind;
+        progress.subjects = head.subjects;
+        progress.pending = own.pending.pending;
+        progress.ack_pending = own.pending.ack_pending;
+        progress.redelivered = own.redelivered;
+        progress.oldest = own.oldest_not_dead;
+        progress.blocked_keys = own.pending.blocked_keys;
+        consumers.push(progress);
     }
     Ok(consumers)
 }

@@ -85,6 +85,9 @@ impl Source {
                 _ => {}
             }
         }
+        if tls.mode.requires_tls() && !cfg!(feature = "replication-tls") {
+            return Err("its URL asks for TLS: enable the feature `replication-tls` of outbox");
+        }
         let config = ReplicationConfig::new(
             decoded(url.host_str().unwrap_or("localhost")),
             decoded(url.username()),
@@ -203,9 +206,6 @@ fn explained(error: &PgWireError) -> String {
         text if text.contains("permission denied") => {
             format!("{text}; the role needs the attribute REPLICATION")
         }
-        text if text.contains("tls-rustls") => format!(
-            "{text}; add `pgwire-replication = {{ version = \"0.5\", features = [\"tls-rustls\"] }}` to your Cargo.toml"
-        ),
         text => text,
     }
 }

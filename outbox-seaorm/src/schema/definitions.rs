@@ -1,4 +1,4 @@
-//! The tables in version 1.
+//! The tables in version 1, which is frozen. A change of a table belongs in `upgrades.rs`.
 
 use sea_orm::DbBackend;
 

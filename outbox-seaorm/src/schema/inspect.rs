@@ -4,7 +4,8 @@ use sea_orm::{ConnectionTrait, DbBackend, DbErr, Statement};
 
 use super::{
     definitions,
-    steps::{self, Step, Upgrade},
+    steps::{self, Step},
+    upgrades::Upgrade,
 };
 use crate::db::{
     dialect::Dialect,
@@ -82,13 +83,6 @@ fn columns_of<'a>(table: &'a Table, all: &'a [Column]) -> impl Iterator<Item = &
 fn conflict(dialect: &dyn Dialect, tables: &Tables, columns: &[Column]) -> Option<String> {
     let has = |table, name: &str| columns_of(table, columns).any(|column| column.name == name);
     let migration = &tables.migration;
-    if has(migration, "component") && has(migration, "applied_at") {
-        return Some(format!(
-            "the table `{}` is of a build before version 1 of the tables, and cannot be upgraded. Nothing was changed. Let \
-             that build publish and handle what waits. Then drop its tables, or {OTHER_NAMES}",
-            migration.name
-        ));
-    }
     definitions::all(dialect, tables).iter().find_map(|definition| {
         let (table, name) = (definition.table, &definition.table.name);
         let first = columns_of(table, columns).next()?;

@@ -18,11 +18,7 @@ impl SeaOrm {
         };
         let known = self.inner.installation.get_or_try_init(|| read(self));
         let (installation, database) = known.await?.clone();
-        Ok(Some(Owner {
-            service: service.to_owned(),
-            installation,
-            database,
-        }))
+        Ok(Some(Owner::new(service.to_owned(), installation, database)))
     }
 }
 

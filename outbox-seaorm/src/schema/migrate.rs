@@ -1,17 +1,22 @@
 //! Creates and updates the tables. A lock makes sure that only one process does this at a time.
 
 use std::{
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::future::BoxFuture;
-use outbox_core::error::{StoreError, StoreErrorKind};
-use sea_orm::{ConnectionTrait, DbBackend, DbErr, RuntimeErr};
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    failpoint::Failpoint,
+};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, RuntimeErr, Statement};
 
 use super::{
     inspect,
-    steps::{self, Step, UPGRADES, Upgrade},
+    steps::{self, Step},
+    upgrades::{Sql, UPGRADES, Upgrade},
 };
 use crate::{
     SeaOrm, SeaOrmBuilder,
@@ -23,7 +28,7 @@ use crate::{
         public_access,
         retry::retried,
         row_security,
-        tables::Tables,
+        tables::{Table, Tables},
     },
 };
 
@@ -32,10 +37,19 @@ const CHECK: &str = "check the tables";
 /// How long a migration waits while the database is busy, for example with another migration.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What one transaction of a migration does.
+#[derive(Clone, Copy)]
+enum Work<'a> {
+    /// Creates the tables of these steps, in their latest version.
+    Create(&'a [&'a Step<'a>], &'a [Upgrade]),
+    Change(&'a Sql),
+}
+
 impl SeaOrm {
     /// Creates missing tables, and updates tables of an older version.
     ///
-    /// Updates only add to the tables, so processes of older builds continue to work.
+    /// Updates only add to the tables, so processes of older releases continue to work. After a crash, the next call
+    /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, it needs a second connection.
     ///
     /// Several processes can call this at the same time: a lock in the database makes them wait for each other. If the
     /// tables are up to date, it changes nothing, and needs no right to create tables. On SQLite it switches the file
@@ -46,8 +60,8 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// A table of the application, of another schema on the `search_path`, or of a build before version 1 has one of
-    /// outbox's names. The database refused a statement, or a table was locked for a minute.
+    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. The database refused
+    /// a statement. A locked table or another migration was in the way for a minute.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.migrate_to(UPGRADES))
@@ -55,9 +69,36 @@ impl SeaOrm {
 
     pub(crate) async fn migrate_to(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
         self.check_connection(MIGRATE)?;
+        let steps = self.while_busy(|| pending(self, MIGRATE, upgrades)).await?;
+        if steps.is_empty() {
+            return Ok(());
+        }
+        // New tables have no other users, so they are completed together.
+        let is_new = |step: &&Step<'_>| {
+            steps
+                .iter()
+                .any(|other| other.version == 1 && other.table == step.table)
+        };
+        let (new, changes): (Vec<_>, Vec<_>) = steps.iter().partition(is_new);
+        if !new.is_empty() {
+            self.while_busy(|| self.run_locked(Work::Create(&new, upgrades)))
+                .await?;
+        }
+        // A transaction that has locked several tables could deadlock with the application.
+        for step in changes {
+            self.while_busy(|| self.run_locked(Work::Change(&step.sql)))
+                .await?;
+        }
+        self.is_one_database(MIGRATE).await
+    }
+
+    async fn while_busy<T, F>(&self, work: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
         let began = Instant::now();
         loop {
-            match self.migrate_now(upgrades).await {
+            match work().await {
                 Err(error) if error.kind() == StoreErrorKind::Busy && began.elapsed() < TIMEOUT => {
                     let pause = Duration::from_millis(match self.dialect().backend() {
                         // SQLite does not wait for others when it changes the mode of a file.
@@ -71,12 +112,9 @@ impl SeaOrm {
         }
     }
 
-    async fn migrate_now(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
+    async fn run_locked(&self, work: Work<'_>) -> Result<(), StoreError> {
         let (dialect, tables) = (self.dialect(), self.tables());
         let pools = &self.connections;
-        if pending(self, MIGRATE, upgrades).await?.is_empty() {
-            return Ok(());
-        }
         if let Some(prepare) = dialect.prepare() {
             async {
                 pools
@@ -97,17 +135,20 @@ impl SeaOrm {
             .map_err(|error| failed(MIGRATE, &error))?;
         let migrated = async {
             dialect.lock(&tx, tables).await?;
-            let done = apply(&tx, dialect, tables, upgrades).await;
+            let done = match work {
+                Work::Create(steps, upgrades) => {
+                    let is_new = |table: &Table| steps.iter().any(|step| step.table == table);
+                    apply(&tx, dialect, tables, upgrades, is_new).await
+                }
+                Work::Change(sql) => self.change(&tx, sql).await,
+            };
             dialect.unlock(&tx, tables).await?;
             done
         };
         match migrated.await {
-            Ok(()) => {
-                guard::uncancelled(tx.commit())
-                    .await
-                    .map_err(|error| failed(MIGRATE, &error))?;
-                self.is_one_database(MIGRATE).await
-            }
+            Ok(()) => guard::uncancelled(tx.commit())
+                .await
+                .map_err(|error| failed(MIGRATE, &error)),
             Err(error) => {
                 let _ = tx.rollback().await;
                 Err(failed(MIGRATE, &error))
@@ -115,10 +156,29 @@ impl SeaOrm {
         }
     }
 
+    /// Changes a table that is in use. `tx` holds the lock of migrations.
+    async fn change(&self, tx: &DatabaseTransaction, sql: &Sql) -> Result<(), DbErr> {
+        if is_done(tx, sql).await? {
+            return Ok(());
+        }
+        if sql.concurrent.is_empty() {
+            return run_upgrade(tx, &sql.statements).await;
+        }
+        let outside = self.connections.acquire(Role::Handlers).await?;
+        let mut running = pin!(run_upgrade(&outside, &sql.concurrent));
+        loop {
+            // The server ends an idle transaction. This also releases the snapshot of its last query, for which the index would wait.
+            tx.execute_unprepared("SELECT 1").await?;
+            if let Ok(done) = tokio::time::timeout(TIMEOUT / 6, &mut running).await {
+                return done;
+            }
+        }
+    }
+
     /// The statements that [`migrate`](Self::migrate) runs on an empty database, as a script.
     #[must_use]
     pub fn migration_sql(&self) -> String {
-        steps::script(self.dialect(), self.tables())
+        steps::script(self.dialect(), self.tables(), UPGRADES)
     }
 
     /// With some spellings of a SQLite database in memory each connection has its own.
@@ -147,7 +207,8 @@ impl SeaOrm {
 impl SeaOrmBuilder {
     /// Creates or updates the tables on `connection`, for use in your own migrations. It takes no lock. When a newer
     /// release of outbox changes the tables, add another migration that calls this method again. The connection of the
-    /// builder is not used. Unlike [`SeaOrm::migrate`], it does not limit the wait for the lock of a table.
+    /// builder is not used. Unlike [`SeaOrm::migrate`], it does not limit the wait for the lock of a table, and on PostgreSQL a new index
+    /// blocks writers while it is built.
     ///
     /// ```
     /// use outbox_seaorm::SeaOrm;
@@ -169,7 +230,7 @@ impl SeaOrmBuilder {
             .ok_or_else(|| refuse(format!("the feature of {backend:?} is not enabled")))?;
         let tables =
             Tables::new(self.names(), backend).map_err(|error| refuse(error.to_string()))?;
-        apply(connection, dialect, &tables, UPGRADES).await
+        apply(connection, dialect, &tables, UPGRADES, |_| true).await
     }
 }
 
@@ -177,18 +238,40 @@ fn refuse(message: String) -> DbErr {
     DbErr::Exec(RuntimeErr::Internal(message))
 }
 
-/// Runs the steps that are missing. No other migration may run at the same time.
+/// Runs the missing steps of the chosen tables. No other migration may run at the same time.
 async fn apply(
     connection: &impl ConnectionTrait,
     dialect: &dyn Dialect,
     tables: &Tables,
     upgrades: &[Upgrade],
+    is_chosen: impl Fn(&Table) -> bool,
 ) -> Result<(), DbErr> {
     let pending = inspect::pending(connection, dialect, tables, upgrades).await?;
     for step in pending.map_err(refuse)? {
-        for statement in &step.statements {
-            connection.execute_unprepared(statement).await?;
+        if is_chosen(step.table) && !is_done(connection, &step.sql).await? {
+            for statement in &step.sql.statements {
+                connection.execute_unprepared(statement).await?;
+            }
         }
+    }
+    Ok(())
+}
+
+async fn is_done(connection: &impl ConnectionTrait, sql: &Sql) -> Result<bool, DbErr> {
+    let Some(query) = &sql.is_done else {
+        return Ok(false);
+    };
+    let query = Statement::from_string(connection.get_database_backend(), query);
+    Ok(!connection.query_all_raw(query).await?.is_empty())
+}
+
+async fn run_upgrade(
+    connection: &impl ConnectionTrait,
+    statements: &[String],
+) -> Result<(), DbErr> {
+    for statement in statements {
+        connection.execute_unprepared(statement).await?;
+        Failpoint::after(|| format!("upgrade: {statement}")).passed();
     }
     Ok(())
 }
@@ -222,7 +305,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
             false => format!("the table {table} is"),
         };
         let message = format!(
-            "{what} missing or older than this build: call `bus.migrate()`, or run the script of `SeaOrm::migration_sql`"
+            "{what} missing or older than this build: call `bus.migrate()`. For new tables, you can also run the script of `SeaOrm::migration_sql`"
         );
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }

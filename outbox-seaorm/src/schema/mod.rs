@@ -6,7 +6,8 @@ mod inspect;
 mod installation;
 pub(crate) mod migrate;
 mod steps;
+mod upgrades;
 
-#[cfg(feature = "testing")]
-pub use steps::Upgrade;
 pub use steps::migration_sql;
+#[cfg(feature = "testing")]
+pub use upgrades::{Change, Upgrade};

@@ -1,38 +1,21 @@
-//! The steps of a migration. Each step brings one table to one version.
+//! The steps of a migration. A step creates a table, changes it, or records its version.
 
 use sea_orm::DbBackend;
 
-use super::definitions::{self, Definition};
+use super::{
+    definitions::{self, Definition},
+    upgrades::{Sql, UPGRADES, Upgrade},
+};
 use crate::db::{
     clock::Clock,
     dialect::{self, Dialect},
     tables::{Names, Table, Tables, quote},
 };
 
-/// A change of a table after version 1. It only adds, so that processes of older builds continue to work.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy)]
-#[cfg_attr(
-    not(feature = "testing"),
-    expect(unreachable_pub, reason = "only tests name it")
-)]
-pub struct Upgrade {
-    /// The table's name without prefix and target, such as `outbox_event`.
-    pub table: &'static str,
-    /// The table's version after the change.
-    pub version: i64,
-    /// The statement, with `{table}` for the name.
-    pub sql: &'static str,
-}
-
-/// The changes of later releases, in the order of their versions.
-pub(super) const UPGRADES: &[Upgrade] = &[];
-
 pub(super) struct Step<'a> {
     pub(super) table: &'a Table,
     pub(super) version: i64,
-    /// The last statement records the version.
-    pub(super) statements: Vec<String>,
+    pub(super) sql: Sql,
 }
 
 /// All steps for an empty database.
@@ -48,25 +31,28 @@ pub(super) fn all<'a>(
             .iter()
             .filter(|upgrade| upgrade.table == table.kind);
         let later = later.map(|upgrade| {
-            let sql = upgrade.sql.replace("{table}", &table.to_string());
-            (upgrade.version, vec![sql])
+            let changes = upgrade.changes.iter();
+            (
+                upgrade.version,
+                changes
+                    .map(|change| change.sql(dialect, tables, table))
+                    .collect(),
+            )
         });
-        for (version, mut statements) in [(1, create(dialect, tables, &definition))]
-            .into_iter()
-            .chain(later)
-        {
+        let first = (1, vec![Sql::from(create(dialect, tables, &definition))]);
+        for (version, mut parts) in [first].into_iter().chain(later) {
             let (name, now) = (&table.name, dialect.now(&Clock::Database));
-            statements.push(insert_missing(
+            parts.push(Sql::from(vec![insert_missing(
                 dialect,
                 &tables.migration,
                 &format!("(table_name, version, applied_at) SELECT '{name}', {version}, {now}"),
                 &format!("table_name = '{name}' AND version = {version}"),
-            ));
-            steps.push(Step {
+            )]));
+            steps.extend(parts.into_iter().map(|sql| Step {
                 table,
                 version,
-                statements,
-            });
+                sql,
+            }));
         }
     }
     steps
@@ -79,7 +65,7 @@ fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -
         statements.extend(create_schema(dialect, tables));
     }
     let (create, indexes) = definition.statements(dialect.backend());
-    // A script stops at this query if the application or an earlier build has a table of the name.
+    // A script stops at this query if the application has a table of the name.
     let columns: Vec<_> = definition.column_names().collect();
     let check = format!(
         "SELECT t.{} FROM {table} AS t WHERE 1 = 0",
@@ -113,16 +99,16 @@ fn create_schema(dialect: &dyn Dialect, tables: &Tables) -> Option<String> {
 }
 
 /// All statements for an empty database.
-pub(super) fn script(dialect: &dyn Dialect, tables: &Tables) -> String {
-    let steps = all(dialect, tables, UPGRADES).into_iter();
+pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade]) -> String {
+    let steps = all(dialect, tables, upgrades).into_iter();
     let prepare = dialect.prepare().map(str::to_owned).into_iter();
-    let statements = prepare.chain(steps.flat_map(|step| step.statements));
+    let statements = prepare.chain(steps.flat_map(|step| step.sql.statements));
     let statements: Vec<_> = statements.map(|statement| statement + ";\n").collect();
     statements.join("\n")
 }
 
 /// Returns the SQL script that creates the tables with their default names. `None` if the feature of `backend` is not
-/// enabled. The scripts are also in the folder `sql` of this crate.
+/// enabled. The scripts of version 1 are also in the folder `sql/v1` of this crate.
 ///
 /// The script fails at a table that has one of outbox's names and other columns. Run it with a client that stops at the
 /// first error, such as `psql -v ON_ERROR_STOP=1`.
@@ -130,30 +116,43 @@ pub(super) fn script(dialect: &dyn Dialect, tables: &Tables) -> String {
 pub fn migration_sql(backend: DbBackend) -> Option<String> {
     let dialect = dialect::of(backend)?;
     let tables = Tables::new(&Names::default(), backend).ok()?;
-    Some(script(dialect, &tables))
+    Some(script(dialect, &tables, UPGRADES))
 }
 
 #[cfg(all(test, feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
-    /// `OUTBOX_WRITE_SQL=1 cargo test -p outbox-seaorm --all-features` writes them anew.
+    /// Databases that have version 1 never run its statements again, so they would miss a change.
     #[test]
-    fn the_scripts_are_up_to_date() {
-        for (backend, name) in [
-            (DbBackend::Postgres, "postgres"),
-            (DbBackend::MySql, "mysql"),
-            (DbBackend::Sqlite, "sqlite"),
+    fn version_1_is_frozen() {
+        const ADVICE: &str = "version 1 is frozen: undo the change, and add it to `UPGRADES`";
+        for (backend, frozen, hash) in [
+            (
+                DbBackend::Postgres,
+                include_str!("../../sql/v1/postgres.sql"),
+                "2e8abd0d-9c11-5bc4-9ee6-4b686a9b35a8",
+            ),
+            (
+                DbBackend::MySql,
+                include_str!("../../sql/v1/mysql.sql"),
+                "f70286fa-f36a-58fd-a00d-aadbe1e7d804",
+            ),
+            (
+                DbBackend::Sqlite,
+                include_str!("../../sql/v1/sqlite.sql"),
+                "1dfe2c1c-cb0e-500f-9aa5-2fa1f4ff028e",
+            ),
         ] {
-            let path = format!("{}/sql/{name}.sql", env!("CARGO_MANIFEST_DIR"));
-            let script = migration_sql(backend).unwrap();
-            if std::env::var_os("OUTBOX_WRITE_SQL").is_some() {
-                std::fs::write(&path, &script).unwrap();
-            }
+            let tables = Tables::new(&Names::default(), backend).unwrap();
+            let script = script(dialect::of(backend).unwrap(), &tables, &[]);
+            assert!(script == frozen, "{backend:?}: {ADVICE}");
             assert_eq!(
-                std::fs::read_to_string(&path).unwrap_or_default(),
-                script,
-                "{path}"
+                Uuid::new_v5(&Uuid::nil(), frozen.as_bytes()).to_string(),
+                hash,
+                "{ADVICE}"
             );
         }
     }

@@ -113,11 +113,10 @@ impl Tail {
     pub(crate) fn backlog(&self) -> ConsumerBacklog {
         let state = self.state.lock();
         let ahead = u64::try_from(state.last_seq - state.read_seq).unwrap_or_default();
-        ConsumerBacklog {
-            pending: ahead + state.unread.len() as u64,
-            ack_pending: state.running + state.retries.len() as u64,
-            ..ConsumerBacklog::default()
-        }
+        let mut backlog = ConsumerBacklog::default();
+        backlog.pending = ahead + state.unread.len() as u64;
+        backlog.ack_pending = state.running + state.retries.len() as u64;
+        backlog
     }
 
     #[cfg(feature = "testing")]

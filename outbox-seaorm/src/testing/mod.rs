@@ -20,13 +20,15 @@ use crate::{
     queue,
 };
 
-pub use crate::{schema::Upgrade, state::faults::Faults};
+pub use crate::{
+    schema::{Change, Upgrade},
+    state::faults::Faults,
+};
 
 const LOOK: &str = "look for unfinished work";
 
 /// The work that is not done yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "it is read by one crate")]
 pub struct Unfinished {
     /// Events in the outboxes.
     pub events: i64,

@@ -42,11 +42,7 @@ pub(super) async fn check_permissions(
 ) -> Result<Status, Error> {
     let Subjects { publishes, reads } = subjects(contract)?;
     // Only the names of the service's consumers and dead letters matter here.
-    let nats = nats.owned_by(&Owner {
-        service: service.to_owned(),
-        installation: Uuid::nil(),
-        database: String::new(),
-    });
+    let nats = nats.owned_by(&Owner::new(service.to_owned(), Uuid::nil(), String::new()));
     let missing = nats.check_permissions(&publishes, &reads).await?;
     Ok(report(
         &missing,

@@ -89,10 +89,8 @@ fn external_broker(process: &Process) -> Option<&BrokerInfo> {
 /// A service that only publishes has no process, but it can have held or discarded events.
 async fn has_events(bus: &Bus) -> Result<bool, Error> {
     let admin = bus.admin();
-    let first = MessageFilter {
-        limit: 1,
-        ..MessageFilter::default()
-    };
+    let mut first = MessageFilter::default();
+    first.limit = 1;
     for state in [
         MessageState::Retrying,
         MessageState::Blocked,

@@ -12,6 +12,7 @@ const MIN_PATTERNS: usize = 18;
 
 /// The permissions of an operator. Each role includes the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Role {
     /// Sees everything except payloads and headers.
     Viewer,
@@ -23,11 +24,22 @@ pub enum Role {
 
 /// A user of the dashboard.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Operator {
     /// The name in the audit log.
     pub name: String,
     /// The operator's permissions.
     pub role: Role,
+}
+
+impl Operator {
+    /// An operator with this name and role.
+    pub fn new(name: impl Into<String>, role: Role) -> Self {
+        Self {
+            name: name.into(),
+            role,
+        }
+    }
 }
 
 /// A setting of [`Access`] is refused.

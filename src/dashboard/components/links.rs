@@ -10,7 +10,6 @@ use crate::{
 
 pub(in crate::dashboard) fn to_view(urls: &Urls, view: &View) -> String {
     match view {
-        View::Overview => urls.to("/"),
         View::Processes => urls.to("/processes"),
         View::Consumer(name) => urls.with("/consumer", &[("name", name)]),
         View::DeadLetters(name) => urls.with(
@@ -21,6 +20,7 @@ pub(in crate::dashboard) fn to_view(urls: &Urls, view: &View) -> String {
             to_messages(urls, *state, name.as_deref().unwrap_or_default())
         }
         View::Message(id) => urls.with("/message", &[("id", &id.to_string())]),
+        _ => urls.to("/"),
     }
 }
 

@@ -22,7 +22,7 @@ pub(in crate::dashboard) const fn mark(problem: &Problem) -> &'static str {
         (ProblemKind::Unknown, _) => "mark none",
         (_, Severity::Critical) => "mark dead",
         (_, Severity::Error) => "mark stuck",
-        (_, Severity::Notice) => "mark late",
+        _ => "mark late",
     }
 }
 
@@ -71,17 +71,18 @@ pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Mar
         Step::Apply(action) => button(user, &action, &label(&action)),
         Step::Show(view) => {
             let label = match &view {
-                View::Overview => "Check again".to_owned(),
                 View::Processes => "See the processes".to_owned(),
                 View::Consumer(name) => format!("See {name}"),
                 View::DeadLetters(_) => "See the causes".to_owned(),
                 View::Messages(state, _) => format!("See the {state} messages"),
                 View::Message(_) => "See the message".to_owned(),
+                _ => "Check again".to_owned(),
             };
             html! { p { a.button href=(links::to_view(&user.urls, &view)) { (label) } } }
         }
         // The service's database user often may not change tables.
         Step::Migrate => html! { p { "Run " code { "outbox migrate" } "." } },
+        _ => html! {},
     }
 }
 

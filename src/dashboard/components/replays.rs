@@ -23,7 +23,7 @@ pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> 
     let is_recent = |replay: &&Replay| match replay.state {
         ReplayState::Running => true,
         ReplayState::Stopped(_) => replay.idle < SHOWN_WHEN_STOPPED,
-        ReplayState::Done => replay.idle < SHOWN_WHEN_DONE,
+        _ => replay.idle < SHOWN_WHEN_DONE,
     };
     html! { @for replay in replays.iter().filter(is_recent) { (progress(user, replay)) } }
 }

@@ -6,8 +6,7 @@ use serde::Deserialize;
 
 use crate::{
     admin::{
-        Action, Admin, AdminError, Backlog, Component, DeadLetterCause, MessageFilter, Replay,
-        ReplayOptions,
+        Action, Admin, AdminError, Backlog, Component, DeadLetterCause, Replay, ReplayOptions,
     },
     dashboard::{
         components::{buttons::button, links, problems, replays, totals},
@@ -108,11 +107,9 @@ fn page(
 
 fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
     let (user, urls) = (&frame.user, frame.urls());
-    let selection = MessageFilter {
-        cause: Some(cause.id.clone()),
-        after: None,
-        ..filter.to_admin()
-    };
+    let mut selection = filter.to_admin();
+    selection.cause = Some(cause.id.clone());
+    selection.after = None;
     let obstacle = obstacle(frame, cause);
     html! {
         li id={ "cause-" (cause.id) } {

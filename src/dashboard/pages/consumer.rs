@@ -41,11 +41,9 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
         let error = format!("no process and no broker knows a consumer `{name}`");
         return Ok(Page::failure("There is no such consumer", &error).status(StatusCode::NOT_FOUND));
     };
-    let filter = MessageFilter {
-        consumer: Some(name.to_owned()),
-        limit: ROWS as u32,
-        ..MessageFilter::default()
-    };
+    let mut filter = MessageFilter::default();
+    filter.consumer = Some(name.to_owned());
+    filter.limit = ROWS as u32;
     let retrying = admin.messages(MessageState::Retrying, &filter).await?;
     let causes = consumers::causes(admin, &frame.overview).await;
     let activity = admin.activity().await?;

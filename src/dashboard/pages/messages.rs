@@ -76,6 +76,7 @@ fn has_messages(overview: &Overview, state: MessageState) -> bool {
             totals::held(overview, HeldReason::Blocked).map(|held| held + blocked_keys)
         }
         MessageState::Scheduled => totals::held(overview, HeldReason::Scheduled),
+        _ => None,
     };
     count.is_some_and(|count| count > 0)
 }
@@ -94,7 +95,7 @@ pub(super) fn actions(state: MessageState, selection: Selection) -> Vec<(Action,
             ),
             (Action::Cancel(selection), "Cancel"),
         ],
-        MessageState::Running | MessageState::Blocked => Vec::new(),
+        _ => Vec::new(),
     }
 }
 
@@ -123,6 +124,7 @@ fn page(frame: &Frame, state: MessageState, filter: &Filter, messages: &[Pending
             "They were published with a delay, or are the next period of a schedule.",
             "Due",
         ),
+        _ => ("", ""),
     };
     let name = state.to_string();
     let tabs = STATES.map(|other| {
@@ -200,6 +202,7 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
                 @if let Some(at) = message.next_attempt_at { (due(at)) }
                 @if let Some(name) = &message.name { br; small.soft { code { (name) } } }
             }
+            _ => {}
         }
     }
 }

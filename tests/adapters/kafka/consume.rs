@@ -91,10 +91,8 @@ async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
 async fn records_of_other_subjects_are_skipped_and_committed() {
     let scene = Scene::shared(KafkaCluster::start().await, 1).await;
     let [placed, paid] = ["placed", "paid"].map(|it| format!("{}.{it}", scene.topic));
-    let spec = SourceSpec {
-        subjects: vec![placed.clone()],
-        ..scene.spec()
-    };
+    let mut spec = scene.spec();
+    spec.subjects = vec![placed.clone()];
     let publisher = scene.publisher().await;
     for (subject, text) in [(&paid, "1"), (&placed, "2")] {
         let published = publisher.publish(message(subject, "a", text));
@@ -156,11 +154,7 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
     }
     let mut source = scene.kafka.open(&scene.spec()).await.unwrap();
     let mut received = receive(&mut source, 4).await;
-    let origin = StreamPosition {
-        stream: "Kafka".to_owned(),
-        sequence: 1,
-        stored_at: SystemTime::now(),
-    };
+    let origin = StreamPosition::new("Kafka".to_owned(), 1, SystemTime::now());
     foreign::normalize(&mut received[3], &origin);
     assert_eq!(texts(&received), ["plain", "event", "", "7"]);
     let keys: Vec<_> = received
@@ -176,11 +170,9 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
 async fn a_consumer_that_starts_now_skips_only_older_records() {
     let scene = Scene::new(KafkaCluster::start().await, 2).await;
     let later = scene.cluster.unique("later");
-    let spec = SourceSpec {
-        subjects: vec![scene.topic.clone(), later.clone()],
-        start: StartAt::Now,
-        ..scene.spec()
-    };
+    let mut spec = scene.spec();
+    spec.subjects = vec![scene.topic.clone(), later.clone()];
+    spec.start = StartAt::Now;
     scene.write(&scene.topic, &["old"]).await;
     let declare = async || scene.kafka.declare(&spec).await;
     eventually("the first offsets", DEADLINE, declare).await;

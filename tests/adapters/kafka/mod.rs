@@ -61,13 +61,12 @@ impl Scene {
     }
 
     fn spec(&self) -> SourceSpec {
-        SourceSpec {
-            name: format!("{}.mails", self.topic),
-            subjects: vec![self.topic.clone()],
-            start: StartAt::Beginning,
-            ordered: false,
-            ..SourceSpec::default()
-        }
+        let mut spec = SourceSpec::default();
+        spec.name = format!("{}.mails", self.topic);
+        spec.subjects = vec![self.topic.clone()];
+        spec.start = StartAt::Beginning;
+        spec.ordered = false;
+        spec
     }
 
     /// The settings of a client that is not ours.

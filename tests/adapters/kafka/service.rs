@@ -7,7 +7,7 @@ use outbox::{
     admin::{Action, MessageFilter, MessageState},
     handler, handlers,
 };
-use outbox_core::{broker::SourceSpec, store::RuntimeStore};
+use outbox_core::store::RuntimeStore;
 use outbox_tests::{Database, KafkaCluster, Operate, TestDatabase, chain, eventually};
 use rdkafka::{
     Message, Offset, TopicPartitionList,
@@ -309,10 +309,8 @@ async fn an_event_for_an_unknown_topic_is_held_with_its_reason() {
     })
     .await;
     shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
-    let spec = SourceSpec {
-        subjects: vec![Imported::SUBJECT.to_owned()],
-        ..shop.scene.spec()
-    };
+    let mut spec = shop.scene.spec();
+    spec.subjects = vec![Imported::SUBJECT.to_owned()];
     shop.scene.await_backlog(&spec, 1).await;
     await_problem(&running, "", false).await;
     running.stop().await.unwrap();

@@ -58,13 +58,11 @@ async fn a_consumer_needs_topics_for_its_wildcards_and_one_topic_for_order() {
         (["shop.paid", "bank.paid"], true, false),
         (["shop.paid", "*.placed"], false, false),
     ] {
-        let spec = SourceSpec {
-            name: "shop.mails".to_owned(),
-            subjects: subjects.map(str::to_owned).into(),
-            start: StartAt::Beginning,
-            ordered,
-            ..SourceSpec::default()
-        };
+        let mut spec = SourceSpec::default();
+        spec.name = "shop.mails".to_owned();
+        spec.subjects = subjects.map(str::to_owned).into();
+        spec.start = StartAt::Beginning;
+        spec.ordered = ordered;
         let declared = kafka.validate(&spec);
         assert_eq!(declared.is_ok(), is_allowed, "{spec:?}");
         if let Err(error) = declared {

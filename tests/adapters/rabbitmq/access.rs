@@ -52,7 +52,7 @@ async fn a_strict_server_with_tls_refuses_only_what_it_must() {
     );
     let server = Box::pin(RabbitMqServer::start_with(&settings)).await;
     // The permissions that the guide names, and one subject that is not allowed.
-    let guide = include_str!("../../../docs/guide/rabbitmq.md");
+    let guide = include_str!("../../../docs/brokers/rabbitmq.md");
     let printed = guide
         .lines()
         .find_map(|line| line.strip_prefix("rabbitmqctl "));

@@ -18,13 +18,11 @@ async fn setup() -> Setup<RabbitMq> {
 /// A message needs a queue.
 async fn with_queue() -> Setup<RabbitMq> {
     let setup = setup().await;
-    let spec = SourceSpec {
-        name: "shop.all".into(),
-        subjects: vec!["shop.>".into()],
-        start: StartAt::Now,
-        ordered: false,
-        ..SourceSpec::default()
-    };
+    let mut spec = SourceSpec::default();
+    spec.name = "shop.all".into();
+    spec.subjects = vec!["shop.>".into()];
+    spec.start = StartAt::Now;
+    spec.ordered = false;
     setup.broker.declare(&spec).await.expect("declare");
     setup
 }

@@ -52,7 +52,7 @@ async fn replace_queue(exchange: &str, limit: i32) {
 #[tokio::test]
 async fn the_definitions_of_the_guide_need_no_permission_to_configure() {
     let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
-    let guide = include_str!("../../../docs/guide/rabbitmq.md");
+    let guide = include_str!("../../../docs/brokers/rabbitmq.md");
     let mut definitions: Value = serde_json::from_str(
         guide
             .split("```json")

@@ -184,13 +184,12 @@ pub(super) async fn await_health(running: &Running) {
 }
 
 pub(super) fn spec(name: &str, subjects: &[&str]) -> SourceSpec {
-    SourceSpec {
-        name: name.into(),
-        subjects: subjects.iter().map(|&it| it.into()).collect(),
-        start: StartAt::Beginning,
-        ordered: true,
-        ..SourceSpec::default()
-    }
+    let mut spec = SourceSpec::default();
+    spec.name = name.into();
+    spec.subjects = subjects.iter().map(|&it| it.into()).collect();
+    spec.start = StartAt::Beginning;
+    spec.ordered = true;
+    spec
 }
 
 pub(super) fn message(subject: &str, number: usize) -> WireMessage {

@@ -85,7 +85,6 @@ async fn each_advice_has_a_command_that_works() {
             Step::Apply(Action::AcknowledgeLoss(_)) => {
                 (1, "`shipping` has no loss to acknowledge".to_owned())
             }
-            Step::Apply(other) => panic!("{other:?} needs a command line"),
             Step::Show(View::Overview) => (0, "no leader".to_owned()),
             Step::Show(View::Processes) => (0, "stopped".to_owned()),
             Step::Show(View::Consumer(_)) => (0, "MAX ATTEMPTS".to_owned()),
@@ -96,6 +95,7 @@ async fn each_advice_has_a_command_that_works() {
                 (0, format!("dead letter {letter}"))
             }
             Step::Show(View::Messages(state, _)) => (0, format!("no {state} messages")),
+            other => panic!("{other:?} needs a command line"),
         };
         cli.says(&command_line("", &step), code, &expected).await;
     }

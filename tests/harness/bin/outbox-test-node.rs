@@ -2,6 +2,8 @@
 //!
 //! `outbox-test-node relay,consumer` works on `DATABASE_URL` and `NATS_URL` until SIGTERM, and prints
 //! `ready` when it has started. Files in the folder `GATES` free the threads that some messages block.
+//!
+//! `outbox-test-node upgrade` migrates to an invented version 2. After each statement, it prints the statement, and waits for a line.
 
 use std::{error::Error, path::Path, time::Duration};
 
@@ -69,6 +71,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .nth(1)
         .ok_or("say what to do: relay,consumer")?;
     let db = connect(&std::env::var("DATABASE_URL")?, 10).await?;
+    if roles == "upgrade" {
+        outbox_core::failpoint::observe(|place| {
+            if place.starts_with("upgrade") {
+                println!("{place}");
+                std::io::stdin().lines().next();
+            }
+        });
+        return Ok(outbox::SeaOrm::new(db)
+            .migrate_with_upgrades(&[outbox_tests::version_2("outbox_event")])
+            .await?);
+    }
     let broker = JetStream::builder()
         .stream(StreamSpec::new("SHOP", ["shop.>"]))
         .connect(&std::env::var("NATS_URL")?)

@@ -62,10 +62,8 @@ impl Operator<'_> {
     /// first, so that no replay hides it.
     pub(super) async fn act(&self, action: Action) -> Result<BTreeSet<Rejected>, BoxError> {
         let admin = self.bus.admin().broker(self.broker.clone());
-        let all = MessageFilter {
-            limit: u32::MAX,
-            ..MessageFilter::default()
-        };
+        let mut all = MessageFilter::default();
+        all.limit = u32::MAX;
         let mut dead = admin.dead_letters(&all).await?;
         // A rollback leaves these. Their effects must come from the backfill, without an operator.
         dead.retain(|letter| letter.reason != "handler-removed");

@@ -116,16 +116,15 @@ pub(super) mod tests {
 
     /// A process of the consumer `mails`, with the seconds since its start and since its last heartbeat.
     pub(in crate::admin::problems) fn process((started, heard): (u64, u64)) -> Process {
-        Process {
-            id: Uuid::new_v4(),
-            service: "shop".to_owned(),
-            description: serde_json::from_str(r#"{"consumers": [{"name": "mails"}]}"#).unwrap(),
-            started_at: SystemTime::now() - Duration::from_secs(started),
-            heartbeat_age: Duration::from_secs(heard),
-            stopped: false,
-            last_error: None,
-            status: Default::default(),
-        }
+        let mut process = Process::new(
+            Uuid::new_v4(),
+            "shop".to_owned(),
+            serde_json::from_str(r#"{"consumers": [{"name": "mails"}]}"#).unwrap(),
+            SystemTime::now() - Duration::from_secs(started),
+        );
+        process.heartbeat_age = Duration::from_secs(heard);
+        process.status = Default::default();
+        process
     }
 
     #[test]

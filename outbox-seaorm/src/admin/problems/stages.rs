@@ -186,11 +186,9 @@ mod tests {
     use super::{super::processes::tests::process, *};
 
     fn codes(oldest: Option<u64>, processes: &[Process]) -> Vec<(String, bool)> {
-        let progress = ConsumerProgress {
-            pending: 9,
-            oldest: oldest.map(Duration::from_secs),
-            ..Default::default()
-        };
+        let mut progress = ConsumerProgress::default();
+        progress.pending = 9;
+        progress.oldest = oldest.map(Duration::from_secs);
         let consumer = ConsumerOverview {
             name: "mails".to_owned(),
             progress: Some(progress),

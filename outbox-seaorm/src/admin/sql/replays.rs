@@ -61,6 +61,7 @@ impl Replay {
 /// Whether a replay runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum ReplayState {
     /// Its canary runs, or dead letters wait for their turn.
     Running,

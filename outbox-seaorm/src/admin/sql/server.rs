@@ -30,10 +30,7 @@ pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
     let mut warnings = settings(store).await?;
     warnings.extend(clock(store).await?);
     warnings.extend(public_access::warnings(store).await?);
-    Ok(ServerInfo {
-        version: version.unwrap_or_default(),
-        warnings,
-    })
+    Ok(ServerInfo::new(version.unwrap_or_default(), warnings))
 }
 
 /// Settings with which a crash of the server loses commits.

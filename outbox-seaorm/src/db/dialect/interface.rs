@@ -183,7 +183,7 @@ pub(crate) trait Dialect: Sync {
     /// the table's schema if that is not the connection's default one.
     fn columns(&self, tables: &Tables) -> Statement;
 
-    /// Takes the lock that keeps migrations apart, on the transaction's connection. Then limits the wait for other locks.
+    /// Takes the lock that keeps migrations apart, on the transaction's connection. Also limits the wait for other locks.
     fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()>;
 
     /// Undoes [`lock`](Self::lock), if that does not happen with the end of the transaction.

@@ -91,17 +91,16 @@ pub(crate) async fn backlogs(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, St
     store
         .fetch("count the replays", store.sql(&sql, vec![]), |row| {
             let consumer: String = row.get("consumer")?;
-            Ok(ConsumerProgress {
-                name: store
-                    .service
-                    .unqualify(&consumer)
-                    .unwrap_or(&consumer)
-                    .to_owned(),
-                stream: BrokerInfo::database().kind,
-                pending: row.get("pending")?,
-                ack_pending: row.get("delivered")?,
-                ..ConsumerProgress::default()
-            })
+            let mut progress = ConsumerProgress::default();
+            progress.name = store
+                .service
+                .unqualify(&consumer)
+                .unwrap_or(&consumer)
+                .to_owned();
+            progress.stream = BrokerInfo::database().kind;
+            progress.pending = row.get("pending")?;
+            progress.ack_pending = row.get("delivered")?;
+            Ok(progress)
         })
         .await
 }

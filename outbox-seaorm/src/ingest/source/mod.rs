@@ -36,11 +36,10 @@ use crate::{
 };
 
 fn source_spec(store: &SeaOrm, consumer: &str, subjects: Vec<String>) -> SourceSpec {
-    SourceSpec {
-        name: store.service.qualify(consumer),
-        subjects,
-        ..SourceSpec::default()
-    }
+    let mut spec = SourceSpec::default();
+    spec.name = store.service.qualify(consumer);
+    spec.subjects = subjects;
+    spec
 }
 
 pub(super) async fn subscribe(
@@ -48,10 +47,8 @@ pub(super) async fn subscribe(
     broker: &Arc<dyn SourceBroker>,
     spec: &ConsumerSpec,
 ) -> Result<QueuedSubscription, BrokerError> {
-    let mut source = SourceSpec {
-        ordered: spec.order.is_some(),
-        ..source_spec(store, &spec.name, spec.subjects.clone())
-    };
+    let mut source = source_spec(store, &spec.name, spec.subjects.clone());
+    source.ordered = spec.order.is_some();
     broker.validate(&source)?;
     let info = Broker::Source(Arc::clone(broker)).describe();
     let lease = queue::transfer_lease(&source.name, &info);

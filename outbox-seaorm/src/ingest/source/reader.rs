@@ -223,11 +223,7 @@ impl Input for Reader {
             self.stored_at = self
                 .stored_at
                 .max(self.arrivals.of(self.sequence).unwrap_or(now));
-            let position = StreamPosition {
-                stream: stream.clone(),
-                sequence: self.sequence,
-                stored_at: self.stored_at,
-            };
+            let position = StreamPosition::new(stream.clone(), self.sequence, self.stored_at);
             (message, position)
         };
         Ok(Received::Messages {

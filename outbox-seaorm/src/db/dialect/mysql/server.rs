@@ -34,7 +34,10 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
 }
 
 pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
-    connection.execute_unprepared(RESET_WAIT).await?;
+    // The next migration must see the recorded versions.
+    connection
+        .execute_unprepared(&format!("COMMIT; {RESET_WAIT}"))
+        .await?;
     let sql = "SELECT RELEASE_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64))";
     let values = vec![
         tables.schema.clone().into(),

@@ -12,12 +12,13 @@ const MIN_VERSION: i32 = 140_000;
 pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     let sql = "SELECT 1 FROM (SELECT pg_advisory_xact_lock(hashtextextended($1, 0))) AS locked";
     let name = format!("outbox migration {}", tables.migration);
-    connection
-        .query_one_raw(statement(sql, vec![name.into()]))
-        .await?;
-    // Above the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that is in the way.
+    // Above the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that is in the way. It also limits the wait
+    // for another migration, whose `CREATE INDEX CONCURRENTLY` waits for the snapshot of our statement.
     connection
         .execute_unprepared("SET LOCAL lock_timeout = 1200")
+        .await?;
+    connection
+        .query_one_raw(statement(sql, vec![name.into()]))
         .await
         .map(drop)
 }
