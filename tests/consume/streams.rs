@@ -57,7 +57,10 @@ async fn deploys(mode: Mode) {
                 .map(|it| it.1),
         )
     };
-    world.publish(&jobs(5, steps)[2..]).await;
+    // In a batch with job 4, job 5 would wait for the requested delay, too.
+    world.publish(&jobs(5, steps)[4..]).await;
+    world.until_effects(3).await;
+    world.publish(&jobs(4, steps)[2..]).await;
     world.publish(&redos(6..=20)).await;
     eventually("all but two", DEADLINE, async || {
         world.count("effects").await == 18

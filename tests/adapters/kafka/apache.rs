@@ -1,4 +1,4 @@
-//! What the mock cannot show. These tests need Apache Kafka with three brokers, and run only on request: see CONTRIBUTING.md.
+//! What the mock cannot show. These tests need Apache Kafka with three brokers, and run only on request: see tests/README.md.
 
 use outbox::handlers;
 use outbox_core::broker::SourceBroker;
