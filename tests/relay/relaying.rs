@@ -94,6 +94,8 @@ on_every_database! {
         shop.order(1).await;
         shop.await_published([1]).await;
         let second = shop.relay();
+        let is_standby = async || second.health.report().relay.is_some_and(|relay| relay.state == RelayState::Standby);
+        eventually("a standby", DEADLINE, is_standby).await;
         for number in 2..=20 {
             shop.order(number).await;
         }

@@ -181,6 +181,7 @@ async fn the_broker_is_learned_from_the_database() {
     ] {
         assert!(status.contains(expected), "{expected}: {status}");
     }
+    cli.says("status", 0, "shipping").await;
     cli.says("status --nats-dead-letter-stream OUTBOX_DLQ", 1, "`GRAVE`")
         .await;
     nats.kill();

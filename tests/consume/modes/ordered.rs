@@ -223,6 +223,7 @@ on_every_database! {
         let closed = Script::new(|_, _| Act::Fail);
         let running = process(&shop.bus, Broker::new(shop.broker.clone()), &closed, patient(following()));
         shop.await_settled("following").await;
+        eventually("blocked messages", DEADLINE, async || shop.count("outbox_queue_claim WHERE state = 'blocked'").await > 0).await;
         running.stop().await;
         assert_eq!(steps(&shop, "a").await.unwrap(), []);
         let consumer = patient(handlers![follow].ack_wait(Duration::from_secs(2)));

@@ -13,7 +13,7 @@ use rdkafka::{
 
 use crate::eventually;
 
-/// The variable with the `host:port` of a Kafka server. CONTRIBUTING.md lists the other variables.
+/// The variable with the `host:port` of a Kafka server. tests/README.md lists the other variables.
 pub const KAFKA_SERVERS: &str = "OUTBOX_TEST_KAFKA_SERVERS";
 
 /// The mock's brokers have the ids 1 to 3.
