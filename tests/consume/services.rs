@@ -129,18 +129,21 @@ async fn a_handler_has_its_own_layer() {
 /// To the second call of a retry layer, and after a time-out, the message looks like a duplicate.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_layer_hides_an_ended_transaction() {
-    let world = open().await;
-    world
-        .publish(&jobs(1, |_| vec![sql("COMMIT"), Step::Hang]))
-        .await;
-    let timeout = tower::timeout::TimeoutLayer::new(Duration::from_secs(1));
-    let retry = tower::retry::RetryLayer::new(crate::consume::layers::Again(1));
-    let running = world
-        .start_consumer(handlers![work].layer(timeout).layer(retry))
-        .await;
-    world.settle(&running).await;
-    assert_eq!(world.dead_letters().await[0].reason, "transaction-ended");
-    running.stop().await.unwrap();
+    for end in ["COMMIT", "ROLLBACK"] {
+        let world = open().await;
+        world
+            .publish(&jobs(1, |_| vec![sql(end), Step::Hang]))
+            .await;
+        let timeout = tower::timeout::TimeoutLayer::new(Duration::from_secs(1));
+        let retry = tower::retry::RetryLayer::new(crate::consume::layers::Again(1));
+        let running = world
+            .start_consumer(handlers![work].layer(timeout).layer(retry))
+            .await;
+        world.settle(&running).await;
+        assert_eq!(world.dead_letters().await[0].reason, "transaction-ended");
+        assert_eq!(world.probe.attempts(1).len(), 1, "{end}");
+        running.stop().await.unwrap();
+    }
 }
 
 /// The driver rolls back if the `begin` of a savepoint is cancelled. That is not the handler's ROLLBACK.
