@@ -33,8 +33,8 @@ fn steps(number: u32) -> (Vec<&'static str>, Vec<&'static str>) {
     let (_, section) = section
         .split_once("In the dashboard:\n\n")
         .expect("its clicks");
-    let (clicks, _) = section.split_once("\n\n").expect("their end");
-    (commands.lines().collect(), clicks.lines().collect())
+    let clicks = section.lines().take_while(|line| !line.is_empty());
+    (commands.lines().collect(), clicks.collect())
 }
 
 /// `outbox dashboard`, and the browser in which its link is open.
