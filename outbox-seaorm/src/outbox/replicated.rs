@@ -188,20 +188,3 @@ impl SeaOrm {
         Ok(outboxes)
     }
 }
-
-/// The bytes that PostgreSQL sends, and the text of their position.
-#[cfg(fuzzing)]
-pub fn parse(messages: &[Vec<u8>], text: &str) {
-    let mut columns = Vec::new();
-    for message in messages {
-        match pgoutput::read(message.clone().into()) {
-            Some(pgoutput::Message::Table { columns: new, .. }) => columns = new,
-            Some(pgoutput::Message::Insert { values, .. }) => {
-                pgoutput::row(&columns, &values);
-            }
-            _ => {}
-        }
-    }
-    feed::Snapshot::parse(text, 0);
-    let _ = Source::parse(text);
-}

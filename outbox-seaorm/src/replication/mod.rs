@@ -10,3 +10,20 @@ mod state;
 pub(crate) mod stream;
 
 pub(crate) use self::{state::Replication, stream::Source};
+
+/// Parses the bytes that PostgreSQL sends, and the text of their position.
+#[cfg(fuzzing)]
+pub fn parse(messages: &[Vec<u8>], text: &str) {
+    let mut columns = Vec::new();
+    for message in messages {
+        match pgoutput::read(message.clone().into()) {
+            Some(pgoutput::Message::Table { columns: new, .. }) => columns = new,
+            Some(pgoutput::Message::Insert { values, .. }) => {
+                pgoutput::row(&columns, &values);
+            }
+            _ => {}
+        }
+    }
+    feed::Snapshot::parse(text, 0);
+    let _ = Source::parse(text);
+}
