@@ -276,6 +276,7 @@ impl JetStreamBuilder {
     pub async fn connect(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
         // Without an installed provider, rustls panics if another crate enables a second one. An installed provider stays.
         #[cfg(feature = "ring")]
+        #[allow(deprecated, reason = "this feature asks for ring")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
         let scope = Scope {
             namespace: Namespace::new(self.namespace.as_deref())?,

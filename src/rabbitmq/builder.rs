@@ -149,6 +149,7 @@ impl RabbitMqBuilder {
         // Without an installed provider, rustls panics if the program has none or several.
         #[cfg(feature = "ring")]
         if uri.scheme == AMQPScheme::AMQPS {
+            #[allow(deprecated, reason = "this feature asks for ring")]
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
         let has_provider = rustls::crypto::CryptoProvider::get_default().is_some();
