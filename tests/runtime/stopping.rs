@@ -144,8 +144,13 @@ async fn a_stop_ends_in_its_time_whatever_hangs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_during_a_broker_outage_ends_at_once() {
     const HOUR: Duration = Duration::from_hours(1);
-    // The next request is then about the backlog, and not about the missing heartbeats of a pull.
-    set_periods(|periods| periods.consumer_backlog = Duration::from_millis(100));
+    // After the start, each request is then about the backlog, until a pull misses its heartbeats.
+    set_periods(|periods| {
+        periods.consumer_backlog = Duration::from_millis(100);
+        periods.consumer_watch = HOUR;
+        periods.settings_check = HOUR;
+        periods.stream_watch = HOUR;
+    });
     let nats = NatsServer::start().await;
     let proxy = Proxy::start(nats.nats().url()).await;
     let broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
@@ -158,11 +163,15 @@ async fn a_stop_during_a_broker_outage_ends_at_once() {
         report.consumers[0].backlog.is_some()
     })
     .await;
-    proxy.drop_direction(Direction::Downstream);
     let observer = shop.nats.nats().connect().await;
-    let requests = observer.subscribe("$JS.API.CONSUMER.INFO.SHOP.shop_shipping");
-    let request = timeout(DEADLINE, requests.await.unwrap().next()).await;
-    request.expect("a request without an answer");
+    let requests = async |count| {
+        let requests = observer.subscribe("$JS.API.CONSUMER.INFO.SHOP.shop_shipping");
+        timeout(DEADLINE, requests.await.unwrap().take(count).count()).await
+    };
+    // The checks at the start send the same request.
+    requests(20).await.expect("requests for the backlog");
+    proxy.drop_direction(Direction::Downstream);
+    requests(1).await.expect("a request without an answer");
     let stopped = timeout(DEADLINE, consumer.stop()).await;
     stopped.expect("it does not wait for the answer");
 }
