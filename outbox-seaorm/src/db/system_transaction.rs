@@ -161,9 +161,10 @@ impl Session {
 
     async fn commit(mut self) -> Result<(), DbErr> {
         // In one message, so that the idle limit holds for as long as the locks. After an error, `drop` resets it.
+        // `COMMIT` is last, because a server can answer a failed `COMMIT` with the success of a later statement.
         if let Some(reset) = self.reset {
             self.tx()?
-                .execute_unprepared(&format!("COMMIT; {reset}"))
+                .execute_unprepared(&format!("{reset}; COMMIT"))
                 .await?;
         }
         auto_rollback::commit(self.tx.take().ok_or_else(ended)?).await

@@ -36,7 +36,7 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
 pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     // The next migration must see the recorded versions.
     connection
-        .execute_unprepared(&format!("COMMIT; {RESET_WAIT}"))
+        .execute_unprepared(&format!("{RESET_WAIT}; COMMIT"))
         .await?;
     let sql = "SELECT RELEASE_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64))";
     let values = vec![
@@ -79,6 +79,16 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
             "sql_safe_updates is ON, which refuses deletions by several keys: set it to OFF"
                 .to_owned(),
         ));
+    }
+    // MariaDB can have the switch on without the library that replicates.
+    let provider = variable(connection, "wsrep_provider").await?;
+    let has_provider = provider.is_some_and(|it| !it.is_empty() && it != "none");
+    if has_provider && variable(connection, "wsrep_on").await?.as_deref() == Some("ON") {
+        return Ok(Err(
+"the server is a node of a Galera cluster (wsrep_on is ON), in which a lock does not hold on the other nodes. \
+             Messages could lose their order: use a server with one writer and replicas"
+.to_owned(),
+));
     }
     if row.try_get::<i64>("", "step")? != 1 {
         tracing::warn!(
