@@ -72,7 +72,8 @@ impl SeaOrm {
             short(subject, 255),
             short(reason, 10_000),
         ];
-        self.insert_new(WRITE, self.sql(&sql, values)).await?;
+        self.insert_new(WRITE, self.sql(&sql, values), "request")
+            .await?;
         let select = self.sql(
             &format!("SELECT id FROM {table} WHERE request = ?"),
             vec![request.into()],
@@ -152,7 +153,7 @@ impl SeaOrm {
                     name_of(message.state).into(),
                 ]
             });
-            self.insert_new(WRITE, self.sql(&sql, values.collect()))
+            self.insert_new(WRITE, self.sql(&sql, values.collect()), "entry, ordinal")
                 .await?;
             messages = rest;
         }
@@ -221,6 +222,7 @@ impl SeaOrm {
         };
         let statement = |sql: String| self.sql(&sql, vec![entry.into(), component.clone()]);
         let upsert = Upsert {
+            key: "component",
             update: statement(format!("UPDATE {table} SET entry = ? WHERE component = ?")),
             insert: statement(format!(
                 "INSERT INTO {table} (entry, component, service) VALUES (?, ?, {service})"

@@ -69,6 +69,8 @@ impl Code {
     /// Whether the message that belongs to it can quote values of rows or parameters.
     pub(crate) fn may_quote_data(&self) -> bool {
         match self {
+            // The message of a unique violation names the index. Only its detail has the values.
+            Self::Postgres(code) if code == "23505" => false,
             // Data exceptions, integrity violations, check option, P0: raised by the user's own code.
             Self::Postgres(code) => ["22", "23", "44", "P0"]
                 .iter()

@@ -199,18 +199,28 @@ impl Db {
         ))
     }
 
-    /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a unique key refuses the row.
+    /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a row has the same `key`.
+    ///
+    /// `key` lists the columns of a unique index. A conflict in another index is an error, for example after a sequence was reset.
     pub(crate) async fn insert_new(
         &self,
         operation: &'static str,
         mut insert: Statement,
+        key: &str,
     ) -> Result<bool, StoreError> {
-        // PostgreSQL writes each error to its log.
-        if insert.db_backend == DbBackend::Postgres {
-            insert.sql.push_str(" ON CONFLICT DO NOTHING");
+        // PostgreSQL writes each error to its log. The other databases never generate a number that a row has.
+        let is_postgres = insert.db_backend == DbBackend::Postgres;
+        if is_postgres {
+            insert
+                .sql
+                .push_str(&format!(" ON CONFLICT ({key}) DO NOTHING"));
         }
         match self.execute(operation, insert).await {
-            Err(error) if cause(&error).is_some_and(DatabaseError::is_duplicate) => Ok(false),
+            Err(error)
+                if !is_postgres && cause(&error).is_some_and(DatabaseError::is_duplicate) =>
+            {
+                Ok(false)
+            }
             done => done.map(|done| done.rows_affected() > 0),
         }
     }
@@ -227,7 +237,9 @@ impl Db {
         };
         // Another process may insert the row in between; then the second UPDATE finds it.
         Ok(update().await?
-            || self.insert_new(operation, upsert.insert.clone()).await?
+            || self
+                .insert_new(operation, upsert.insert.clone(), upsert.key)
+                .await?
             || update().await?)
     }
 
@@ -263,6 +275,8 @@ impl Db {
 pub(crate) struct Upsert {
     pub(crate) update: Statement,
     pub(crate) insert: Statement,
+    /// The columns of the row's primary key.
+    pub(crate) key: &'static str,
 }
 
 /// The name of a statement for a test that kills the process after it.

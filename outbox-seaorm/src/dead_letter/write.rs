@@ -81,7 +81,9 @@ pub(crate) async fn store(
         &insert,
         values().chain(identity.clone()).chain(position).collect(),
     );
-    let is_new = store.insert_new(STORE, insert).await?;
+    let is_new = store
+        .insert_new(STORE, insert, "consumer, fingerprint")
+        .await?;
 
     let select = format!("SELECT number FROM {table} WHERE consumer = ? AND fingerprint = ?");
     let find = async || {

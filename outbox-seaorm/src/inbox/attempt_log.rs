@@ -22,6 +22,9 @@ const END: &str = "record an attempt's end";
 const NOTE: &str = "record when a message is retried";
 const CLEAR: &str = "forget the attempts at a message";
 
+/// The primary key of the table.
+const KEY: &str = "message_id, consumer";
+
 pub(super) async fn attempt_log(
     store: &SeaOrm,
     consumer: &str,
@@ -195,6 +198,7 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
     ];
     Upsert {
         update: change(store, consumer, id, &update, changed, &condition, own),
+        key: KEY,
         insert: insert(store, consumer, id, &inserted),
     }
 }
@@ -269,6 +273,7 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     let condition = "(last_end IS NULL OR last_end <> ?)";
     Upsert {
         update: change(store, consumer, id, &update, changed, condition, own),
+        key: KEY,
         insert: insert(store, consumer, id, &inserted),
     }
 }

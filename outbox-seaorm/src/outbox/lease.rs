@@ -82,7 +82,10 @@ pub(crate) async fn acquire(
                 length_ms.into(),
                 this_host().into(),
             ];
-            if store.insert_new(ACQUIRE, store.sql(&sql, values)).await? {
+            if store
+                .insert_new(ACQUIRE, store.sql(&sql, values), "name")
+                .await?
+            {
                 return Ok(true);
             }
         }

@@ -49,7 +49,9 @@ pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, Sto
         store.time_parameter()
     );
     let values = vec![name.into(), Uuid::nil().into(), 0_i64.into()];
-    store.insert_new(CHANGE, store.sql(&sql, values)).await
+    store
+        .insert_new(CHANGE, store.sql(&sql, values), "service, name")
+        .await
 }
 
 pub(crate) async fn set_period(

@@ -61,7 +61,9 @@ pub(super) async fn save_checkpoint(
         let sql = format!(
             "INSERT INTO {table} (checkpoint, reason, lost, consumer, lost_at) VALUES (?, ?, ?, ?, {now})"
         );
-        store.insert_new(WRITE, store.sql(&sql, values)).await?
+        store
+            .insert_new(WRITE, store.sql(&sql, values), "consumer")
+            .await?
     };
     if is_saved && let Some(problem) = outbox_core::internal::loss::problem(new) {
         tracing::error!(consumer = new.consumer, "{problem}");

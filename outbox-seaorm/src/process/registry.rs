@@ -45,7 +45,14 @@ pub(super) async fn heartbeat(
     values.extend([pools.id.into(), at_server.into()]);
     let insert = store.sql(&insert, values);
     store
-        .upsert(WRITE, &Upsert { update, insert })
+        .upsert(
+            WRITE,
+            &Upsert {
+                update,
+                insert,
+                key: "id",
+            },
+        )
         .await
         .map(drop)
 }

@@ -72,7 +72,7 @@ async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreErro
         tables.stream
     );
     store
-        .insert_new(operation, store.sql(&sql, vec![last.into()]))
+        .insert_new(operation, store.sql(&sql, vec![last.into()]), "singleton")
         .await
         .map(drop)
 }
