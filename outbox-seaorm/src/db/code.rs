@@ -21,6 +21,15 @@ pub(crate) enum Code {
     Unknown,
 }
 
+/// Why a connection that works has to be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Staleness {
+    /// A table was changed after the connection had prepared a statement.
+    Statement,
+    /// The connection cannot write. After a failover, a new connection reaches the new primary.
+    ReadOnly,
+}
+
 impl Code {
     pub(crate) fn of(error: &dyn DatabaseError) -> Self {
         #[cfg(feature = "postgres")]
@@ -61,9 +70,14 @@ impl Code {
         }
     }
 
-    /// Whether the statement has to be prepared again, on another connection.
-    pub(crate) const fn is_outdated(&self) -> bool {
-        matches!(self, Self::PostgresOutdated(_) | Self::MySql(1615))
+    /// Why the statement can only succeed on another connection.
+    pub(crate) fn staleness(&self) -> Option<Staleness> {
+        match self {
+            Self::PostgresOutdated(_) | Self::MySql(1615) => Some(Staleness::Statement),
+            Self::Postgres(code) if code == "25006" => Some(Staleness::ReadOnly),
+            Self::MySql(1290 | 1792 | 1836) => Some(Staleness::ReadOnly),
+            _ => None,
+        }
     }
 
     /// Whether the message that belongs to it can quote values of rows or parameters.

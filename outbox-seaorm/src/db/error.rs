@@ -22,10 +22,10 @@ const NO_CONNECTION: &str = "no connection of the pool became free in time: all 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseError {
     code: Option<String>,
+    /// The same code, with its kind of database.
+    typed_code: Code,
     message: String,
     duplicate: bool,
-    /// As [`is_outdated`].
-    outdated: bool,
     /// As [`classify`].
     kind: Option<StoreErrorKind>,
 }
@@ -36,7 +36,7 @@ impl DatabaseError {
             code: None,
             message: message.into(),
             duplicate: false,
-            outdated: false,
+            typed_code: Code::Unknown,
             kind: None,
         }
     }
@@ -102,8 +102,8 @@ impl DatabaseError {
                     code: code.text(),
                     message,
                     duplicate: error.is_unique_violation(),
-                    outdated: code.is_outdated(),
                     kind: Some(code.kind()),
+                    typed_code: code,
                 }
             }
             sqlx::Error::Io(error) => Self::text(format!("connection: {error}")),
@@ -165,11 +165,11 @@ pub(crate) fn classify(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> 
     links(error).find_map(known)
 }
 
-/// Whether a statement was refused because a table was changed after its connection had prepared it.
-pub(crate) fn is_outdated(error: &(dyn Error + 'static)) -> bool {
-    links(error).any(|error| match error.downcast_ref::<DatabaseError>() {
-        Some(error) => error.outdated,
-        None => answer(error).is_some_and(|error| Code::of(error).is_outdated()),
+/// The database's code in `error` or in one of its sources.
+pub(crate) fn find_code(error: &(dyn Error + 'static)) -> Option<Code> {
+    links(error).find_map(|error| match error.downcast_ref::<DatabaseError>() {
+        Some(error) => Some(error.typed_code.clone()),
+        None => answer(error).map(Code::of),
     })
 }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{
     clock::{Clock, ManualClock},
     dialect::{self, Dialect},
-    error::{DatabaseError, cause, failed, is_outdated, overdue, refused},
+    error::{DatabaseError, cause, failed, overdue, refused},
     guard,
     pools::Pools,
     retry::retried,
@@ -261,9 +261,7 @@ impl Db {
     ) -> Result<T, StoreError> {
         match self.connections.bounded(Duration::ZERO, work).await {
             Some(result) => result.map_err(|error| {
-                if is_outdated(&error) {
-                    self.connections.renew();
-                }
+                self.connections.replace_if_stale(&error);
                 failed(operation, &error)
             }),
             None => Err(overdue(operation)),

@@ -6,7 +6,7 @@ use outbox_core::error::StoreErrorKind;
 use sea_orm::{DatabaseConnection, DbErr};
 
 use crate::db::{
-    error::{is_outdated, kind},
+    error::kind,
     guard::lost_its_connection,
     pools::{Pools, Role},
 };
@@ -27,11 +27,12 @@ where
     let (mut tries, mut dead) = (0, 0);
     loop {
         tries += 1;
-        match run(connections.acquire(Role::System).await?).await {
+        let result = run(connections.acquire(Role::System).await?).await;
+        if let Err(error) = &result {
+            connections.replace_if_stale(error);
+        }
+        match result {
             Err(error) if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) => {
-                if is_outdated(&error) {
-                    connections.renew();
-                }
                 tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
             }
             Err(error) if dead < connections.size(Role::System) && lost_its_connection(&error) => {

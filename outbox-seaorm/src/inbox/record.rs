@@ -156,7 +156,10 @@ async fn record_first(
         return Ok((tx, recorded));
     };
     let recorded = record_guarded(store, &tx, guard, writer, *message);
-    let recorded = recorded.await.map_err(|error| failed(RECORD, &error))?;
+    let recorded = recorded.await.map_err(|error| {
+        store.connections.replace_if_stale(&error);
+        failed(RECORD, &error)
+    })?;
     Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
     Ok((tx, vec![recorded]))
 }

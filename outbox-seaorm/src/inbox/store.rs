@@ -47,7 +47,10 @@ impl InboxStore for SeaOrm {
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
         let recorded = record(self, tx, writer, messages).await;
-        let recorded = recorded.map_err(|error| failed(RECORD, &error))?;
+        let recorded = recorded.map_err(|error| {
+            self.connections.replace_if_stale(&error);
+            failed(RECORD, &error)
+        })?;
         Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
         Ok(recorded)
     }

@@ -13,7 +13,7 @@ use sea_orm::{DatabaseTransaction, DbBackend};
 use super::{insert, timers::Timers, transaction::Transaction};
 use crate::{
     db::{
-        error::{self, failed, is_outdated, overdue, refused},
+        error::{self, failed, overdue, refused},
         guard,
     },
     notify::Notification,
@@ -122,9 +122,7 @@ impl Store for SeaOrm {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
-        if is_outdated(error) {
-            self.connections.renew();
-        }
+        self.connections.replace_if_stale(error);
         error::classify(error)
     }
 

@@ -11,6 +11,7 @@ mod settings;
 pub(crate) mod temporary;
 mod watchdog;
 
+use std::error::Error;
 use std::{
     io,
     pin::pin,
@@ -43,6 +44,7 @@ use self::{
     server_limits::is_server_full,
     watchdog::{WatchOnDrop, Watchdog},
 };
+use super::{code::Staleness, error::find_code};
 
 /// The user's connections, the monitor, and one pool per [`Role`]. A pool is created when it is first needed, since it
 /// needs a tokio runtime.
@@ -63,6 +65,8 @@ pub(crate) struct Pools {
     handlers_turn: Mutex<Option<Instant>>,
     /// The idle connections of a shared pool are to be closed.
     outdated: AtomicBool,
+    /// When the connections were last replaced because they could not write.
+    failed_over_at: Mutex<Option<Instant>>,
 }
 
 impl Pools {
@@ -85,6 +89,7 @@ impl Pools {
             writer,
             handlers_turn: Mutex::default(),
             outdated: AtomicBool::new(false),
+            failed_over_at: Mutex::default(),
         }
     }
 
@@ -366,9 +371,29 @@ impl Pools {
             .unwrap_or(Duration::from_secs(30))
     }
 
-    /// Gives later callers new connections: the present ones hold prepared statements that no longer fit a table, and
-    /// refuse them until they are closed.
-    pub(crate) fn renew(&self) {
+    /// Gives later callers new connections, if `error` shows that the present ones would fail again.
+    pub(crate) fn replace_if_stale(&self, error: &(dyn Error + 'static)) {
+        match find_code(error).and_then(|code| code.staleness()) {
+            Some(Staleness::Statement) => self.renew(),
+            Some(Staleness::ReadOnly) => self.fail_over(),
+            None => {}
+        }
+    }
+
+    /// Replaces all connections. The monitor's is among them, because it cancels statements and receives notifications.
+    fn fail_over(&self) {
+        /// Limits the reconnects while no server can write.
+        const PAUSE: Duration = Duration::from_secs(2);
+
+        let mut last = self.failed_over_at.lock();
+        if last.is_none_or(|at| at.elapsed() > PAUSE) {
+            *last = Some(Instant::now());
+            self.renew();
+            self.monitor.forget();
+        }
+    }
+
+    fn renew(&self) {
         self.outdated.store(true, Ordering::Release);
         self.renew_own();
     }
