@@ -13,6 +13,7 @@ use super::{
     shared::Shared,
     status::retries::Retry,
 };
+use crate::error::StoreErrorKind;
 use crate::{
     broker::{BrokerError, DeadLetter, DeadLetterId, DeadReason},
     middleware::{MessageOutcome, TransactionEnded},
@@ -21,6 +22,9 @@ use crate::{
     telemetry::{self, Chain, short},
     text::one_line,
 };
+
+/// Stands for the text of an error in the attempt log.
+const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
 
 /// The delay after a dead letter could not be stored.
 const DEAD_LETTER_RETRY: Backoff =
@@ -195,8 +199,20 @@ impl<S: RuntimeStore> Shared<S> {
             error: (charge != Charge::Nothing).then(|| failure.text.clone()),
         };
         let (consumer, id) = (&self.settings.name, attempt.log_id());
-        self.until_database_works(|| self.store.finish_attempt(consumer, id, &end))
-            .await
+        let without_text = AttemptEnd {
+            error: end.error.as_ref().map(|_| REFUSED_TEXT.to_owned()),
+            ..end.clone()
+        };
+        let record = || async {
+            match self.store.finish_attempt(consumer, id, &end).await {
+                // The text is the only value that can differ from those of other messages. A retry would be refused again.
+                Err(error) if error.kind() == StoreErrorKind::Other => {
+                    self.store.finish_attempt(consumer, id, &without_text).await
+                }
+                recorded => recorded,
+            }
+        };
+        self.until_database_works(record).await
     }
 
     /// Tracks a retry. Returns its delay, which is longer while many messages wait for a retry.

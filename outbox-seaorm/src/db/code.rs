@@ -80,6 +80,14 @@ impl Code {
         }
     }
 
+    /// Whether a text has a character that the database's encoding lacks.
+    pub(crate) fn is_untranslatable(&self) -> bool {
+        match self {
+            Self::Postgres(code) => code == "22P05",
+            code => *code == Self::MySql(1366),
+        }
+    }
+
     /// Whether the message that belongs to it can quote values of rows or parameters.
     pub(crate) fn may_quote_data(&self) -> bool {
         match self {

@@ -173,6 +173,11 @@ pub(crate) fn find_code(error: &(dyn Error + 'static)) -> Option<Code> {
     })
 }
 
+/// Whether a statement was refused because the database's encoding lacks a character.
+pub(crate) fn is_untranslatable(error: &StoreError) -> bool {
+    find_code(error).is_some_and(|code| code.is_untranslatable())
+}
+
 /// `error` and its sources.
 fn links<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error: &&'e (dyn Error + 'static)| {

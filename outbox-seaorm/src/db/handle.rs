@@ -26,6 +26,7 @@ use super::{
     single_flight::SingleFlight,
     tables::{Table, Tables},
 };
+use super::{error::is_untranslatable, text::ascii};
 
 /// A database, as one service sees it. Clones share their connections.
 #[derive(Clone)]
@@ -112,14 +113,34 @@ impl Db {
     }
 
     /// Runs a statement outside any transaction, on the system pool.
+    ///
+    /// If the database's encoding lacks a character, the texts are stored as ASCII. Such a statement records an error or a
+    /// dead letter, and would fail with each retry.
     pub(crate) async fn execute(
         &self,
         operation: &'static str,
-        statement: Statement,
+        mut statement: Statement,
+    ) -> Result<ExecResult, StoreError> {
+        match self.execute_exactly(operation, &statement).await {
+            Err(error) if is_untranslatable(&error) => {}
+            done => return done,
+        }
+        for value in statement.values.iter_mut().flat_map(|values| &mut values.0) {
+            if let Value::String(Some(text)) = value {
+                *text = ascii(text);
+            }
+        }
+        self.execute_exactly(operation, &statement).await
+    }
+
+    async fn execute_exactly(
+        &self,
+        operation: &'static str,
+        statement: &Statement,
     ) -> Result<ExecResult, StoreError> {
         let connections = &self.connections;
         let _writer = connections.writer().await;
-        let point = Failpoint::after(|| step(operation, &statement));
+        let point = Failpoint::after(|| step(operation, statement));
         let run = retried(connections, |db| {
             let statement = self.connections.tagged(statement.clone());
             async move { db.execute_raw(statement).await }

@@ -15,6 +15,11 @@ pub(crate) fn clip(text: Option<&str>) -> Option<String> {
     Some(format!("{}…", &text[..end]))
 }
 
+/// `text` with a `?` for each character outside ASCII. Every encoding can store the result.
+pub(crate) fn ascii(text: &str) -> String {
+    text.replace(|character: char| !character.is_ascii(), "?")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

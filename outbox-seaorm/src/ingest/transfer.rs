@@ -23,6 +23,7 @@ use super::{
     input::{Input, Received},
     problems::Problems,
 };
+use crate::db::{error::is_untranslatable, text::ascii};
 use crate::{SeaOrm, outbox::lease, queue};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -200,7 +201,7 @@ impl Worker {
             let stored = match messages.as_slice() {
                 [] if caught_up => lease::renew_caught_up(&self.store, lease).await,
                 [] => self.store.renew(lease).await,
-                messages => self.add(messages, lease, caught_up, stop).await,
+                _ => self.add(&mut messages, lease, caught_up, stop).await,
             };
             if let Err(error) = stored {
                 break error;
@@ -217,7 +218,7 @@ impl Worker {
     #[allow(clippy::needless_pass_by_ref_mut, reason = "an input is not `Sync`")]
     async fn add(
         &mut self,
-        messages: &[(WireMessage, StreamPosition)],
+        messages: &mut [(WireMessage, StreamPosition)],
         lease: &Lease,
         caught_up: bool,
         stop: &CancellationToken,
@@ -229,6 +230,11 @@ impl Worker {
                 Err(error) if error.kind() != StoreErrorKind::Fenced => error,
                 result => break result,
             };
+            if is_untranslatable(&error) {
+                messages
+                    .iter_mut()
+                    .for_each(|(message, _)| to_ascii(message));
+            }
             let text = Chain(&error).to_string();
             if failures == 0 {
                 tracing::warn!(
@@ -263,6 +269,15 @@ impl Worker {
         );
         BrokerError::new(BrokerErrorKind::Unavailable, message).with_source(error)
     }
+}
+
+/// Lets a database of any encoding store a message. Otherwise one foreign header would stop the consumer.
+fn to_ascii(message: &mut WireMessage) {
+    let headers = message.headers.iter();
+    message.headers = headers
+        .map(|(name, value)| (ascii(name), ascii(value)))
+        .collect();
+    message.subject = ascii(&message.subject).into();
 }
 
 /// Keeps the lease while an input is slow.

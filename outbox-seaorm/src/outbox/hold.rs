@@ -8,6 +8,7 @@ use outbox_core::{
 };
 use sea_orm::{Statement, Value};
 
+use crate::db::text::ascii;
 use crate::{
     SeaOrm,
     db::{
@@ -70,7 +71,8 @@ fn copy(
         text(|row| row.reason.as_str().to_owned()),
         number(|row| duration_micros(row.due_in)),
         number(|row| i64::from(row.attempts).min(i32::MAX.into())),
-        text(|row| clip(row.error.as_deref()).unwrap_or_default()),
+        // A character that the database's encoding lacks would fail the whole transaction, again and again.
+        text(|row| ascii(&clip(row.error.as_deref()).unwrap_or_default())),
     ]);
     let blocks_key = if dead_blocks {
         "1"
