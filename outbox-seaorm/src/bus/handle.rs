@@ -102,7 +102,7 @@ impl Bus {
     ///
     /// - The event goes to several targets. It may have been written for some of them.
     /// - On MySQL, if the INSERT was cancelled while it was being prepared, the next statement or the commit can wait for its
-    ///   time-out.
+    ///   time-out. Dropping a transaction of `bus.begin()` is safe. With one of `db.begin()`, the pool can lose the connection.
     pub fn publish<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<SeaOrm>,

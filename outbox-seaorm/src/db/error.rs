@@ -132,7 +132,8 @@ pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
     if kind == StoreErrorKind::Schema {
         cause
             .message
-            .push_str("; if the table belongs to outbox, call `bus.migrate()`");
+            .push_str("; if the table belongs to outbox, call `bus.migrate()`. If it exists, this connection has another `search_path` or \
+             database: name outbox's schema with `SeaOrm::builder(..).schema(..)`");
     }
     StoreError::new(kind, operation, cause).with_original(error.clone())
 }

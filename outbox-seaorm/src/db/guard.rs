@@ -180,7 +180,7 @@ async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransacti
                 DatabaseError::from(&error),
             ),
         };
-        let _ = end(tx).await;
+        let _ = end(tx, None).await;
         return Err(error);
     }
     if tx.get_database_backend() != DbBackend::Sqlite {
@@ -191,7 +191,7 @@ async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransacti
         Ok(true) => lost(),
         Err(error) => failed(COMMIT, &error),
     };
-    let _ = end(tx).await;
+    let _ = end(tx, None).await;
     Err(error)
 }
 

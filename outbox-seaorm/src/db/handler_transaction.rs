@@ -93,7 +93,7 @@ impl Db {
         tx: DatabaseTransaction,
     ) -> Result<rollback::State, StoreError> {
         const ROLLBACK: &str = "roll a transaction back";
-        let state = self.uncancelled(ROLLBACK, rollback::end(tx)).await?;
+        let state = self.uncancelled(ROLLBACK, rollback::end(tx, None)).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)
     }

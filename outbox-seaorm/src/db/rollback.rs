@@ -21,25 +21,50 @@ pub(crate) enum State {
     Ended,
 }
 
-pub(crate) async fn end(tx: DatabaseTransaction) -> Result<State, DbErr> {
+/// Rolls back. `reset` undoes the settings that would outlast the transaction.
+pub(crate) async fn end(tx: DatabaseTransaction, reset: Option<&str>) -> Result<State, DbErr> {
+    let state = replace_with_placeholder(&tx).await?;
+    if let Some(reset) = reset {
+        tx.execute_unprepared(reset).await?;
+    }
+    tx.rollback().await.map(|()| state)
+}
+
+/// Ends the transaction on the server, and begins an empty one.
+async fn replace_with_placeholder(tx: &DatabaseTransaction) -> Result<State, DbErr> {
     let placeholder = placeholder(tx.get_database_backend());
     let if_open = format!("ROLLBACK TO SAVEPOINT outbox_guard; ROLLBACK; {placeholder}");
     let mut state = State::Ended;
+    if skip_unread_answers(tx).await? == Some(StoreErrorKind::Busy) {
+        state = State::Interrupted;
+    }
     for _ in 0..=LATE_ERRORS {
-        match refusal(&tx, &if_open).await? {
-            None => return tx.rollback().await.map(|()| State::Open),
+        match refusal(tx, &if_open).await? {
+            None => return Ok(State::Open),
             Some(error) if kind(&error) == Some(StoreErrorKind::Busy) => state = State::Interrupted,
             Some(_) => {}
         }
     }
     // SQLite refuses a ROLLBACK without a transaction.
-    refusal(&tx, "ROLLBACK").await?;
-    refusal(&tx, &placeholder).await?;
-    if !is_counted(&tx).await? {
-        refusal(&tx, "ROLLBACK").await?;
+    refusal(tx, "ROLLBACK").await?;
+    refusal(tx, &placeholder).await?;
+    if !is_counted(tx).await? {
+        refusal(tx, "ROLLBACK").await?;
         state = State::Interrupted;
     }
-    tx.rollback().await.map(|()| state)
+    Ok(state)
+}
+
+/// Brings a connection to MySQL back in step with its server. Returns the kind of the error that was read.
+///
+/// If a statement is cancelled while it is prepared, sqlx 0.9 takes the description of its parameters for the next result.
+/// It then waits for the end of that result for ever. An error ends each result, so this sends a statement that fails.
+async fn skip_unread_answers(tx: &DatabaseTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
+    if tx.get_database_backend() != DbBackend::MySql {
+        return Ok(None);
+    }
+    let error = refusal(tx, "RELEASE SAVEPOINT outbox_none").await?;
+    Ok(error.as_ref().and_then(kind))
 }
 
 /// Runs `sql`. Returns the database's error as a value, and fails only if the connection does.
