@@ -8,6 +8,9 @@ use crate::store::{PeriodState, StoredSchedule};
 /// How long after its last period a schedule that no process has is deleted. Until then, it can return and publish that period.
 const FORGET_AFTER: Duration = Duration::from_hours(7 * 24);
 
+/// If the clock is set back by less than this, the schedule waits for its period. No period is then published twice.
+const CLOCK_STEP: Duration = Duration::from_secs(30);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Set the timer of this period.
@@ -23,6 +26,12 @@ pub(super) fn own(schedule: &Recurring, stored: &StoredSchedule, now: SystemTime
     let ahead = ahead.filter(|ahead| !ahead.is_zero());
     let after = &schedule.after;
     let next = match (stored.state, ahead) {
+        // The period was set while the database's clock was ahead. Earlier periods would be missed.
+        (PeriodState::Set, Some(_))
+            if after(now + CLOCK_STEP).is_some_and(|next| next < stored.period) =>
+        {
+            return Step::Withdraw;
+        }
         (PeriodState::Set, Some(ahead)) if stored.definition == schedule.definition => {
             return Step::Wait(ahead);
         }
