@@ -59,9 +59,7 @@ pub(super) fn check(
 ) -> Result<(), ConsumerError> {
     let of_service = || known(processes).filter(|(process, _)| process.service == service);
     let lacks = |old: &ConsumerDescription| own.iter().all(|it| it.name != old.name);
-    let runs = |old: &ConsumerDescription| {
-        of_service().any(|(process, it)| it.name == old.name && process.is_live())
-    };
+
     for consumer in own {
         // Only the handlers that are new to this name. A known consumer can have taken those of another one.
         let mut new = consumer.clone();
@@ -73,11 +71,8 @@ pub(super) fn check(
         new.handlers
             .retain(|handler| earlier().all(|it| it.route() != handler.route()));
         let new = &new;
-        // The functions of a second program can have the same names, so names alone count only if the old consumer has ended.
-        let is_renamed = |old| {
-            lacks(old)
-                && (share_a_function(old, new) || signatures(old) == signatures(new) && !runs(old))
-        };
+        // Which processes are alive does not matter. During a rolling deploy, the old consumer still runs.
+        let is_renamed = |old| lacks(old) && !signatures(old).is_disjoint(&signatures(new));
         if let Some((_, ConsumerDescription { name: old, .. })) =
             of_service().find(|(_, old)| is_renamed(old))
             && !may_be_new.contains(&new.name)
