@@ -32,7 +32,7 @@ pub use outbox_core::{
 pub use outbox_macros::handler;
 
 // Running.
-pub use outbox_core::{Broker, DeadKeyPolicy, RelayOptions, Running};
+pub use outbox_core::{Broker, DeadKeyPolicy, RelayOptions, Running, listen_for_signals};
 #[cfg(feature = "nats")]
 #[cfg_attr(docsrs, doc(cfg(feature = "nats")))]
 pub use outbox_nats::{JetStream, StreamSpec};

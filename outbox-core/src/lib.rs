@@ -68,7 +68,9 @@ pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler a
 pub use policy::{Backoff, DeadKeyPolicy};
 pub use problem::{Problem, ProblemKind, Severity};
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
-pub use runtime::{BrokerConflict, Running, Runtime, RuntimeError, ShutdownReport};
+pub use runtime::{
+    BrokerConflict, Running, Runtime, RuntimeError, ShutdownReport, listen_for_signals,
+};
 #[cfg(feature = "cron")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
 pub use schedule::Schedule;

@@ -43,6 +43,10 @@ enum Command {
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
+    // A command ends at ctrl-c, as usual.
+    if arguments.command.is_none() {
+        outbox::listen_for_signals();
+    }
     let filter = env::var("RUST_LOG");
     let filter = filter.unwrap_or_else(|_| "info,sqlx=warn,async_nats=off".to_owned());
     tracing_subscriber::fmt()

@@ -7,6 +7,7 @@ mod consumer_watch;
 mod copy;
 mod handled;
 mod maintenance;
+mod os_signals;
 mod periodic;
 mod registration;
 mod rename;
@@ -31,6 +32,7 @@ use crate::{
 
 pub use conflict::BrokerConflict;
 pub use handled::HandledMessages;
+pub use os_signals::listen_for_signals;
 pub use running::Running;
 pub use stop::ShutdownReport;
 

@@ -9,6 +9,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+use super::os_signals::OsSignals;
 use super::{
     Runtime, RuntimeError,
     stop::{ShutdownReport, Signals},
@@ -54,7 +55,11 @@ impl Running {
                 // However it ends, also by being dropped or by a panic: `stopping()` resolves, and it is not live any more.
                 let _stopping = stopping;
                 let _stopped = health.clone().stopped_when_dropped();
-                let ended = runtime.run(&signals, started).await;
+                let ended = tokio::select! {
+                    biased;
+                    never = stop_at_early_signal(&signals) => match never {},
+                    ended = runtime.run(&signals, started) => ended,
+                };
                 if let Err(error) = &ended {
                     let cause = Chain(error).to_string();
                     tracing::error!(error = cause, "the runtime could not start");
@@ -111,12 +116,14 @@ impl Running {
         server: impl IntoFuture<Output = Result<(), E>>,
     ) -> Result<ShutdownReport, RuntimeError> {
         let (signals, limit) = (self.signals.clone(), self.stop_timeout * 2 / 5);
+        signals.is_served.cancel();
+        let os_signals = OsSignals::from_the_start().unwrap_or_else(OsSignals::listen);
         let listening = async {
-            signal().await;
+            os_signals.first.await;
             tracing::info!("stopping: running requests and handlers finish first");
             signals.began.get_or_init(Instant::now);
             signals.stopping.cancel();
-            signal().await;
+            os_signals.second.await;
             tracing::warn!("second signal: running handlers are cancelled");
             signals.hurry.cancel();
             std::future::pending().await
@@ -145,6 +152,8 @@ impl Running {
     }
 
     /// Waits for ctrl-c or SIGTERM, then stops gracefully. A second signal cancels running handlers.
+    ///
+    /// Call [`listen_for_signals`](crate::listen_for_signals) first in `main`, so that a signal during the start is not missed.
     ///
     /// # Errors
     ///
@@ -202,33 +211,13 @@ fn flatten(
     ended.unwrap_or_else(|error| Err(RuntimeError::Ended(error.to_string())))
 }
 
-/// Waits for a signal that asks the process to stop.
-#[cfg(unix)]
-async fn signal() {
-    use tokio::signal::unix::{SignalKind, signal};
-
-    let listen = |kind| async move {
-        match signal(kind) {
-            Ok(mut signals) => {
-                signals.recv().await;
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot listen for a signal");
-                std::future::pending().await
-            }
+/// Stops the runtime at a signal that comes before the program waits for one, if the program has asked to listen.
+async fn stop_at_early_signal(signals: &Signals) -> Infallible {
+    if let Some(os_signals) = OsSignals::from_the_start() {
+        os_signals.first.await;
+        if !signals.is_served.is_cancelled() {
+            signals.stop.cancel();
         }
-    };
-    tokio::select! {
-        () = listen(SignalKind::interrupt()) => {}
-        () = listen(SignalKind::terminate()) => {}
     }
-}
-
-/// Waits for a signal that asks the process to stop.
-#[cfg(not(unix))]
-async fn signal() {
-    if let Err(error) = tokio::signal::ctrl_c().await {
-        tracing::error!(%error, "cannot listen for ctrl-c");
-        std::future::pending().await
-    }
+    std::future::pending().await
 }

@@ -38,13 +38,14 @@ impl<S: RuntimeStore> Runtime<S> {
         signals: &Signals,
         started: oneshot::Sender<()>,
     ) -> Result<ShutdownReport, RuntimeError> {
-        let Some(parts) = self.start_parts(&signals.stop).await? else {
+        let parts = self.start_parts(&signals.stop).await?;
+        let _ = started.send(());
+        let Some(parts) = parts else {
             return Ok(ShutdownReport {
                 abandoned: 0,
                 relay_released: true,
             });
         };
-        let _ = started.send(());
         parts.run_until_stopped(signals).await
     }
 

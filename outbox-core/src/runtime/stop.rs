@@ -37,6 +37,8 @@ pub(super) struct Signals {
     pub(super) stop: CancellationToken,
     /// Wait for nothing any more.
     pub(super) hurry: CancellationToken,
+    /// [`Running::serve`](super::Running::serve) has been called. It stops its server before the runtime.
+    pub(super) is_served: CancellationToken,
 }
 
 impl Default for Signals {
@@ -45,6 +47,7 @@ impl Default for Signals {
         Self {
             stopping: stop.child_token(),
             began: Arc::default(),
+            is_served: CancellationToken::new(),
             stop,
             hurry: CancellationToken::new(),
         }
