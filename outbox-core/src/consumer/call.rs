@@ -70,7 +70,18 @@ impl<S: RuntimeStore> Shared<S> {
         let result = self.abandon.run_until_cancelled(calling).await;
         if !progress.threads.is_empty() {
             tracing::warn!(%consumer, message_id = %first.envelope.id, "the handler was cancelled by its `timeout` or a stop, and its blocking work still runs; the message waits for that work");
-            progress.threads.wait().await;
+            if self
+                .abandon
+                .run_until_cancelled(progress.threads.wait())
+                .await
+                .is_none()
+            {
+                // The process will probably end before the work does. That must not look like a crash.
+                for attempt in &*attempts {
+                    self.record_graceful_stop(attempt).await;
+                }
+                progress.threads.wait().await;
+            }
         }
         let result = result.ok_or(Failure::CANCELLED)?;
         telemetry::handler_duration(consumer, event_type, began.elapsed());

@@ -215,6 +215,30 @@ impl<S: RuntimeStore> Shared<S> {
         self.until_database_works(record).await
     }
 
+    /// Closes the start of a message whose blocking work still runs. The message keeps its lock.
+    pub(super) async fn record_graceful_stop(&self, attempt: &Attempt<'_>) {
+        let open = attempt.flight.start.lock().await;
+        let Some(OpenStart { start, .. }) = &*open else {
+            return;
+        };
+        let end = AttemptEnd {
+            // The start's own id would release its lock.
+            start: Uuid::now_v7(),
+            opened: true,
+            isolated: start.isolated,
+            charge: Charge::Nothing,
+            error: None,
+        };
+        let consumer = &self.settings.name;
+        if let Err(error) = self
+            .store
+            .finish_attempt(consumer, attempt.log_id(), &end)
+            .await
+        {
+            tracing::debug!(%consumer, error = %Chain(&error), "a stop could not be recorded, and counts as a crash");
+        }
+    }
+
     /// Tracks a retry. Returns its delay, which is longer while many messages wait for a retry.
     fn schedule_retry(
         &self,
