@@ -3,7 +3,7 @@
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tower::{Service, ServiceExt};
 use tracing::Instrument;
 
@@ -16,15 +16,15 @@ use super::{
 use crate::{
     error::BoxError,
     middleware::{
-        Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, DeliveryService, InboxMode,
-        NotReady, Phase, Progress,
+        Delivery, DeliveryError, DeliveryOutcome, DeliveryService, InboxMode, NotReady, Phase,
+        Progress,
     },
     store::RuntimeStore,
     telemetry,
 };
 
-/// The shortest and the longest time between two looks at a timer.
-const TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+/// After a handler's time-out, the layers have so long to see its error. Then they are cancelled, too.
+const LAYER_GRACE: Duration = Duration::from_secs(2);
 
 impl<S: RuntimeStore> Shared<S> {
     /// Waits for the layers and for a connection, and calls the stack. Removes the messages that could not start.
@@ -34,8 +34,7 @@ impl<S: RuntimeStore> Shared<S> {
         handler: &HandlerSettings,
         progress: &Arc<Progress>,
     ) -> Result<DeliveryOutcome, Failure> {
-        let timeout = handler.options.timeout;
-        let ready = self.limited(progress, timeout, self.ready(handler, progress));
+        let ready = self.limited(progress, self.ready(handler, progress));
         let ready = self.stop.run_until_cancelled(ready).await;
         let mut service = match ready.ok_or(Failure::CANCELLED)? {
             Ok(service) => service,
@@ -61,11 +60,7 @@ impl<S: RuntimeStore> Shared<S> {
             _ => telemetry::handling_together(consumer, event_type, delivery.envelopes()),
         };
         let (began, epoch) = (Instant::now(), self.store.epoch());
-        let calling = self.limited(
-            progress,
-            timeout,
-            async move { service.call(delivery).await },
-        );
+        let calling = self.limited(progress, async move { service.call(delivery).await });
         let calling = calling.instrument(span.clone());
         let result = self.abandon.run_until_cancelled(calling).await;
         if !progress.threads.is_empty() {
@@ -114,7 +109,6 @@ impl<S: RuntimeStore> Shared<S> {
     async fn limited<T>(
         &self,
         progress: &Progress,
-        timeout: Duration,
         work: impl Future<Output = Result<T, BoxError>>,
     ) -> Result<T, BoxError> {
         tokio::select! {
@@ -122,9 +116,8 @@ impl<S: RuntimeStore> Shared<S> {
             result = AssertUnwindSafe(work).catch_unwind() => {
                 result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?
             }
-            () = self.expired(progress, timeout) => Err(if progress.state().phase != Phase::NotStarted {
-                let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its `#[handler]`";
-                DeliveryError::new(DeliveryErrorKind::TimedOut(timeout), text).into()
+            () = self.expired(progress) => Err(if progress.state().phase != Phase::NotStarted {
+                DeliveryError::timed_out(progress.timer.timeout()).into()
             } else {
                 NotReady("the database or a layer made it wait too long".into()).into()
             }),
@@ -132,12 +125,14 @@ impl<S: RuntimeStore> Shared<S> {
     }
 
     /// Waits until the timer expires. Meanwhile, reports the errors of statements that the inbox repeats.
-    async fn expired(&self, progress: &Progress, timeout: Duration) {
-        let timer = &progress.timer;
+    async fn expired(&self, progress: &Progress) {
         let mut report = self.status.store_error();
-        while timer.is_paused() || !timer.remaining().is_zero() {
-            // The handler's start can shorten the remaining time to `timeout`.
-            sleep(timer.remaining().min(timeout).clamp(TICK.0, TICK.1)).await;
+        let grace = || match progress.state().phase {
+            Phase::NotStarted => Duration::ZERO,
+            _ => LAYER_GRACE,
+        };
+        while !progress.timer.has_expired(grace()) {
+            progress.timer.tick().await;
             report.set(progress.state().store_error.clone());
         }
     }

@@ -8,6 +8,9 @@ use tokio::time::Instant;
 /// The least time that the layers and the inbox get before the handler starts.
 const BEFORE_START: Duration = Duration::from_secs(30);
 
+/// The shortest and the longest time between two looks at a timer.
+const TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+
 /// Clones are the same timer.
 #[derive(Debug, Clone)]
 pub(crate) struct Timer(Arc<Mutex<State>>);
@@ -55,8 +58,27 @@ impl Timer {
         Pause(self)
     }
 
-    pub(crate) fn is_paused(&self) -> bool {
-        self.0.lock().paused_at.is_some()
+    pub(crate) fn timeout(&self) -> Duration {
+        self.0.lock().timeout
+    }
+
+    /// Whether the time has ended at least `margin` ago.
+    pub(crate) fn has_expired(&self, margin: Duration) -> bool {
+        let state = self.0.lock();
+        state.paused_at.is_none() && Instant::now() >= state.deadline + margin
+    }
+
+    /// Waits until the next look at the timer is due.
+    pub(crate) async fn tick(&self) {
+        // The handler's start can shorten the remaining time to `timeout`.
+        let pause = self.remaining().min(self.timeout());
+        tokio::time::sleep(pause.clamp(TICK.0, TICK.1)).await;
+    }
+
+    pub(crate) async fn until_expired(&self) {
+        while !self.has_expired(Duration::ZERO) {
+            self.tick().await;
+        }
     }
 
     pub(crate) fn remaining(&self) -> Duration {

@@ -57,6 +57,11 @@ impl DeliveryError {
         Self::new(DeliveryErrorKind::ReusedId, text)
     }
 
+    pub(crate) fn timed_out(timeout: Duration) -> Self {
+        let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its `#[handler]`";
+        Self::new(DeliveryErrorKind::TimedOut(timeout), text)
+    }
+
     pub(crate) fn panicked(payload: &(dyn std::any::Any + Send)) -> Self {
         Self::new(DeliveryErrorKind::Panicked, Panicked::from_payload(payload))
     }

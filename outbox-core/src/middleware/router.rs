@@ -1,5 +1,6 @@
 //! Handlers as services, and the service that chooses one by the type and subject of a message.
 
+use std::time::Duration;
 use std::{
     panic::AssertUnwindSafe,
     sync::Arc,
@@ -25,7 +26,7 @@ use crate::{
 /// The future of a handler's service.
 pub type ServiceFuture = BoxFuture<'static, Result<HandledDelivery, DeliveryError>>;
 
-/// The `Service::call` that `#[handler]` generates. A panic becomes an error.
+/// The `Service::call` that `#[handler]` generates. A panic and a time-out become errors, which all layers see.
 #[must_use]
 pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture {
     Box::pin(async move {
@@ -39,10 +40,19 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
         // A retry layer can call again, after a time-out layer has cancelled the last call.
         progress.threads.wait().await;
         progress.timer.start();
+        let timed_out = || DeliveryError::timed_out(progress.timer.timeout());
+        // The later calls of a retry layer get no new time.
+        if progress.timer.has_expired(Duration::ZERO) {
+            return Err(timed_out());
+        }
         progress.state().phase = Phase::Running;
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });
         let provenance = request.context.provenance();
-        let result = provenance.scope(handling.catch_unwind()).await;
+        let result = tokio::select! {
+            biased;
+            result = provenance.scope(handling.catch_unwind()) => result,
+            () = progress.timer.until_expired() => return Err(timed_out()),
+        };
         progress.state().phase = Phase::Returned;
         result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))??;
         Ok(HandledDelivery(request))

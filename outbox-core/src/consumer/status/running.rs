@@ -73,8 +73,7 @@ impl RunningCalls {
         self.0.lock().calls.values().find_map(|call| {
             let (message, since, timeout, progress) = call;
             let limit = timeout.saturating_add(Periods::current().recovery);
-            let has_expired =
-                || !progress.timer.is_paused() && progress.timer.remaining().is_zero();
+            let has_expired = || progress.timer.has_expired(Duration::ZERO);
             (since.elapsed().ok()? > limit && has_expired()).then_some(())?;
             let id = message.envelope.id;
             let summary = format!("consumer `{consumer}` runs message {id} beyond its time-out");
