@@ -162,6 +162,7 @@ impl<S: RuntimeStore> Shared<S> {
             return None;
         }
         attempt.message.attempt = log.attempts + 1;
+        attempt.message.has_open_start = log.open_starts > 0;
         attempt.log = log;
         let (log, handler) = (
             &attempt.log,

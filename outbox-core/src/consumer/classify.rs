@@ -8,7 +8,7 @@ use crate::{
     error::{BoxError, StoreErrorKind, find},
     handler::{HandlerErrorKind, MissingVersions, marked_kind},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
-    store::Store,
+    store::InboxStore,
     telemetry::Chain,
     text::one_line,
 };
@@ -27,13 +27,27 @@ impl Failure {
         class: FailureClass::Cancelled,
         text: String::new(),
     };
+
+    /// The same failure, if the handler was cancelled while it waited for a lock. The message is not the cause.
+    pub(super) fn of_lock_wait(self) -> Self {
+        if !matches!(
+            self.class,
+            FailureClass::TimedOut | FailureClass::Failed(None)
+        ) {
+            return self;
+        }
+        Self {
+class: FailureClass::PartialOutage,
+text: "the handler was cancelled while it waited for a lock of another transaction, such as a migration".to_owned(),
+}
+    }
 }
 
 /// Classifies the error of a stack.
 ///
 /// A database error alone is no outage: the handler may have broken its own connection. So a separate connection is
 /// asked. It is an outage if that connection fails too, or was replaced since `epoch`.
-pub(super) async fn classify<S: Store>(
+pub(super) async fn classify<S: InboxStore>(
     store: &S,
     epoch: u64,
     phase: Phase,
@@ -42,13 +56,28 @@ pub(super) async fn classify<S: Store>(
     // Called for each error: the store also learns from it which connections to replace.
     let database = store.classify(error.as_ref());
     let class = match by_error(error, database, phase) {
+        FailureClass::Failed(None) | FailureClass::Busy
+            if store.is_partial_outage(error.as_ref()) =>
+        {
+            FailureClass::PartialOutage
+        }
+        class => class,
+    };
+    let class = match class {
         class @ (FailureClass::Unsupported(_)
         | FailureClass::Unavailable(_)
         | FailureClass::MissingVersions(_)
         | FailureClass::Fatal(DeadReason::Undecodable | DeadReason::ReusedId)) => class,
         class => match Box::pin(store.ping()).await {
             Err(_) => FailureClass::Outage,
-            Ok(_) if matches!(class, FailureClass::Fatal(_) | FailureClass::NotStarted) => class,
+            Ok(_)
+                if matches!(
+                    class,
+                    FailureClass::Fatal(_) | FailureClass::NotStarted | FailureClass::PartialOutage
+                ) =>
+            {
+                class
+            }
             Ok(now) if now != epoch && epoch != 0 => FailureClass::Interrupted,
             Ok(_) => class,
         },
@@ -82,6 +111,8 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         Some(D::Handler(H::UnavailableFor(delay))) => F::Unavailable(Some(delay)),
         Some(D::Handler(H::RetryAfter(delay))) => F::Failed(Some(delay)),
         Some(D::TimedOut(_)) => F::TimedOut,
+        // Another transaction has the inbox row, or has locked its table.
+        Some(D::Store(StoreErrorKind::Busy)) if !started => F::PartialOutage,
         Some(D::Store(_)) if !started => F::NotStarted,
         _ if refused && !started => F::NotStarted,
         Some(D::Store(
@@ -110,10 +141,11 @@ mod tests {
             let error = StoreError::new(kind, "commit", "the connection was closed");
             let error = DeliveryError::from(error).into();
             assert_eq!(by_error(&error, None, Phase::Returned), FailureClass::Busy);
-            assert_eq!(
-                by_error(&error, None, Phase::NotStarted),
-                FailureClass::NotStarted
-            );
+            let before_the_start = match kind {
+                StoreErrorKind::Busy => FailureClass::PartialOutage,
+                _ => FailureClass::NotStarted,
+            };
+            assert_eq!(by_error(&error, None, Phase::NotStarted), before_the_start);
         }
         let error = "the article does not exist".into();
         assert_eq!(

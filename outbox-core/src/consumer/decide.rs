@@ -17,6 +17,10 @@ const DEPLOY_TRIES: u32 = 15;
 const CRASHES_BEFORE_ISOLATION: u32 = 2;
 
 const BUSY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration::from_secs(2));
+/// Each try can wait a second for a lock. The pauses leave most of the consumer's time to other messages.
+const DURING_PARTIAL_OUTAGE: Backoff =
+    Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
+
 /// Grows, so that a message that brings the database down returns less and less often.
 pub(super) const AFTER_OUTAGE: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60));
@@ -33,9 +37,11 @@ pub(super) enum FailureClass {
     Outage,
     /// The database was unavailable during the attempt, and is back.
     Interrupted,
+    /// The database answers, and cannot do the work: another transaction keeps a lock, the disk is full, or it is read-only.
+    PartialOutage,
     /// A layer or the inbox could not take the message. The handler did not run.
     NotStarted,
-    /// A deadlock or a lock time-out.
+    /// A deadlock or a conflict with another transaction.
     Busy,
     /// An error or a panic, with the delay that the handler asks for.
     Failed(Option<Duration>),
@@ -92,7 +98,7 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Ch
         // The text names the first missing version. It changes when the entity makes progress.
         F::MissingVersions(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
         // Only the error is recorded.
-        F::NotStarted | F::GroupDelayed(_) => Charge::Wait(log.waits),
+        F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
         F::Failed(_) | F::TimedOut | F::Fatal(_) => Charge::Attempt,
@@ -113,12 +119,13 @@ pub(super) fn decide(
         F::Cancelled => Decision::Nak(Duration::ZERO),
         F::Outage => Decision::Backoff(AFTER_OUTAGE.base(deliveries)),
         // Each half would take as long again.
-        F::TimedOut | F::NotStarted if size > 1 => Decision::Separate,
+        F::TimedOut | F::NotStarted | F::PartialOutage if size > 1 => Decision::Separate,
         _ if size > 1 => Decision::Bisect,
         F::Fatal(reason) => Decision::DeadLetter(reason),
         F::Unsupported(reason) if log.uncounted >= DEPLOY_TRIES => Decision::DeadLetter(reason),
         F::Unsupported(_) => Decision::Nak(limits.unsupported_retry_delay),
         F::NotStarted => Decision::Backoff(BUSY.base(deliveries)),
+        F::PartialOutage => Decision::Backoff(DURING_PARTIAL_OUTAGE.base(deliveries)),
         F::Unavailable(_) | F::MissingVersions(_) if waiting_for(log) >= options.max_wait => {
             Decision::DeadLetter(DeadReason::Unavailable)
         }

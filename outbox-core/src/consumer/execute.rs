@@ -173,6 +173,10 @@ impl<S: RuntimeStore> Shared<S> {
         let _isolation = isolated.then_some(isolation);
 
         let mut fetch_permit = state.fetch_permit;
+        let result = match state.waited_for_lock {
+            true => result.map_err(Failure::of_lock_wait),
+            false => result,
+        };
         let groups = match result {
             _ if !state.ended.is_empty() => {
                 self.after_ended(group, &state.ended, result.err()).await
@@ -266,7 +270,10 @@ impl<S: RuntimeStore> Shared<S> {
             consumer = %self.settings.name, event_type, messages = size, error = failure.text,
             "messages failed together; they run again in smaller groups"
         );
-        if failure.class == FailureClass::Busy {
+        if matches!(
+            failure.class,
+            FailureClass::Busy | FailureClass::PartialOutage
+        ) {
             self.suspend_sharing();
         }
         match decision {

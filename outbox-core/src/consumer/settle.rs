@@ -104,6 +104,8 @@ impl<S: RuntimeStore> Shared<S> {
         Box::pin(async move {
             match failure.class {
                 FailureClass::Cancelled | FailureClass::Outage => {}
+                // The handlers are not at fault, so a pause would not help.
+                FailureClass::PartialOutage => self.retries().waits(&failure.text),
                 class if class.is_wait() => self.retries().waits(&failure.text),
                 _ => self.retries().failed(cost, &failure.text),
             }
@@ -255,6 +257,7 @@ impl<S: RuntimeStore> Shared<S> {
                 log.attempts + log.waits,
                 retries.least_delay(self.settings.concurrency),
             ),
+            FailureClass::PartialOutage => (attempt.flight.deliveries(), Duration::ZERO),
             // These are retried within milliseconds at first, so a few of them are no problem.
             _ => (attempt.flight.deliveries() / 3, Duration::ZERO),
         };
@@ -290,7 +293,9 @@ impl<S: RuntimeStore> Shared<S> {
             F::Cancelled | F::Outage | F::Interrupted => {
                 ("outage", "the database could not be reached")
             }
-            F::Busy | F::NotStarted => ("busy", "the database or a layer was busy"),
+            F::Busy | F::NotStarted | F::PartialOutage => {
+                ("busy", "the database or a layer was busy")
+            }
             F::Unavailable(_) | F::GroupDelayed(_) => {
                 ("unavailable", "the handler waits for another service")
             }

@@ -16,6 +16,8 @@ pub(crate) struct Message {
     pub(crate) deliveries: u64,
     /// The message is a replayed dead letter.
     pub(crate) replayed: bool,
+    /// An earlier attempt has no end. Its process can be frozen, and still have its transaction.
+    pub(crate) has_open_start: bool,
 }
 
 impl Message {
@@ -28,6 +30,7 @@ impl Message {
             attempt: 1,
             deliveries: 1,
             replayed: false,
+            has_open_start: false,
         }
     }
 

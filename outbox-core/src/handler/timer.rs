@@ -44,6 +44,14 @@ impl Timer {
         }
     }
 
+    /// Shortens the time that the layers have before the handler starts.
+    pub(crate) fn start_within(&self, time: Duration) {
+        let mut state = self.0.lock();
+        if !state.started {
+            state.deadline = state.deadline.min(Instant::now() + time);
+        }
+    }
+
     /// Gives the next message of a shared transaction the whole time-out.
     pub(crate) fn restart(&self) {
         let mut state = self.0.lock();

@@ -40,6 +40,8 @@ pub(crate) struct State {
     pub(crate) called: Arc<[Message]>,
     /// The messages whose handler has ended its transaction. Its later statements have committed one by one.
     pub(crate) ended: Vec<Message>,
+    /// The handler was cancelled while its statement waited for a lock.
+    pub(crate) waited_for_lock: bool,
     /// The message whose call failed in a shared transaction.
     pub(crate) failed: Option<Message>,
     /// The latest error of a statement that the inbox repeats.

@@ -36,6 +36,15 @@ pub enum CallFailure {
     Other,
 }
 
+/// What the rollback after a failed call has found.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Aborted {
+    /// The handler had ended the transaction, so its later statements have committed one by one.
+    pub had_ended: bool,
+    /// The handler's last statement was still waiting for a lock.
+    pub waited_for_lock: bool,
+}
+
 /// Records handled messages in the transactions of their handlers.
 ///
 /// Methods without a transaction run on connections outside the handlers' pool, so that hung
@@ -87,8 +96,7 @@ pub trait InboxStore: Store {
     /// As [`commit`](super::Store::commit).
     async fn commit_recorded(&self, tx: Self::Tx, writer: &InboxWriter) -> Result<(), StoreError>;
 
-    /// Rolls back after a handler's call has failed. Returns whether the handler had ended the transaction, so that its
-    /// later statements have committed one by one.
+    /// Rolls back after a handler's call has failed.
     ///
     /// # Errors
     ///
@@ -98,7 +106,10 @@ pub trait InboxStore: Store {
         tx: Self::Tx,
         writer: &InboxWriter,
         failure: CallFailure,
-    ) -> Result<bool, StoreError>;
+    ) -> Result<Aborted, StoreError>;
+
+    /// Whether a handler's error is trouble of a database that still answers: a lock time-out, a full disk, or a read-only server.
+    fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
     /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.
     fn is_autocommit(&self, error: &StoreError) -> bool;

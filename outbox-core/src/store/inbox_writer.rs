@@ -1,6 +1,6 @@
 //! The state of a store during one inbox transaction.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -11,6 +11,7 @@ pub struct InboxWriter {
     consumer: Arc<str>,
     unfinished: Mutex<Vec<Uuid>>,
     session: Mutex<Option<String>>,
+    idle_limit: Option<Duration>,
 }
 
 impl InboxWriter {
@@ -20,7 +21,20 @@ impl InboxWriter {
             consumer: consumer.into(),
             unfinished: Mutex::default(),
             session: Mutex::default(),
+            idle_limit: None,
         }
+    }
+
+    /// Lets the server end the transaction if this process sends nothing for so long. Otherwise a frozen process keeps its locks.
+    #[must_use]
+    pub const fn with_idle_limit(mut self, limit: Duration) -> Self {
+        self.idle_limit = Some(limit);
+        self
+    }
+
+    /// The value of [`with_idle_limit`](Self::with_idle_limit).
+    pub const fn idle_limit(&self) -> Option<Duration> {
+        self.idle_limit
     }
 
     /// The consumer's name.

@@ -34,7 +34,7 @@ pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
     held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
-    inbox::{CallFailure, InboxStore, Pruned},
+    inbox::{Aborted, CallFailure, InboxStore, Pruned},
     inbox_writer::InboxWriter,
     lease::Lease,
     loss::Loss,

@@ -80,6 +80,17 @@ impl Code {
         }
     }
 
+    /// Whether the error is trouble of the database that no statement causes: a lock time-out, a full disk, a read-only server.
+    pub(crate) fn is_partial_outage(&self) -> bool {
+        match self {
+            Self::Postgres(code) => ["55P03", "53100", "53300", "25006"].contains(&code.as_str()),
+            Self::MySql(code) => matches!(code, 1205 | 1021 | 1114 | 1040 | 1290 | 1792 | 1836),
+            // SQLITE_READONLY, SQLITE_FULL.
+            Self::Sqlite(code) => matches!(code & 0xff, 8 | 13),
+            _ => false,
+        }
+    }
+
     /// Whether a text has a character that the database's encoding lacks.
     pub(crate) fn is_untranslatable(&self) -> bool {
         match self {

@@ -145,16 +145,17 @@ fn options(db: &DatabaseConnection, isolation_level: Option<IsolationLevel>) -> 
     }
 }
 
-/// Runs `last`, which begins with [`RELEASE`], and commits.
+/// Runs `last`, which begins with [`RELEASE`], and commits. `reset` undoes the settings that would outlast the transaction.
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: DatabaseTransaction,
     last: String,
+    reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
     let work = async move {
-        let tx = release(tx, &last).await?;
+        let tx = release(tx, &last, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
-        finish(tx).await?;
+        finish(tx, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
         Ok(())
     };
@@ -170,7 +171,11 @@ pub(crate) async fn commit(
 }
 
 /// Releases the guard: fails if the transaction is not the open one that was begun.
-async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransaction, StoreError> {
+async fn release(
+    tx: DatabaseTransaction,
+    sql: &str,
+    reset: Option<&str>,
+) -> Result<DatabaseTransaction, StoreError> {
     if let Err(error) = tx.execute_unprepared(sql).await {
         let error = match kind(&error) {
             Some(StoreErrorKind::Unavailable) => failed(COMMIT, &error),
@@ -180,10 +185,11 @@ async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransacti
                 DatabaseError::from(&error),
             ),
         };
-        let _ = end(tx, None).await;
+        let _ = end(tx, reset).await;
         return Err(error);
     }
-    if tx.get_database_backend() != DbBackend::Sqlite {
+    // With a `reset`, the COMMIT is not SeaORM's, and would also commit a nested transaction.
+    if tx.get_database_backend() != DbBackend::Sqlite && reset.is_none() {
         return Ok(tx);
     }
     let error = match has_nested(&tx).await {
@@ -191,7 +197,7 @@ async fn release(tx: DatabaseTransaction, sql: &str) -> Result<DatabaseTransacti
         Ok(true) => lost(),
         Err(error) => failed(COMMIT, &error),
     };
-    let _ = end(tx, None).await;
+    let _ = end(tx, reset).await;
     Err(error)
 }
 
@@ -208,8 +214,15 @@ async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     Ok(!first)
 }
 
-async fn finish(tx: DatabaseTransaction) -> Result<(), StoreError> {
-    auto_rollback::commit(tx)
+async fn finish(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), StoreError> {
+    let commit = async {
+        // In one message, so that the idle limit holds for as long as the locks.
+        if let Some(reset) = reset {
+            tx.execute_unprepared(&format!("{reset}; COMMIT")).await?;
+        }
+        auto_rollback::commit(tx).await
+    };
+    commit
         .await
         .map_err(|error| match (code(&error), kind(&error)) {
             // No such savepoint: SeaORM tried to release that of a nested transaction.

@@ -15,6 +15,45 @@ use super::{
     guard, rollback,
 };
 
+/// A transaction that no handler has got yet. If it is dropped, its idle limit does not stay on the connection.
+pub(crate) struct ResetOnDrop<'a> {
+    db: &'a Db,
+    tx: Option<DatabaseTransaction>,
+}
+
+impl<'a> ResetOnDrop<'a> {
+    pub(crate) const fn new(db: &'a Db, tx: DatabaseTransaction) -> Self {
+        Self { db, tx: Some(tx) }
+    }
+
+    pub(crate) fn get(&self) -> Result<&DatabaseTransaction, StoreError> {
+        self.tx.as_ref().ok_or_else(ended)
+    }
+
+    pub(crate) fn into_inner(mut self) -> Result<DatabaseTransaction, StoreError> {
+        self.tx.take().ok_or_else(ended)
+    }
+}
+
+fn ended() -> StoreError {
+    refused(
+        StoreErrorKind::Other,
+        guard::BEGIN,
+        "the transaction has ended",
+    )
+}
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(reset) = self.db.handling_reset()
+            && let Some(tx) = self.tx.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(rollback::end(tx, Some(reset)));
+        }
+    }
+}
+
 impl Db {
     /// Begins a transaction on the handlers' connections, whose guard is still to be set.
     pub(crate) async fn begin_handling(
@@ -87,13 +126,23 @@ impl Db {
         self.dialect().guard(!self.connections.shared())
     }
 
+    /// The statement that removes a handler's idle limit from a connection of the application.
+    ///
+    /// On our own connections, the next transaction replaces the limit. If it ends an idle connection, the pool opens another one.
+    pub(crate) fn handling_reset(&self) -> Option<&'static str> {
+        self.dialect()
+            .reset_settings()
+            .filter(|_| self.connections.shared())
+    }
+
     /// Rolls a guarded transaction back, even if the caller is cancelled.
     pub(crate) async fn roll_back(
         &self,
         tx: DatabaseTransaction,
     ) -> Result<rollback::State, StoreError> {
         const ROLLBACK: &str = "roll a transaction back";
-        let state = self.uncancelled(ROLLBACK, rollback::end(tx, None)).await?;
+        let rollback = rollback::end(tx, self.handling_reset());
+        let state = self.uncancelled(ROLLBACK, rollback).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)
     }

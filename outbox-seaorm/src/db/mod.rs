@@ -11,7 +11,7 @@ pub(crate) mod dialect;
 pub(crate) mod error;
 pub(crate) mod guard;
 mod handle;
-mod handler_transaction;
+pub(crate) mod handler_transaction;
 pub(crate) mod packet;
 pub(crate) mod pools;
 pub(crate) mod public_access;

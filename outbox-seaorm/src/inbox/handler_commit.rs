@@ -28,10 +28,15 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     // The writer's previous transaction may have failed.
     writer.take_unfinished();
-    if is_prevented(store) {
-        return format!("{PREVENT_COMMIT}; {}", store.handling_guard());
-    }
-    store.handling_guard().to_owned()
+    let limit = writer
+        .idle_limit()
+        .and_then(|idle| store.dialect().limit_idle(idle));
+    let statements = [
+        limit.as_deref(),
+        is_prevented(store).then_some(PREVENT_COMMIT),
+        Some(store.handling_guard()),
+    ];
+    Vec::from_iter(statements.into_iter().flatten()).join("; ")
 }
 
 /// The last statements of an inbox transaction. The first of them fails if the transaction has ended.

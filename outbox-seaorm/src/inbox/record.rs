@@ -18,6 +18,7 @@ use sea_orm::{
 use uuid::Uuid;
 
 use super::handler_commit;
+use crate::db::handler_transaction::ResetOnDrop;
 use crate::{
     SeaOrm,
     db::{
@@ -96,6 +97,18 @@ pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, Existing>, DbE
     Ok(rows?.into_iter().collect())
 }
 
+/// How long a transaction waits for an inbox row that another one has inserted. The other one can belong to a frozen process.
+const ROW_WAIT: Duration = Duration::from_secs(1);
+
+/// Runs statements that insert inbox rows, and cancels them after [`ROW_WAIT`]. The message is then delivered again.
+async fn briefly<T>(store: &SeaOrm, writer: &InboxWriter, insert: impl Future<Output = T>) -> T {
+    let watchdog = &store.connections.watchdog;
+    match writer.session().map(Sessions) {
+        Some(session) => watchdog.cancel_after(ROW_WAIT, &session, insert).await,
+        None => insert.await,
+    }
+}
+
 /// Begins an inbox transaction. The guard and the row of a single message take one round trip.
 pub(crate) async fn begin(
     store: &SeaOrm,
@@ -104,64 +117,63 @@ pub(crate) async fn begin(
     messages: &[MessageKey],
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
     let (tx, session) = store.begin_handling(isolation).await?;
+    let tx = ResetOnDrop::new(store, tx);
     let guard = handler_commit::after_begin(store, writer);
-    if store.connections.shares_sessions() {
-        let begun: BoxFuture<'_, _> =
-            Box::pin(record_in_shared_session(store, tx, guard, writer, messages));
-        return begun.await;
-    }
-    writer.set_session(session.map(|session| session.0));
-    record_first(store, tx, &guard, writer, messages).await
+    let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
+        Box::pin(record_in_shared_session(
+            store,
+            tx.get()?,
+            guard,
+            writer,
+            messages,
+        ))
+    } else {
+        writer.set_session(session.map(|session| session.0));
+        Box::pin(record_first(store, tx.get()?, &guard, writer, messages))
+    };
+    let recorded = recording.await?;
+    Ok((tx.into_inner()?, recorded))
 }
 
-/// A wait for the inbox ends while the delivery still has its permit. Otherwise each retry would take a further connection.
+/// Finds the transaction's session first, so that its wait for the inbox can be cancelled.
 async fn record_in_shared_session(
     store: &SeaOrm,
-    tx: DatabaseTransaction,
+    tx: &DatabaseTransaction,
     guard: String,
     writer: &InboxWriter,
     messages: &[MessageKey],
-) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+) -> Result<Vec<Recorded>, StoreError> {
     let pools = &store.connections;
     let mut guard = pools.lock_timeout().unwrap_or_default() + &guard;
     let session = store
-        .bounded(guard::BEGIN, Sessions::of_transaction(&tx, &mut guard))
+        .bounded(guard::BEGIN, Sessions::of_transaction(tx, &mut guard))
         .await?;
-    writer.set_session(session.clone().map(|session| session.0));
+    writer.set_session(session.map(|session| session.0));
     let mut abandoned = pools.watch_on_drop();
-    let recording: BoxFuture<'_, _> = Box::pin(record_first(store, tx, &guard, writer, messages));
-    let recorded = match session {
-        Some(session) => {
-            pools
-                .watchdog
-                .cancel_after(pools.statement_timeout() / 2, &session, recording)
-                .await
-        }
-        None => recording.await,
-    };
+    let recorded = record_first(store, tx, &guard, writer, messages).await;
     abandoned.disarm();
     recorded
 }
 
 async fn record_first(
     store: &SeaOrm,
-    tx: DatabaseTransaction,
+    tx: &DatabaseTransaction,
     guard: &str,
     writer: &InboxWriter,
     messages: &[MessageKey],
-) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+) -> Result<Vec<Recorded>, StoreError> {
     let [message] = messages else {
-        let tx = guard::set(tx, guard).await?;
-        let recorded = store.record(&tx, writer, messages).await?;
-        return Ok((tx, recorded));
+        let guarded = tx.execute_unprepared(guard).await;
+        guarded.map_err(|error| failed(guard::BEGIN, &error))?;
+        return store.record(tx, writer, messages).await;
     };
-    let recorded = record_guarded(store, &tx, guard, writer, *message);
+    let recorded = record_guarded(store, tx, guard, writer, *message);
     let recorded = recorded.await.map_err(|error| {
         store.connections.replace_if_stale(&error);
         failed(RECORD, &error)
     })?;
     Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-    Ok((tx, vec![recorded]))
+    Ok(vec![recorded])
 }
 
 /// The value of the column `unfinished` in a new row.
@@ -201,7 +213,7 @@ pub(super) async fn record(
         if rows.is_empty() {
             break;
         }
-        let fresh = insert(store, tx, writer, &rows).await?;
+        let fresh = briefly(store, writer, insert(store, tx, writer, &rows)).await?;
         let old = rows.iter().zip(&fresh).filter(|(_, fresh)| !**fresh);
         let mut there = match store.fingerprints(writer.consumer(), old.map(|((id, _), _)| *id)) {
             Some(statement) => by_id(&tx.query_all_raw(statement).await?)?,
@@ -308,7 +320,8 @@ pub(crate) async fn record_guarded(
     writer: &InboxWriter,
     message: MessageKey,
 ) -> Result<Recorded, DbErr> {
-    if insert_guarded(store, tx, guard, writer, row(&message)).await? {
+    let inserting = insert_guarded(store, tx, guard, writer, row(&message));
+    if briefly(store, writer, inserting).await? {
         note_inserted(store, writer, message.id());
         return Ok(Recorded::New);
     }

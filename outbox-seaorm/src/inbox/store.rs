@@ -8,8 +8,8 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
     store::{
-        AttemptEnd, AttemptLog, AttemptStart, CallFailure, InboxStore, InboxWriter, MessageKey,
-        Pruned, Recorded, RetryNote,
+        Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, InboxStore, InboxWriter,
+        MessageKey, Pruned, Recorded, RetryNote,
     },
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
@@ -26,7 +26,7 @@ use crate::{
     SeaOrm,
     db::{
         connection_limit,
-        error::{DatabaseError, cause, failed},
+        error::{DatabaseError, cause, failed, find_code},
         guard,
         pools::Sessions,
         rollback::State,
@@ -69,8 +69,13 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
         let last = handler_commit::before_commit(self, writer);
-        self.committed(guard::commit(&self.connections, tx, last))
-            .await
+        self.committed(guard::commit(
+            &self.connections,
+            tx,
+            last,
+            self.handling_reset(),
+        ))
+        .await
     }
 
     async fn abort(
@@ -78,11 +83,19 @@ impl InboxStore for SeaOrm {
         tx: DatabaseTransaction,
         writer: &InboxWriter,
         failure: CallFailure,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Aborted, StoreError> {
         // The rollback waits behind the handler's last statement.
         const PATIENCE: Duration = Duration::from_millis(500);
+        let session = writer.session().map(Sessions);
+        let waited_for_lock = match &session {
+            Some(session) if failure != CallFailure::Other => {
+                let waits = Box::pin(session.waits_for_lock(&self.connections.monitor));
+                waits.await.unwrap_or(false)
+            }
+            _ => false,
+        };
         let rollback: BoxFuture<'_, _> = Box::pin(self.roll_back(tx));
-        let state = match writer.session().map(Sessions) {
+        let state = match session {
             Some(session) => {
                 Box::pin(
                     self.connections
@@ -93,12 +106,20 @@ impl InboxStore for SeaOrm {
             }
             None => rollback.await?,
         };
-        Ok(match (state, failure) {
+        let had_ended = match (state, failure) {
             (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
             // The other databases end a transaction at some errors.
             (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
             _ => self.has_autocommit(),
+        };
+        Ok(Aborted {
+            had_ended,
+            waited_for_lock,
         })
+    }
+
+    fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        find_code(error).is_some_and(|code| code.is_partial_outage())
     }
 
     fn is_autocommit(&self, error: &StoreError) -> bool {

@@ -90,6 +90,7 @@ impl Store for SeaOrm {
             &self.connections,
             tx,
             guard::RELEASE.to_owned(),
+            None,
         ))
         .await
     }

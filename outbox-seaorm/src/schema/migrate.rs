@@ -126,10 +126,8 @@ impl SeaOrm {
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
         }
-        // Only settings that end with the transaction. MySQL commits each DDL statement, so it keeps no table locked.
-        let settings = dialect
-            .settings(TIMEOUT, true)
-            .filter(|_| dialect.reset_settings().is_none());
+        // A frozen process loses the migration's lock while the others still wait for it.
+        let settings = dialect.settings(TIMEOUT / 2, true);
         let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
@@ -145,7 +143,11 @@ impl SeaOrm {
             dialect.unlock(&tx, tables).await?;
             done
         };
-        match migrated.await {
+        let mut migrated = migrated.await;
+        if let Some(reset) = dialect.reset_settings() {
+            migrated = migrated.and(tx.execute_unprepared(reset).await.map(drop));
+        }
+        match migrated {
             Ok(()) => guard::uncancelled(tx.commit())
                 .await
                 .map_err(|error| failed(MIGRATE, &error)),

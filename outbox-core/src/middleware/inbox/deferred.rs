@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::session::{Session, with_second_key};
+use super::session::{Session, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::TransactionSlot,
@@ -35,6 +35,7 @@ pub(super) async fn handle<S: InboxStore>(
     let Some(new) = delivery.only_new(&recorded)? else {
         return Ok(DeliveryOutcome::of(&recorded));
     };
+    check_unlocked(&session, &new).await?;
     let slot = TransactionSlot::lazy(Box::new({
         let (session, new) = (session.clone(), new.clone());
         move || Box::pin(begin_for_handler(session.clone(), new.clone()))
@@ -54,6 +55,19 @@ async fn look_up<S: InboxStore>(
 ) -> Result<Vec<Recorded>, DeliveryError> {
     let keys = delivery.keys();
     Ok(session.store().look_up(&delivery.consumer, &keys).await?)
+}
+
+/// Fails while a frozen process has the inbox row of a message. The handler would repeat its effect, and then wait for that row.
+async fn check_unlocked<S: InboxStore>(
+    session: &Session<S>,
+    delivery: &Delivery,
+) -> Result<(), DeliveryError> {
+    let mut messages = delivery.messages.iter();
+    if messages.any(|it| it.has_open_start) && !session.store().has_single_writer() {
+        let (tx, _) = begin(session, delivery).await?;
+        roll_back(tx).await;
+    }
+    Ok(())
 }
 
 async fn begin_for_handler<S: InboxStore>(

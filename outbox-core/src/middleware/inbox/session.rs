@@ -1,6 +1,6 @@
 //! The steps of one inbox transaction: begin, call the handler, commit.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tower::Service;
 
@@ -19,6 +19,9 @@ const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to 
 const STILL_BORROWED: &str = "the transaction is still in use after the handler has returned: do not move a `Context` \
     to another task after `begin`, and give that task a clone";
 
+/// The server ends a transaction that is idle for this much longer than its handler's time-out.
+const IDLE_MARGIN: Duration = Duration::from_secs(5);
+
 /// One call of the inbox.
 #[derive(Clone)]
 pub(super) struct Session<S: InboxStore> {
@@ -30,10 +33,16 @@ pub(super) struct Session<S: InboxStore> {
 
 impl<S: InboxStore> Session<S> {
     pub(super) fn new(bus: &Arc<Bus<S>>, delivery: &Delivery) -> Self {
+        let idle_limit = delivery
+            .progress
+            .timer
+            .timeout()
+            .saturating_add(IDLE_MARGIN);
+        let writer = InboxWriter::new(Arc::clone(&delivery.consumer));
         Self {
             bus: Arc::clone(bus),
             publisher: Publisher::new(Arc::clone(bus)),
-            writer: Arc::new(InboxWriter::new(Arc::clone(&delivery.consumer))),
+            writer: Arc::new(writer.with_idle_limit(idle_limit)),
             progress: Arc::clone(&delivery.progress),
         }
     }
@@ -63,6 +72,9 @@ impl<S: InboxStore> Session<S> {
         delivery: Delivery,
         tx: TxGuard<S>,
     ) -> Result<TxGuard<S>, BoxError> {
+        // The transaction is idle while the inner layers wait. They must give up before the server does.
+        let timer = &self.progress.timer;
+        timer.start_within(timer.timeout().max(IDLE_MARGIN));
         let tx = self
             .call(inner, delivery, TransactionSlot::open(tx))
             .await?;
@@ -176,8 +188,13 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
                 .end(|tx| session.store().abort(tx, &session.writer, failure))
                 .await
             {
-                Ok(true) => session.progress.state().ended.extend_from_slice(&messages),
-                Ok(false) => {}
+                Ok(aborted) => {
+                    let mut state = session.progress.state();
+                    state.waited_for_lock = aborted.waited_for_lock;
+                    if aborted.had_ended {
+                        state.ended.extend_from_slice(&messages);
+                    }
+                }
                 Err(error) => log_failed_rollback(&error),
             }
         });

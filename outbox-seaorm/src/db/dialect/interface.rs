@@ -222,7 +222,13 @@ pub(crate) trait Dialect: Sync {
     /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
     fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
 
-    /// Undoes those settings, if they outlast the transaction.
+    /// The statement after which the server ends a handler's transaction if its client sends nothing for as long as `idle`.
+    /// A shorter limit of the server stays.
+    fn limit_idle(&self, _idle: Duration) -> Option<String> {
+        None
+    }
+
+    /// Undoes those settings and that limit, if they outlast the transaction.
     fn reset_settings(&self) -> Option<&'static str> {
         None
     }

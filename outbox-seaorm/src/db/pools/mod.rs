@@ -167,10 +167,6 @@ impl Pools {
         ))
     }
 
-    pub(crate) const fn statement_timeout(&self) -> Duration {
-        self.limits.statement_timeout
-    }
-
     /// The [tag](watchdog) of a statement on outbox's connections. Empty if the pools can cancel it without a tag.
     pub(crate) fn tag(&self) -> &str {
         if self.shares_sessions() {

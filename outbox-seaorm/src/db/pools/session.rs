@@ -119,6 +119,23 @@ impl Sessions {
             .is_empty())
     }
 
+    /// Whether one of them waits for a lock. MySQL shows a wait for a row only to users with the privilege `PROCESS`.
+    pub(crate) async fn waits_for_lock(&self, monitor: &Monitor) -> Result<bool, DbErr> {
+        let conditions: &[&str] = match monitor.user.get_database_backend() {
+            DbBackend::Postgres => &["wait_event_type = 'Lock'"],
+            _ => &[
+                "(state LIKE 'Waiting for%lock' OR state LIKE 'Waiting for table%')",
+                "id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')",
+            ],
+        };
+        for condition in conditions {
+            if !self.select(monitor, "", condition).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Cancels their statements, except commits. A cancelled wait for a standby would publish the commit without the standby.
     ///
     /// A write outside a transaction can be about to commit, so it is only cancelled while it waits for a lock. On the

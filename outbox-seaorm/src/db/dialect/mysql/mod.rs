@@ -268,11 +268,19 @@ impl Dialect for MySql {
     }
 
     /// MySQL has no limit for idle transactions, only one for idle sessions.
-    fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
+    fn limit_idle(&self, idle: Duration) -> Option<String> {
+        /// The largest `wait_timeout` on every system.
+        const LONGEST: u64 = 2_147_483;
+
+        let usual = "COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout)";
+        let seconds = idle.as_millis().div_ceil(1000).clamp(1, LONGEST.into());
         Some(format!(
-            "SET @outbox_wait_timeout = @@SESSION.wait_timeout, SESSION wait_timeout = {}",
-            idle.as_secs().max(1)
+            "SET @outbox_wait_timeout = {usual}, SESSION wait_timeout = CAST(LEAST({usual}, {seconds}) AS UNSIGNED)"
         ))
+    }
+
+    fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
+        self.limit_idle(idle)
     }
 
     fn reset_settings(&self) -> Option<&'static str> {

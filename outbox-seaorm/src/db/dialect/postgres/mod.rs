@@ -255,6 +255,15 @@ impl Dialect for Postgres {
         ]
     }
 
+    fn limit_idle(&self, idle: Duration) -> Option<String> {
+        let millis = idle.as_millis().min(i32::MAX as u128);
+        // The statement returns no row, because the rows of its text show whether the inbox row is new.
+        Some(format!(
+            "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN '1 ms' AND '{millis} ms' \
+             THEN set_config('idle_in_transaction_session_timeout', '{millis}', true) END = ''"
+        ))
+    }
+
     fn settings(&self, idle: Duration, durable: bool) -> Option<String> {
         let flush = if durable {
             ""
