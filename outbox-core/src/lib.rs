@@ -31,6 +31,8 @@ mod consumer;
 #[cfg(feature = "sea-orm")]
 mod db_err;
 mod handler;
+#[doc(hidden)]
+pub mod loss;
 mod message;
 mod name;
 mod pauses;
@@ -82,7 +84,7 @@ pub use store::{Cancellation, OpenTx, Store, TimerRef};
 pub mod internal {
     pub use crate::{
         bus::TestHooks,
-        health::{expiry, loss},
+        loss::{self, expiry},
         name::check as check_name,
         problem::{retries, stage},
         runtime::HandledMessages,

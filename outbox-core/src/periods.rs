@@ -59,6 +59,8 @@ pub struct Periods {
     pub database_ping: Duration,
     /// How much earlier than the computed time a durable starts, if older messages would be handled twice. Clocks differ.
     pub start_margin: Duration,
+    /// The shortest time after which a broker forgets the position of a consumer that does not read. Kafka before 2.0 does so after a day.
+    pub position_expiry: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
     pub settle: Duration,
 }
@@ -90,6 +92,7 @@ impl Periods {
         gap: Duration::from_secs(10),
         database_ping: Duration::from_secs(20),
         start_margin: Duration::from_secs(60),
+        position_expiry: Duration::from_hours(24),
         settle: Duration::from_secs(30),
     };
 

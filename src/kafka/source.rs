@@ -14,6 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use outbox_core::broker::{
     BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage, async_trait,
 };
+use outbox_core::periods::Periods;
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},
@@ -29,8 +30,6 @@ use super::{
     record::{self, Skipped},
 };
 
-/// Kafka forgets the offsets of a group without members after 7 days by default, and after one day before version 2.0.
-const SHORTEST_EXPIRY: Duration = Duration::from_hours(24);
 /// `receive` returns after it has skipped records for so long, so that the store does not take it for idle.
 const SKIP_FOR: Duration = Duration::from_secs(1);
 
@@ -82,7 +81,7 @@ impl SourceBroker for Kafka {
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
-        if spec.idle_for > Some(SHORTEST_EXPIRY) {
+        if spec.idle_for > Some(Periods::current().position_expiry) {
             self.on_group(spec, Group::refuse_expired).await?;
         }
         // Kafka keeps records for all groups, and a group without offsets starts at the beginning.

@@ -69,7 +69,7 @@ impl Service {
 
     /// A runtime with the relay. Add the service's consumers to it.
     pub fn runtime(&self) -> Runtime {
-outbox::listen_for_signals();
+        outbox::listen_for_signals();
         self.bus.runtime().broker(self.nats.clone())
     }
 

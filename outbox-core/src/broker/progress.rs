@@ -29,6 +29,9 @@ pub struct ConsumerProgress {
     pub oldest: Option<Duration>,
     /// Whether a process asks for messages. `None` if that is not known.
     pub read: Option<bool>,
+    /// Whether a stream stores messages under other subjects. `subjects` then has those.
+    #[serde(skip)]
+    pub is_transformed: bool,
     /// One per stream. Empty if the broker keeps each message until the consumer has acknowledged it.
     #[serde(skip)]
     pub windows: Vec<StreamWindow>,
@@ -36,6 +39,7 @@ pub struct ConsumerProgress {
 
 /// A consumer's backlog in a stream that deletes old messages. Replayed dead letters do not count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct StreamWindow {
     /// The stream's name.
     pub stream: String,
@@ -55,6 +59,16 @@ pub struct StreamWindow {
     pub first_sequence: u64,
     /// The last sequence that the stream has given.
     pub last_sequence: u64,
+    /// How many messages the stream has, of all subjects.
+    pub messages: u64,
+    /// Whether the stream keeps only a number of messages per subject.
+    pub limits_subjects: bool,
+    /// Whether the consumer gets each message that the stream stores.
+    pub is_unfiltered: bool,
+    /// The sequence up to which the consumer has read the stream.
+    pub delivered_sequence: u64,
+    /// The sequence of the oldest message that is not acknowledged. `None` if there is none, or if it cannot be read.
+    pub oldest_sequence: Option<u64>,
     /// All deliveries to the consumer, including redeliveries.
     pub deliveries: u64,
     /// Messages that are not delivered yet.

@@ -130,7 +130,7 @@ pub struct SourceSpec {
     /// The [backlog](SourceBacklog::is_missing) has just found the consumer. `declare` must then fail instead of creating it, so that a
     /// deletion in between is reported.
     pub exists: bool,
-    /// How long ago the consumer last handled a message. Only a `declare` before reading begins gets it, and only if the consumer has
+    /// How long the consumer may not have read. Only a `declare` before reading begins gets it, and only if the consumer has
     /// read one of the subjects from this broker before.
     ///
     /// The inbox forgets old messages. So a broker that has forgotten the consumer meanwhile must not deliver them again.

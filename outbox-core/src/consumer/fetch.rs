@@ -17,6 +17,7 @@ use super::{
     shared::Shared,
     status::{ConsumerState, SharedConsumerStatus},
 };
+use crate::loss;
 use crate::{
     broker::{BrokerError, BrokerErrorKind, Delivered, History, Instance, Subscription},
     periods::Periods,
@@ -28,6 +29,9 @@ use crate::{
 const REOPEN: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(10));
 /// How long it may take to return the messages that have not started.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the first fetch waits for the check for lost messages.
+const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Replayed dead letters that are handled at once, beside the consumer's own messages.
 const REPLAY_CONCURRENCY: usize = 2;
 
@@ -95,6 +99,7 @@ impl<S: RuntimeStore> Fetcher<S> {
             let error = match opened {
                 Ok(mut opened) => {
                     self.tell(ConsumerState::Running);
+                    self.record_loss().await;
                     match self.fetch(opened.as_mut(), &permits, &mut outage).await {
                         Ok(Ended::Stopped) => break,
                         Ok(Ended::Paused) => {
@@ -115,6 +120,26 @@ impl<S: RuntimeStore> Fetcher<S> {
         }
         permits.close();
         self.tell(ConsumerState::Stopped);
+    }
+
+    /// If this fails, the runtime's periodic check still finds most losses.
+    async fn record_loss(&self) {
+        let shared = &self.shared;
+        if self.kind == Kind::Replays || shared.settings.every_instance {
+            return;
+        }
+        let spec = shared.settings.spec();
+        let recording = Box::pin(loss::record_before_reading(
+            &shared.store,
+            &shared.broker,
+            &spec,
+        ));
+        let recording = shared
+            .stop
+            .run_until_cancelled(timeout(LOSS_CHECK_TIMEOUT, recording));
+        if let Some(Ok(Err(error))) = recording.await {
+            tracing::debug!(consumer = spec.name, error = %telemetry::Chain(error.as_ref()), "the check for lost messages failed");
+        }
     }
 
     /// Tells what this fetcher is doing: of the messages as the consumer's state, of replays apart.

@@ -1,7 +1,5 @@
 //! The health of a runtime in this process.
 
-pub mod expiry;
-pub mod loss;
 mod operations;
 mod outbox;
 mod report;

@@ -76,12 +76,37 @@ pub(crate) async fn oldest_unsettled(
             )));
         }
     };
-    let mut oldest = None;
+    let first = first_unsettled(api, positions, stream, name, &info).await?;
+    Ok(first.map(|it| it.age))
+}
+
+/// A message that a durable has not settled.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unsettled {
+    pub(crate) sequence: u64,
+    pub(crate) age: Duration,
+}
+
+/// The first message that was not settled at the time of `info`. `None` as with [`oldest_unsettled`].
+pub(crate) async fn first_unsettled(
+    api: &Api,
+    positions: &Positions,
+    stream: &str,
+    name: &str,
+    info: &ConsumerInfo,
+) -> Result<Option<Unsettled>, BrokerError> {
+    if positions.denied.load(Ordering::Relaxed) || info.num_ack_pending + info.num_pending == 0 {
+        return Ok(None);
+    }
+    let mut found = Vec::new();
     for filter in filters(&info.config) {
-        match api.next_message(stream, &filter, floor(&info) + 1).await {
+        match api.next_message(stream, &filter, floor(info) + 1).await {
             Ok(Some(stored)) => {
                 let age = server_time(&info.ts) - stored.stored_at;
-                oldest = oldest.max(Some(age.try_into().unwrap_or_default()));
+                found.push(Unsettled {
+                    sequence: stored.sequence,
+                    age: age.try_into().unwrap_or_default(),
+                });
             }
             Ok(None) => {}
             Err(error) if error.is_denied() => {
@@ -95,7 +120,7 @@ pub(crate) async fn oldest_unsettled(
             }
         }
     }
-    Ok(oldest)
+    Ok(found.into_iter().min_by_key(|it| it.sequence))
 }
 
 /// The position of one durable, as this process knows it.

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use outbox_core::{
     broker::{BrokerError, ConsumerProgress, StreamWindow},
-    subject::union,
+    subject::{covers, union},
 };
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::stream_change::{created, micros};
+use crate::{api::Settings, stream::ensure::subjects};
 use crate::{
     api::{Api, ConsumerInfo},
     dlq::DeadLetters,
     durable::{
-        position::{Positions, oldest_unsettled},
+        position::{Positions, first_unsettled},
         settings::subscribed,
     },
     scope::Scope,
@@ -73,6 +74,7 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
         (Some(true), _) | (_, Some(true)) => Some(true),
         (one, other) => one.and(other),
     };
+    progress.is_transformed = one.is_transformed || other.is_transformed;
     progress.windows = [one.windows, other.windows].concat();
     progress.name = one.name;
     progress
@@ -87,16 +89,25 @@ pub(crate) async fn of_durable(
     consumer: &str,
     info: &ConsumerInfo,
 ) -> Result<ConsumerProgress, BrokerError> {
-    let oldest = match info.num_pending + info.num_ack_pending {
-        0 => None,
-        _ => oldest_unsettled(api, positions, stream, &scope.durable(consumer)).await?,
-    };
+    let first = first_unsettled(api, positions, stream, &scope.durable(consumer), info).await?;
+    let oldest = first.map(|it| it.age);
+    let mut is_transformed = false;
     let filters = subscribed(&info.config);
     let name = stream;
     let window = match api.stream(stream).await {
         Ok(stream) => {
             let max_age = stream.config.get("max_age").and_then(Value::as_u64);
+            let per_subject = stream
+                .config
+                .get("max_msgs_per_subject")
+                .and_then(Value::as_i64);
+            is_transformed = has(&stream.config, "subject_transform");
             Some(StreamWindow {
+                messages: stream.state.messages,
+                limits_subjects: per_subject > Some(0),
+                is_unfiltered: is_unfiltered(&stream.config, &filters),
+                delivered_sequence: info.delivered.stream_seq,
+                oldest_sequence: first.map(|it| it.sequence),
                 stream: name.to_owned(),
                 created: created(&stream),
                 last_stored: micros(&stream.state.last_ts),
@@ -129,8 +140,22 @@ pub(crate) async fn of_durable(
     progress.ack_pending = info.num_ack_pending;
     progress.redelivered = info.num_redelivered;
     progress.oldest = oldest;
+    progress.is_transformed = is_transformed;
     progress.windows = Vec::from_iter(window);
     Ok(progress)
+}
+
+/// Whether the filters match each message that a stream with these settings stores.
+fn is_unfiltered(stream: &Settings, filters: &[String]) -> bool {
+    let is_matched = |subject: &String| filters.iter().any(|filter| covers(filter, subject));
+    let has_other_subjects = ["mirror", "sources", "subject_transform"]
+        .iter()
+        .any(|it| has(stream, it));
+    !has_other_subjects && subjects(stream).iter().all(is_matched)
+}
+
+fn has(settings: &Settings, name: &str) -> bool {
+    settings.get(name).is_some_and(|it| !it.is_null())
 }
 
 /// Whether a process reads a durable; `None` if that is unknown.

@@ -42,9 +42,6 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Shorter than the stop of a transfer, which also releases the lease.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The subscription has checked that the broker remembers the consumer. No broker forgets it within this time.
-const RECENTLY_CHECKED: Duration = Duration::from_hours(1);
-
 pub(super) struct Reader {
     store: SeaOrm,
     broker: Arc<dyn SourceBroker>,
@@ -158,10 +155,12 @@ impl Reader {
                     .await
                     .map_err(broker_error)?;
                 let age = self.created_at.elapsed();
-                if age > RECENTLY_CHECKED {
+                // The subscription has checked that the broker remembers the consumer.
+                if age > Periods::current().position_expiry {
                     let consumer = checks::consumer(&self.store, &self.spec);
                     let handled = self.store.handled(consumer).await.map_err(broker_error)?;
-                    self.spec.idle_for = handled.map(|(_, latest)| latest.min(age));
+                    // Not the latest row: after a pause, the handlers take messages from the queue before the source is open.
+                    self.spec.idle_for = handled.map(|(oldest, _)| oldest.min(age));
                 }
                 checks::prepare(&self.store, &self.broker, &mut self.spec, true).await?;
                 empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)

@@ -1,15 +1,22 @@
 //! Reports the losses of all brokers, and finds those of a broker with streams by comparing two observations.
 
+pub mod expiry;
+mod positions;
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::expiry;
+use self::positions::Interval;
 use crate::{
-    broker::{BrokerError, ConsumerProgress, StreamChange, StreamWindow, SubscribingBroker},
+    broker::{
+        Broker, BrokerError, ConsumerProgress, ConsumerSpec, StreamChange, StreamWindow,
+        SubscribingBroker,
+    },
+    error::BoxError,
     periods::Periods,
     problem::{Problem, ProblemKind},
-    store::Loss,
+    store::{Loss, RuntimeStore},
     text::counted,
 };
 
@@ -34,6 +41,25 @@ pub fn problem(loss: &Loss) -> Option<Problem> {
     Some(problem.of_consumer(name).began(loss.at))
 }
 
+/// Records what a consumer has lost while it did not read. Its next deliveries would hide where it stood.
+pub(crate) async fn record_before_reading(
+    store: &impl RuntimeStore,
+    broker: &Broker,
+    spec: &ConsumerSpec,
+) -> Result<(), BoxError> {
+    let Some(broker) = store.direct_broker(broker).await? else {
+        return Ok(());
+    };
+    let losses = store.losses().await?;
+    let stored = losses.iter().find(|it| it.consumer == spec.name);
+    let stored = stored.map(|it| &*it.checkpoint);
+    let progress = broker.progress(&spec.name, &spec.subjects).await?;
+    if let Some(new) = observe(&*broker, &spec.name, stored, progress.as_slice(), false).await? {
+        store.save_checkpoint(stored, &new).await?;
+    }
+    Ok(())
+}
+
 /// Returns the next checkpoint with the loss since the `stored` one. `None` if it is not worth a write.
 ///
 /// Read `stored` before `progress`, so that it is the earlier observation. `has_read` says that a process has read the consumer since.
@@ -53,7 +79,6 @@ pub async fn observe(
     let has_new_stream = present.iter().any(is_new);
     let (mut count, mut reason, mut windows) = (0, None, present.to_vec());
     for then in &last.windows {
-        let has_expired = expiry::time_left(then).is_some_and(|left| left <= elapsed);
         let (stream, waiting) = (&then.stream, then.pending + then.ack_pending);
         let now = present.iter().find(|it| it.stream == *stream);
         let end = |it: &StreamWindow| (it.created, it.last_sequence, it.last_stored);
@@ -66,16 +91,24 @@ pub async fn observe(
             (StreamChange::Recreated, _) => "was created again, without its messages",
             (StreamChange::Truncated, _) => "has lost its last messages",
             (StreamChange::Missing, None) if has_new_stream && waiting > 0 => "was deleted",
-            (_, Some(now)) => match expiry::deleted(then, now, has_expired) {
-                0 if !has_read && expiry::has_unseen(then, now) => {
-                    "has deleted messages of unknown subjects while the consumer did not read"
+            (_, Some(now)) => {
+                let interval = Interval {
+                    then,
+                    now,
+                    elapsed,
+                    was_read: has_read,
+                };
+                match interval.lost() {
+                    0 if interval.may_have_lost() => {
+                        "has deleted messages of unknown subjects that the consumer had not reached"
+                    }
+                    0 => continue,
+                    lost => {
+                        count += lost;
+                        "has deleted messages before they were handled"
+                    }
                 }
-                0 => continue,
-                deleted => {
-                    count += deleted;
-                    "has deleted messages before they were handled"
-                }
-            },
+            }
             // The stream or the durable can come back. Otherwise the consumer has left this stream.
             (change, None) => {
                 if present.is_empty() || change == StreamChange::Missing && !has_new_stream {

@@ -1,0 +1,214 @@
+//! Compares two observations of a consumer's position in a stream. All functions are pure.
+//!
+//! A broker does not report that a limit has deleted a message. But a consumer passes each of its messages either by a
+//! delivery, or because the message is gone. The size of the backlog does not show that, because new messages replace lost ones.
+
+use std::time::Duration;
+
+use super::expiry;
+use crate::{broker::StreamWindow, periods::Periods};
+
+/// What has happened between two observations of one stream.
+pub(super) struct Interval<'a> {
+    pub(super) then: &'a StreamWindow,
+    pub(super) now: &'a StreamWindow,
+    pub(super) elapsed: Duration,
+    /// Whether a process has read the consumer meanwhile.
+    pub(super) was_read: bool,
+}
+
+impl Interval<'_> {
+    /// A lower bound of the consumer's messages that were deleted before they were handled.
+    pub(super) fn lost(&self) -> u64 {
+        let Some(deliveries) = self.deliveries() else {
+            return 0;
+        };
+        let undelivered = self.passed().saturating_sub(deliveries);
+        let undelivered = undelivered.max(self.lost_at_standstill());
+        let lost = undelivered + self.expired_in_flight();
+        lost.min(self.deletions())
+    }
+
+    /// Whether the stream has deleted messages that the consumer may have needed. They can be of other subjects, or handled.
+    pub(super) fn may_have_lost(&self) -> bool {
+        let Some(deliveries) = self.deliveries().filter(|_| self.deletions() > 0) else {
+            return !self.was_read && self.has_unseen();
+        };
+        self.is_overtaken(deliveries)
+            || self.is_thinned_out(deliveries)
+            || !self.was_read && self.has_unseen()
+    }
+
+    /// `None` if the two observations cannot be compared.
+    fn deliveries(&self) -> Option<u64> {
+        let deliveries = self.now.deliveries.checked_sub(self.then.deliveries);
+        deliveries.filter(|_| self.then.generation == self.now.generation)
+    }
+
+    /// The messages of all subjects that have left the stream.
+    fn deletions(&self) -> u64 {
+        let deleted = |it: &StreamWindow| it.last_sequence.saturating_sub(it.messages);
+        deleted(self.now).saturating_sub(deleted(self.then))
+    }
+
+    /// A lower bound of the consumer's messages between its two positions.
+    fn passed(&self) -> u64 {
+        let Self { then, now, .. } = self;
+        let start = position(then);
+        // Later messages are the consumer's only if the stream has no other subjects.
+        let end = match then.is_unfiltered && now.is_unfiltered && !now.deletes_handled {
+            true => position(now),
+            false => position(now).min(then.last_sequence),
+        };
+        let ahead = then.last_sequence.saturating_sub(start);
+        let of_others = ahead.saturating_sub(then.pending);
+        end.saturating_sub(start + of_others)
+    }
+
+    /// The loss of a consumer without a delivery, if its next message is gone.
+    fn lost_at_standstill(&self) -> u64 {
+        let Self { then, now, .. } = self;
+        let Some(next) = then.oldest_sequence.filter(|_| then.ack_pending == 0) else {
+            return 0;
+        };
+        let is_gone = now.pending == 0 || now.oldest_sequence > Some(next);
+        // In a work queue, the message can have been handled between the two requests of one observation.
+        let is_certain = !now.deletes_handled || self.has_expired() || now.pending == 0;
+        if self.deliveries() == Some(0) && is_gone && is_certain {
+            return then.pending.saturating_sub(now.pending).max(1);
+        }
+        0
+    }
+
+    /// A delivered message is also acknowledged without another delivery, so it counts only after its deadline.
+    fn expired_in_flight(&self) -> u64 {
+        if self.deliveries() == Some(0) && self.has_expired() {
+            return self.then.ack_pending.saturating_sub(self.now.ack_pending);
+        }
+        0
+    }
+
+    /// Whether the age limit of the consumer's oldest message has ended.
+    fn has_expired(&self) -> bool {
+        expiry::time_left(self.then).is_some_and(|left| left <= self.elapsed)
+    }
+
+    /// Whether the stream has deleted the oldest message of a consumer that was behind.
+    fn is_overtaken(&self, deliveries: u64) -> bool {
+        let Self { then, now, .. } = self;
+        let is_deleted = then
+            .oldest_sequence
+            .is_some_and(|it| it < now.first_sequence);
+        // `passed` is then exact, and has found no loss.
+        let is_known = then.is_unfiltered && then.ack_pending == 0 && !now.deletes_handled;
+        let has_waited = then.oldest > Some(Periods::current().consumer_watch);
+        let is_behind = !now.deletes_handled && (then.pending > deliveries || has_waited);
+        is_deleted && !is_known && (is_behind || self.has_expired())
+    }
+
+    /// Whether a limit per subject has deleted messages, while the consumer's backlog has not grown with the stream.
+    const fn is_thinned_out(&self, deliveries: u64) -> bool {
+        let Self { then, now, .. } = self;
+        let arrivals = now.last_sequence.saturating_sub(then.last_sequence);
+        let is_incomplete = then.pending + arrivals > deliveries + now.pending;
+        let is_behind = then.pending > deliveries || !self.was_read && now.pending > 0;
+        now.limits_subjects && is_incomplete && is_behind
+    }
+
+    /// Whether messages have come and gone without a delivery.
+    const fn has_unseen(&self) -> bool {
+        let Self { then, now, .. } = self;
+        let unseen = now.first_sequence.saturating_sub(then.last_sequence + 1);
+        let remaining = (now.last_sequence + 1).saturating_sub(now.first_sequence);
+        let explained = then.deliveries + then.pending + remaining;
+        !now.deletes_handled && unseen > now.deliveries.saturating_sub(explained)
+    }
+}
+
+/// The sequence up to which the consumer gets no first delivery any more.
+fn position(window: &StreamWindow) -> u64 {
+    // In a work queue, the first sequence also moves with acknowledgements, and is read later than the deliveries.
+    if window.deletes_handled {
+        return window.delivered_sequence;
+    }
+    let deleted = window.first_sequence.saturating_sub(1);
+    window.delivered_sequence.max(deleted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A stream with the messages `first..=last`, all of which the consumer wants. It has handled those up to `delivered`.
+    fn window(first: u64, last: u64, delivered: u64, deliveries: u64) -> StreamWindow {
+        let next = first.max(delivered + 1);
+        StreamWindow {
+            first_sequence: first,
+            last_sequence: last,
+            messages: last + 1 - first,
+            delivered_sequence: delivered,
+            oldest_sequence: (next <= last).then_some(next),
+            deliveries,
+            pending: last + 1 - next,
+            is_unfiltered: true,
+            ..StreamWindow::default()
+        }
+    }
+
+    /// The same with a stream in which every other message is of another subject.
+    fn mixed(window: StreamWindow) -> StreamWindow {
+        StreamWindow {
+            pending: window.pending / 2,
+            is_unfiltered: false,
+            ..window
+        }
+    }
+
+    fn compare(then: StreamWindow, now: StreamWindow) -> (u64, bool) {
+        let interval = Interval {
+            then: &then,
+            now: &now,
+            elapsed: Duration::from_secs(20),
+            was_read: true,
+        };
+        (interval.lost(), interval.may_have_lost())
+    }
+
+    #[test]
+    fn delivered_messages_are_no_loss() {
+        let then = || window(1, 20, 10, 10);
+        assert_eq!(compare(then(), window(21, 40, 40, 40)), (0, false));
+        assert_eq!(compare(then(), window(11, 40, 10, 10)), (0, false));
+        let caught_up = mixed(window(31, 40, 40, 25));
+        assert_eq!(compare(mixed(then()), caught_up), (0, false));
+    }
+
+    #[test]
+    fn new_messages_hide_no_loss() {
+        let (then, now) = (window(1, 100, 0, 0), window(11, 110, 0, 0));
+        assert_eq!(compare(then.clone(), now.clone()).0, 10);
+        assert_eq!(compare(mixed(then), mixed(now)).0, 1);
+    }
+
+    #[test]
+    fn a_slow_consumer_reports_what_it_has_skipped() {
+        let (then, now) = (window(1, 100, 0, 0), window(31, 130, 30, 10));
+        assert_eq!(compare(then.clone(), now.clone()).0, 20);
+        assert_eq!(compare(mixed(then), mixed(now)), (0, true));
+    }
+
+    #[test]
+    fn a_burst_between_two_observations_is_found() {
+        let (then, now) = (window(1, 10, 10, 10), window(61, 110, 110, 70));
+        assert_eq!(compare(then, now).0, 40);
+    }
+
+    #[test]
+    fn a_durable_that_was_created_again_is_not_compared() {
+        let recreated = StreamWindow {
+            generation: "another".to_owned(),
+            ..window(21, 40, 40, 20)
+        };
+        assert_eq!(compare(window(1, 20, 10, 10), recreated), (0, false));
+    }
+}
