@@ -20,6 +20,8 @@ pub(crate) const SUBJECT: &str = "outbox-subject";
 /// The subject in base64, if [`SUBJECT`] does not have it exactly.
 const RAW_SUBJECT: &str = "outbox-raw-subject";
 pub(crate) const MESSAGE_ID: &str = "outbox-message-id";
+/// The `Nats-Msg-Id` of an original that has no other id.
+const NATS_MSG_ID: &str = "outbox-nats-msg-id";
 pub(crate) const REASON: &str = "outbox-reason";
 pub(crate) const ERROR: &str = "outbox-error";
 pub(crate) const FIRST_ERROR: &str = "outbox-first-error";
@@ -59,6 +61,15 @@ pub(crate) fn identity(place: &Place, message: &WireMessage) -> Headers {
     headers.append(SUBJECT, subject);
     if let Some(id) = message.id {
         headers.append(MESSAGE_ID, id.to_string());
+    }
+    let find = |name| {
+        message
+            .headers
+            .iter()
+            .find(|(it, _)| it.eq_ignore_ascii_case(name))
+    };
+    if let (Some((_, id)), None) = (find("nats-msg-id"), find("ce-specversion")) {
+        headers.append(NATS_MSG_ID, id.to_owned());
     }
     headers
 }
