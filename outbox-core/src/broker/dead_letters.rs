@@ -11,6 +11,10 @@ pub struct Replayed {
     pub number: u64,
     /// How often it has been replayed, including this time.
     pub count: u32,
+    /// Why it was a dead letter.
+    pub reason: DeadReason,
+    /// The [fingerprint](crate::store::MessageKey::fingerprint) of the original message, from before any edit.
+    pub fingerprint: uuid::Uuid,
 }
 
 /// A message that a consumer gave up, with all that is needed to understand and replay it.

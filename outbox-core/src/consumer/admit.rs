@@ -49,13 +49,16 @@ pub(super) fn decode<'a>(
         }
         apply_functions(handler, &mut envelope)?;
     }
+    let mut message = Message::new(envelope, delivered.origin.clone());
+    message.deliveries = delivered.deliveries;
+    if let Some(replay) = delivered.replay {
+        message.replayed = true;
+        message.key = message.key.as_original(replay.fingerprint);
+        message.may_reuse_id = replay.reason == DeadReason::ReusedId;
+    }
     Ok(Attempt {
         flight,
-        message: Message {
-            deliveries: delivered.deliveries,
-            replayed: delivered.replay.is_some(),
-            ..Message::new(envelope, delivered.origin.clone())
-        },
+        message,
         log: AttemptLog::default(),
         regroups: false,
     })

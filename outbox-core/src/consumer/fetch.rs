@@ -32,8 +32,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first fetch waits for the check for lost messages.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replayed dead letters that are handled at once, beside the consumer's own messages.
-const REPLAY_CONCURRENCY: usize = 2;
+/// The most replayed dead letters in flight. Each takes several statements of the system's connections.
+const REPLAY_CONCURRENCY: usize = 8;
 
 /// The kind of messages that a fetcher takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,10 +81,12 @@ impl<S: RuntimeStore> Fetcher<S> {
     pub(super) async fn run(self, mut subscription: Option<Box<dyn Subscription>>) {
         let stop = &self.shared.stop;
         let mut outage = OutageLog::new("the consumer's subscription");
-        let permits = Permits::new(match self.kind {
-            Kind::Messages => self.shared.settings.concurrency,
-            Kind::Replays => REPLAY_CONCURRENCY,
-        });
+        let concurrency = self.shared.settings.concurrency;
+        let fetches = match self.kind {
+            Kind::Messages => concurrency,
+            Kind::Replays => concurrency.min(REPLAY_CONCURRENCY),
+        };
+        let permits = Permits::new(fetches, &self.shared.run_permits);
         let name = Arc::clone(&self.shared.settings.name);
         self.shared.status.mark_active();
         while !stop.is_cancelled() {

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
+use tokio::sync::Semaphore;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout},
@@ -88,6 +89,7 @@ impl Group {
                     .call_interval
                     .filter(|_| bus.hooks().clock.is_none())
                     .map(RateLimiter::new),
+                run_permits: Arc::new(Semaphore::new(built.settings.concurrency)),
                 settings: built.settings,
                 service: built.service.into(),
                 state: built.state,

@@ -11,7 +11,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 #[derive(Debug)]
 pub(super) struct Permits {
     fetch: Arc<Semaphore>,
-    run: Semaphore,
+    /// Shared with the consumer's other fetcher.
+    run: Arc<Semaphore>,
     released: Notify,
 }
 
@@ -19,10 +20,10 @@ pub(super) struct Permits {
 pub(super) type FetchPermit = Arc<dyn Send + Sync>;
 
 impl Permits {
-    pub(super) fn new(concurrency: usize) -> Arc<Self> {
+    pub(super) fn new(fetches: usize, run: &Arc<Semaphore>) -> Arc<Self> {
         Arc::new(Self {
-            fetch: Arc::new(Semaphore::new(concurrency)),
-            run: Semaphore::new(concurrency),
+            fetch: Arc::new(Semaphore::new(fetches)),
+            run: Arc::clone(run),
             released: Notify::new(),
         })
     }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -42,6 +43,8 @@ pub(super) struct Shared<S> {
     pub(super) service: Mutex<DeliveryService>,
     pub(super) state: StateMap,
     pub(super) connections: Option<ConnectionShare>,
+    /// Messages and replays share the consumer's concurrency.
+    pub(super) run_permits: Arc<Semaphore>,
     pub(super) exclusive: ExclusiveStarts,
     pub(super) rate_limiter: Option<RateLimiter>,
     pub(super) isolation: IsolationLock,

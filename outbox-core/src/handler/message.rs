@@ -16,6 +16,8 @@ pub(crate) struct Message {
     pub(crate) deliveries: u64,
     /// The message is a replayed dead letter.
     pub(crate) replayed: bool,
+    /// An operator has replayed the message although another message had its id.
+    pub(crate) may_reuse_id: bool,
     /// An earlier attempt has no end. Its process can be frozen, and still have its transaction.
     pub(crate) has_open_start: bool,
 }
@@ -30,6 +32,7 @@ impl Message {
             attempt: 1,
             deliveries: 1,
             replayed: false,
+            may_reuse_id: false,
             has_open_start: false,
         }
     }

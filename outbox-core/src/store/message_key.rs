@@ -71,6 +71,22 @@ impl MessageKey {
         }
     }
 
+    /// The key of an edited message. With the fingerprint of its original, a later delivery of the original is a copy.
+    ///
+    /// A fingerprint of another source or id changes nothing.
+    #[must_use]
+    pub(crate) fn as_original(&self, fingerprint: Uuid) -> Self {
+        if self.compare(fingerprint) == Identity::OtherSource {
+            return *self;
+        }
+        let mut content = *self.content.as_bytes();
+        content[..8].copy_from_slice(&fingerprint.as_bytes()[8..]);
+        Self {
+            content: Uuid::from_bytes(content),
+            ..*self
+        }
+    }
+
     /// The key under which a replay records a message whose id was reused: its id is made of source, id and content.
     #[must_use]
     pub fn apart(&self) -> Self {

@@ -220,6 +220,8 @@ impl Admin {
                 }
             }
         }
+        // Replays keep the order of the plan.
+        letters.sort_by_key(|letter| letter.id);
         let mut seen = HashSet::new();
         for letter in letters {
             if seen.insert(letter.id) && (!is_release || self.blocks_its_key(letter.id).await?) {

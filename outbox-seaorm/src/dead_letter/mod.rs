@@ -3,7 +3,7 @@
 //! | `state` | the row |
 //! |---|---|
 //! | `dead` | waits for an operator |
-//! | `replaying` | is delivered at `replay_at`. It is deleted when its message is handled, or becomes `dead` again |
+//! | `replaying` | is delivered at `replay_at`, or is in its consumer's queue and has no such time. It is deleted when its message is handled, or becomes `dead` again |
 //! | `discarded` | can be restored for some days. `entry` is the operator's action in the audit log |
 //! | `superseded` | has the payload that another row had before an edit |
 //! | `deleted` | has no content, and stays until its copy has left the DLQ |

@@ -2,6 +2,7 @@
 //!
 //! Each function is one transaction, and returns `false` if the letter is gone or in another state.
 
+use futures_util::future::BoxFuture;
 use outbox_core::{
     broker::{DeadLetter, Replayed},
     error::StoreError,
@@ -227,16 +228,18 @@ pub(crate) async fn release(
 }
 
 /// Deletes a letter whose replay was handled.
-pub(super) async fn handled(
-    store: &SeaOrm,
-    consumer: &str,
-    replay: Replayed,
-) -> Result<bool, StoreError> {
-    let condition = format!("paced_by = 0 AND replays = {}", replay.count);
-    match Locked::begin(store, consumer, replay.number, &condition, vec![]).await? {
-        Some(locked) => locked.delete().await,
-        None => Ok(false),
-    }
+pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(), StoreError>> {
+    Box::pin(async move {
+        let store = &queue.store;
+        let consumer = store.service.unqualify(&queue.name).unwrap_or(&queue.name);
+        let condition = format!("paced_by = 0 AND replays = {}", replay.count);
+        if let Some(locked) =
+            Locked::begin(store, consumer, replay.number, &condition, vec![]).await?
+        {
+            locked.delete().await?;
+        }
+        Ok(())
+    })
 }
 
 /// The statements that replace a letter's payload, and keep the old one in another row.

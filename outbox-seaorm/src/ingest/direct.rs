@@ -10,6 +10,7 @@ use super::{
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
+use crate::dead_letter::resolve;
 use crate::{SeaOrm, queue};
 
 /// Opens a consumer. It has a queue only if it needs one, or has needed one: other processes can still add messages to it.
@@ -48,7 +49,7 @@ pub(super) async fn subscribe(
     };
     Ok(Box::new(QueuedSubscription {
         // With its subjects, so that it misses nothing when the database becomes the broker.
-        queue: queue::subscribe(store, spec).await?,
+        queue: queue::subscribe(store, spec, resolve::handled).await?,
         transfer,
         upstream: match spec.order {
             Some(_) => Upstream::Ordered(direct),

@@ -35,6 +35,7 @@ use outbox_core::{
 };
 use tokio::time::Instant;
 
+use crate::dead_letter::resolve;
 use crate::{
     SeaOrm,
     dead_letter::{
@@ -73,7 +74,7 @@ impl QueueStore for SeaOrm {
             (None, Broker::Source(source)) => {
                 Box::new(source::subscribe(self, source, spec).await?)
             }
-            (None, _) => Box::new(queue::subscribe(self, spec).await?),
+            (None, _) => Box::new(queue::subscribe(self, spec, resolve::handled).await?),
         })
     }
 

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use outbox_core::{DeadKeyPolicy, foreign::KeyFunctions};
+use outbox_core::{broker::Replayed, error::StoreError};
 use sea_orm::{Statement, Value};
 
 use crate::{
@@ -25,7 +27,12 @@ pub(crate) struct Queue {
     pub(crate) order: Option<DeadKeyPolicy>,
     /// The `key` functions of an ordered consumer, if it has any.
     pub(crate) keys: Option<Arc<KeyFunctions>>,
+    /// Set for a subscription.
+    pub(crate) resolve_replay: Option<ResolveReplay>,
 }
+
+/// Deletes the dead letter of a replay that was handled.
+pub(crate) type ResolveReplay = fn(&Queue, Replayed) -> BoxFuture<'_, Result<(), StoreError>>;
 
 impl Queue {
     /// A queue without the settings of a subscription.
@@ -37,6 +44,7 @@ impl Queue {
             ack_wait: Duration::ZERO,
             order: None,
             keys: None,
+            resolve_replay: None,
         }
     }
 

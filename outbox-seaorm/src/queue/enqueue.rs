@@ -287,15 +287,15 @@ pub(crate) async fn add(
 }
 
 /// A message in a queue, or in the stream.
-struct Copy<'a> {
-    queue: Option<&'a str>,
+pub(super) struct Copy<'a> {
+    pub(super) queue: Option<&'a str>,
     /// Its number there.
-    seq: i64,
-    stream: &'a str,
+    pub(super) seq: i64,
+    pub(super) stream: &'a str,
     /// Its number in the stream.
-    number: i64,
-    stored_at: SystemTime,
-    message: &'a WireMessage,
+    pub(super) number: i64,
+    pub(super) stored_at: SystemTime,
+    pub(super) message: &'a WireMessage,
 }
 
 impl Copy<'_> {
@@ -303,6 +303,7 @@ impl Copy<'_> {
     fn taken(&self, store: &SeaOrm) -> Taken {
         let stored = Stored {
             message: self.message.clone(),
+            replay: None,
             origin: StreamPosition::new(
                 self.stream.to_owned(),
                 self.number.try_into().unwrap_or_default(),
@@ -314,7 +315,7 @@ impl Copy<'_> {
 }
 
 /// Inserts messages into their queues, or all into the stream. The last statement is returned, to be run together with others.
-async fn insert(
+pub(super) async fn insert(
     tx: &SystemTransaction<'_>,
     mut copies: &[Copy<'_>],
 ) -> Result<Vec<Statement>, StoreError> {

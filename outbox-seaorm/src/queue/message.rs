@@ -93,10 +93,15 @@ pub(crate) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
             headers: headers(&row.get::<String>("headers")?),
             payload: row.get("payload")?,
         },
-        origin: StreamPosition::new(
-            row.get("origin_stream")?,
-            row.get("origin_seq")?,
-            row.get("stored_micros")?,
-        ),
+        origin: origin(row)?,
+        replay: None,
     })
+}
+
+pub(crate) fn origin(row: Row<'_>) -> Result<StreamPosition, DbErr> {
+    Ok(StreamPosition::new(
+        row.get("origin_stream")?,
+        row.get("origin_seq")?,
+        row.get("stored_micros")?,
+    ))
 }

@@ -24,6 +24,7 @@ pub(crate) mod head;
 mod level;
 pub(crate) mod message;
 pub(crate) mod progress;
+pub(crate) mod replays;
 mod source_gate;
 pub(crate) mod stream;
 pub(crate) mod tail;
@@ -76,6 +77,7 @@ pub(crate) async fn exists(store: &SeaOrm, consumer: &str) -> Result<bool, Broke
 pub(crate) async fn subscribe(
     store: &SeaOrm,
     spec: &ConsumerSpec,
+    resolve: consumer_queue::ResolveReplay,
 ) -> Result<QueueSubscription, BrokerError> {
     consumers::register(store, spec)
         .await
@@ -83,6 +85,7 @@ pub(crate) async fn subscribe(
     Ok(QueueSubscription::new(Queue {
         ack_wait: spec.ack_wait,
         order: spec.order,
+        resolve_replay: Some(resolve),
         keys: (spec.order.is_some() && !spec.keys.is_empty()).then(|| Arc::new(spec.keys.clone())),
         subjects: spec.subjects.as_slice().into(),
         ..Queue::named(store, store.service.qualify(&spec.name))

@@ -1,6 +1,6 @@
 //! A message that was read from the database.
 
-use outbox_core::broker::{StreamPosition, WireMessage};
+use outbox_core::broker::{Replayed, StreamPosition, WireMessage};
 
 use super::in_flight::InFlight;
 
@@ -9,6 +9,8 @@ use super::in_flight::InFlight;
 pub(crate) struct Stored {
     pub(crate) message: WireMessage,
     pub(crate) origin: StreamPosition,
+    /// Set for a replayed dead letter in a queue.
+    pub(crate) replay: Option<Replayed>,
 }
 
 /// A message with its number in a queue, and how often it was delivered.

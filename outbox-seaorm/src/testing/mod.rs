@@ -109,13 +109,11 @@ impl SeaOrm {
                AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
-               WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0) AS messages, \
+               WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0 AND replay_at IS NOT NULL) AS messages, \
              (SELECT -MAX({}) FROM (\
                SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {counts} \
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0 \
-               UNION ALL SELECT replay_at FROM {letters} AS l WHERE paced_by >= 0 AND (replay_deliveries > 0 OR NOT EXISTS (\
-                 SELECT 1 FROM {letters} AS o WHERE o.chain = l.chain AND o.state = 'replaying' AND o.replay_at > {now}\
-                 ) OR replay_at > {now})) AS d) AS next_due, \
+               UNION ALL SELECT replay_at FROM {letters} WHERE paced_by >= 0) AS d) AS next_due, \
              (SELECT -MAX({period_age}) FROM {schedule} \
                WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
              (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread, \

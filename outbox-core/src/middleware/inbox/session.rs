@@ -201,10 +201,10 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
     }
 }
 
-/// The delivery to record after an id was found to be reused. Only a replay gets a second key.
+/// The delivery to record after an id was found to be reused. Only the replay of a `reused-id` letter gets a second key.
 pub(super) fn with_second_key(delivery: &Delivery) -> Result<Delivery, DeliveryError> {
     let message = delivery.first();
-    if !message.replayed {
+    if !message.may_reuse_id {
         return Err(DeliveryError::reused_id(&message.envelope));
     }
     Ok(delivery.of(Arc::new([Message {

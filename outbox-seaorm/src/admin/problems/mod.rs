@@ -19,7 +19,11 @@ use super::{
     Admin, Overview,
     sql::{obstacles::explain_silence, retrying::RetryingMessage},
 };
-use crate::{dead_letter::read, outbox::held, queue::blocked};
+use crate::{
+    dead_letter::{read, replay::schedule},
+    outbox::held,
+    queue::blocked,
+};
 
 /// How many dead letters are searched for one that blocks its key.
 const SEARCHED: u32 = 32;
@@ -47,6 +51,7 @@ impl Admin {
         found.extend(processes::reported(overview));
         found.extend(processes::unknown_targets(all, &self.store().targets()));
         found.extend(self.late_schedules().await?);
+        found.extend(self.stalled_replays(overview).await?);
         if let Some((id, silence)) = processes::silent(&overview.processes) {
             let explained = timeout(EXPLAIN_TIMEOUT, explain_silence(self.store(), id)).await;
             let error = explained.ok().and_then(Result::ok).flatten();
@@ -109,6 +114,23 @@ impl Admin {
             }
         }
         Ok(problems)
+    }
+
+    /// A consumer that handles its new messages looks healthy, even if it takes none of its replays.
+    async fn stalled_replays(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
+        let is_running = |name: &str| {
+            let consumer = overview.consumer(name);
+            consumer.is_some_and(|it| it.processes > 0 && it.paused.is_none())
+        };
+        let mut stalled = schedule::unattended(self.store()).await?;
+        stalled.retain(|(name, overdue)| *overdue > Periods::current().late && is_running(name));
+        let problems = stalled.iter().map(|(name, overdue)| {
+            let summary =
+                format!("consumer `{name}` has replays that are due, and takes none of them");
+            let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(name);
+            problem.about("replays").lasting(*overdue)
+        });
+        Ok(problems.collect())
     }
 
     /// The relay of another service can have published the last period, so no backlog shows this.

@@ -3,22 +3,26 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{ConsumerSpec, Delivered, Replayed},
+    broker::{ConsumerSpec, Delivered},
     error::StoreError,
 };
 
 use super::delivery::ReplayDelivery;
 use crate::{
     SeaOrm,
+    db::Db,
     db::{clock::duration_micros, rows::signed, system_transaction::SystemTransaction},
-    queue::{head, message},
+    queue::{message, replays},
 };
 
 const CLAIM: &str = "fetch replayed dead letters";
 
+/// The condition for a letter whose replay is due.
+pub(super) fn is_due(db: &Db) -> String {
+    format!("paced_by = 0 AND replay_at <= {}", db.statement_time())
+}
+
 /// Claims up to `demand` letters.
-///
-/// An ordered consumer gets the earliest letter of each key, unless another letter of the key has begun.
 pub(super) async fn claim(
     store: &SeaOrm,
     spec: &ConsumerSpec,
@@ -30,29 +34,17 @@ pub(super) async fn claim(
     );
     let in_flight = store.inner.in_flight.clone();
     let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
-    let mut is_next = String::new();
-    if spec.order.is_some() {
-        // Otherwise two processes could each begin a letter of one key.
-        head::lock(&tx, &consumer).await?;
-        is_next = format!(
-            " AND (replay_deliveries > 0 OR NOT EXISTS (SELECT 1 FROM {table} AS o WHERE o.chain = d.chain AND o.state = 'replaying' \
-             AND (o.replay_deliveries > 0 OR (o.stored_at, o.origin_seq, o.number) < (d.stored_at, d.origin_seq, d.number))))"
-        );
-    }
-    let is_due = format!("paced_by = 0 AND replay_at <= {}", store.statement_time());
+    let is_due = is_due(store);
     let select = format!(
-        "SELECT {}, number, replays, replay_deliveries FROM {table} AS d WHERE consumer = ? AND {is_due}{is_next} ORDER BY replay_at LIMIT ?",
-        message::columns(store)
+        "SELECT {}, {}, replay_deliveries FROM {table} WHERE consumer = ? AND {is_due} ORDER BY replay_at, number LIMIT ?",
+        message::columns(store),
+        replays::COLUMNS
     );
     let due = tx.fetch(
         store.sql(&select, vec![consumer.into(), signed(demand as u64)]),
         |row| {
-            let replay = Replayed {
-                number: row.get("number")?,
-                count: row.get("replays")?,
-            };
             Ok((
-                replay,
+                replays::replayed(row)?,
                 row.get::<u64>("replay_deliveries")?,
                 message::read(row)?,
             ))

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use outbox_core::broker::{BrokerError, DeliveryHandle, Replayed};
 
 use super::schedule;
+use crate::queue::consumer_queue::Queue;
 use crate::{
     SeaOrm,
     db::{clock::duration_micros, rows::signed},
@@ -27,43 +28,38 @@ pub(super) struct ReplayDelivery {
 }
 
 impl ReplayDelivery {
-    /// Lets this process look for the next letter of the key.
-    fn wake(&self) {
-        self.store
-            .inner
-            .subscriptions
-            .wake(&[&schedule::channel(&self.store, &self.consumer)]);
+    /// Delivers the letter again after `delay`.
+    async fn postpone(&self, delay: Duration) -> Result<(), BrokerError> {
+        postpone(&self.store, self.replay.number, self.replay.count, delay).await
     }
 }
 
 #[async_trait]
 impl DeliveryHandle for ReplayDelivery {
     fn receipt(&self) -> Option<String> {
-        let Replayed { number, count } = self.replay;
+        let Replayed { number, count, .. } = self.replay;
         Some(format!("{RECEIPT} {} {number} {count}", self.consumer))
     }
 
     async fn ack(&self) -> Result<(), BrokerError> {
-        resolve::handled(&self.store, &self.consumer, self.replay)
+        let queue = Queue::named(&self.store, self.store.service.qualify(&self.consumer));
+        resolve::handled(&queue, self.replay)
             .await
-            .map_err(broker_error)?;
-        self.wake();
-        Ok(())
+            .map_err(broker_error)
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
-        postpone(&self.store, self.replay, delay).await?;
+        self.postpone(delay).await?;
         schedule::notify(&self.store, &self.consumer);
         Ok(())
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {
-        postpone(&self.store, self.replay, self.ack_wait).await
+        self.postpone(self.ack_wait).await
     }
 
     /// The row is already dead again.
     async fn terminate(&self, _: &str) -> Result<(), BrokerError> {
-        self.wake();
         Ok(())
     }
 }
@@ -77,12 +73,17 @@ pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, Bro
     let (Ok(number), Ok(count)) = (number.parse(), count.parse()) else {
         return Ok(false);
     };
-    postpone(store, Replayed { number, count }, Duration::ZERO).await?;
+    postpone(store, number, count, Duration::ZERO).await?;
     schedule::notify(store, consumer);
     Ok(true)
 }
 
-async fn postpone(store: &SeaOrm, replay: Replayed, delay: Duration) -> Result<(), BrokerError> {
+async fn postpone(
+    store: &SeaOrm,
+    number: u64,
+    count: u32,
+    delay: Duration,
+) -> Result<(), BrokerError> {
     let sql = format!(
         "UPDATE {} SET replay_at = {} WHERE number = ? AND replays = ? AND paced_by = 0",
         store.tables().dead_letter,
@@ -90,8 +91,8 @@ async fn postpone(store: &SeaOrm, replay: Replayed, delay: Duration) -> Result<(
     );
     let values = vec![
         duration_micros(delay).into(),
-        signed(replay.number),
-        signed(replay.count.into()),
+        signed(number),
+        signed(count.into()),
     ];
     let done = store
         .execute("change when a replay is due", store.sql(&sql, values))

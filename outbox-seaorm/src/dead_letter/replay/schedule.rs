@@ -77,12 +77,30 @@ pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), S
         .map(drop)
 }
 
-/// Counts the replays that wait for each consumer, up to a limit.
+/// The consumers that have due replays and run none, each with the time for which the first one has been due.
+pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>, StoreError> {
+    let sql = format!(
+        "SELECT consumer, {} AS overdue FROM {} WHERE paced_by = 0 AND {} GROUP BY consumer \
+         HAVING COUNT(CASE WHEN replay_at IS NULL OR replay_deliveries > 0 AND replay_at > {} THEN 1 END) = 0",
+        store.age("MIN(replay_at)"),
+        store.tables().dead_letter,
+        store.service.owns("service"),
+        store.statement_time()
+    );
+    let found = store.fetch("look for stalled replays", store.sql(&sql, vec![]), |row| {
+        let consumer: String = row.get("consumer")?;
+        let name = store.service.unqualify(&consumer).unwrap_or(&consumer);
+        Ok((name.to_owned(), row.get("overdue")?))
+    });
+    found.await
+}
+
+/// Counts the replays that wait for each consumer, up to a limit. A queue counts those that it has.
 pub(crate) async fn backlogs(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
     let sql = format!(
         "SELECT consumer, COUNT(CASE WHEN replay_deliveries = 0 THEN 1 END) AS pending, \
          COUNT(CASE WHEN replay_deliveries > 0 THEN 1 END) AS delivered FROM (\
-           SELECT consumer, replay_deliveries FROM {} WHERE {} AND state = 'replaying' LIMIT {}\
+           SELECT consumer, replay_deliveries FROM {} WHERE {} AND state = 'replaying' AND replay_at IS NOT NULL LIMIT {}\
          ) AS r GROUP BY consumer",
         store.tables().dead_letter,
         store.service.owns("service"),

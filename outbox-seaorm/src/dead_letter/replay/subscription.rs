@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{claim, pace, schedule};
+use super::{claim, pace, requeue, schedule};
 use crate::{SeaOrm, db::clock::Clock, queue::broker_error, state::ready::Ready};
 
 /// The claimed letters, and the time of the next look.
@@ -28,6 +28,8 @@ pub(crate) struct ReplaySubscription {
     /// Runs in a task, so that a dropped pull loses no claim.
     fetching: Option<JoinHandle<Fetched>>,
     next_look: Instant,
+    /// When the letters in the queue are next compared with it.
+    next_repair: Instant,
     /// The query that the consumers share must begin after this time.
     changed_at: Instant,
     /// Changes when a notification names this consumer.
@@ -50,6 +52,7 @@ impl ReplaySubscription {
             spec: spec.clone(),
             fetching: None,
             next_look: Instant::now(),
+            next_repair: Instant::now(),
             changed_at: Instant::now(),
             wakes: ready.wakes.subscribe(),
             changes: subscriptions.changes(),
@@ -85,11 +88,19 @@ impl Subscription for ReplaySubscription {
                 _ = self.changes.changed(), if has_test_clock => self.changed_at = Instant::now(),
                 () = sleep_until(self.next_look) => {}
             }
+            let repairs = Instant::now() >= self.next_repair;
+            if repairs {
+                self.next_repair = Instant::now() + Periods::current().queue_repair;
+            }
+            let look = Look {
+                demand,
+                after: self.changed_at,
+                repairs,
+            };
             self.fetching = Some(tokio::spawn(fetch(
                 self.store.clone(),
                 self.spec.clone(),
-                demand,
-                self.changed_at,
+                look,
             )));
         }
     }
@@ -104,7 +115,20 @@ impl Subscription for ReplaySubscription {
     }
 }
 
-async fn fetch(store: SeaOrm, spec: ConsumerSpec, demand: usize, after: Instant) -> Fetched {
+/// One look for due letters.
+struct Look {
+    demand: usize,
+    /// The query that the consumers share must begin after this time.
+    after: Instant,
+    repairs: bool,
+}
+
+async fn fetch(store: SeaOrm, spec: ConsumerSpec, look: Look) -> Fetched {
+    let Look {
+        demand,
+        after,
+        repairs,
+    } = look;
     // Only PostgreSQL has notifications that name a consumer, and a command can end before it has sent one.
     let poll = Periods::current().replay_poll;
     let sql = format!(
@@ -119,17 +143,24 @@ async fn fetch(store: SeaOrm, spec: ConsumerSpec, demand: usize, after: Instant)
         return Ok((Vec::new(), at + poll));
     }
     let consumer = store.service.qualify(&spec.name);
+    if repairs {
+        requeue::repair(&store, &consumer).await?;
+    }
     let (is_due, next) = claim::look(&store, &consumer).await?;
-    if is_due {
+    if is_due && spec.order.is_some() {
+        if requeue::requeue(&store, &spec).await? {
+            return Ok((Vec::new(), Instant::now()));
+        }
+    } else if is_due {
         let letters = claim::claim(&store, &spec, demand).await?;
         if !letters.is_empty() {
             return Ok((letters, Instant::now()));
         }
     }
     let step = pace::release(&store, &consumer).await?;
-    // The due letters wait for their keys, or another process was first.
-    let blocked = is_due.then_some(pace::STEP * 10);
-    let pause = [next, step, blocked]
+    // Another process was first.
+    let soon = is_due.then_some(pace::STEP);
+    let pause = [next, step, soon]
         .into_iter()
         .flatten()
         .fold(poll, Duration::min);

@@ -30,6 +30,7 @@ use super::{
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
+use crate::dead_letter::resolve;
 use crate::{
     SeaOrm,
     queue::{self, broker_error},
@@ -85,7 +86,7 @@ pub(super) async fn subscribe(
         problems.clone(),
     );
     Ok(QueuedSubscription {
-        queue: queue::subscribe(store, spec).await?,
+        queue: queue::subscribe(store, spec, resolve::handled).await?,
         transfer: Some(Transfer::new(store, spec, &info, &problems, reader)),
         upstream: Upstream::Source(Arc::clone(broker), source),
         problems,

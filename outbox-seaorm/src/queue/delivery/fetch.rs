@@ -6,6 +6,7 @@ use outbox_core::error::{StoreError, StoreErrorKind};
 use tokio::time::Instant;
 
 use super::ordering;
+use crate::queue::replays;
 use crate::{
     db::{
         clock::{duration_micros, to_duration},
@@ -278,7 +279,8 @@ pub(crate) async fn read(
             store.inner.in_flight.clone(),
         ))
     });
-    let taken: Vec<Taken> = taken.await?;
+    let mut taken: Vec<Taken> = taken.await?;
+    replays::identify(store, &mut taken).await?;
     let gone = seqs
         .into_iter()
         .filter(|seq| taken.iter().all(|(taken, ..)| taken != seq));

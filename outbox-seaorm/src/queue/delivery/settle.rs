@@ -9,6 +9,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use outbox_core::broker::Replayed;
 use outbox_core::{
     DeadKeyPolicy,
     broker::{BrokerError, BrokerErrorKind, DeadReason, DeliveryHandle},
@@ -18,6 +19,7 @@ use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
 use super::{fetch::read, ordering};
+use crate::queue::replays::LETTERS;
 use crate::{
     SeaOrm,
     db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
@@ -146,12 +148,17 @@ impl Queue {
         let name: Value = self.name.as_ref().into();
         let tx = SystemTransaction::begin(&self.store, BLOCK).await?;
         head::lock(&tx, &self.name).await?;
+        let row = format!("FROM {} WHERE queue = ? AND seq = ?", tables.queue_message);
+        // A letter that was replayed meanwhile is in the queue again. A due time brings it back to this place.
         let sql = format!(
-            "UPDATE {} SET blocking_seq = ? WHERE chain = ? AND state IN ('dead', 'replaying') AND (origin_seq, stored_at) = (\
-             SELECT origin_seq, stored_at FROM {} WHERE queue = ? AND seq = ?)",
-            tables.dead_letter, tables.queue_message
+            "UPDATE {} SET blocking_seq = ?, replay_at = COALESCE(replay_at, {}) WHERE chain = ? AND state IN ('dead', 'replaying') \
+             AND ((origin_seq, stored_at) = (SELECT origin_seq, stored_at {row}) \
+             OR number = (SELECT origin_seq {row} AND origin_stream = '{LETTERS}'))",
+            tables.dead_letter,
+            self.store.now()
         );
-        let values = vec![seq.into(), chain.into(), name.clone(), seq.into()];
+        let mut values = vec![seq.into(), chain.into()];
+        values.extend([name.clone(), seq.into(), name.clone(), seq.into()]);
         let blocks = tx.execute(self.store.sql(&sql, values)).await? > 0;
         if blocks {
             let sql = format!(
@@ -222,6 +229,7 @@ pub(crate) struct QueueDelivery {
     seq: i64,
     /// Set if the messages of its key wait for it.
     chain: Option<i64>,
+    replay: Option<Replayed>,
     _in_flight: InFlight,
 }
 
@@ -231,6 +239,7 @@ impl QueueDelivery {
         settling: Settling,
         seq: i64,
         chain: Option<i64>,
+        replay: Option<Replayed>,
         in_flight: InFlight,
     ) -> Self {
         Self {
@@ -238,8 +247,21 @@ impl QueueDelivery {
             settling,
             seq,
             chain,
+            replay,
             _in_flight: in_flight,
         }
+    }
+
+    /// Deletes the message, and releases the next one of its key.
+    async fn delete(&self) -> Result<(), BrokerError> {
+        if self.settling.ask((self.seq, self.chain)).await == Some(true) {
+            return Ok(());
+        }
+        let message = format!(
+            "message {} of queue `{}` could not be deleted",
+            self.seq, self.queue.name
+        );
+        Err(BrokerError::new(BrokerErrorKind::Unavailable, message))
     }
 }
 
@@ -276,14 +298,11 @@ impl DeliveryHandle for QueueDelivery {
             let message = "a test has lost this acknowledgement";
             return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
         }
-        if self.settling.ask((self.seq, self.chain)).await == Some(true) {
-            return Ok(());
+        // The letter first. After a crash in between, the message is redelivered as a duplicate.
+        if let Some((replay, resolve)) = self.replay.zip(self.queue.resolve_replay) {
+            resolve(&self.queue, replay).await.map_err(broker_error)?;
         }
-        let message = format!(
-            "message {} of queue `{}` could not be deleted",
-            self.seq, self.queue.name
-        );
-        Err(BrokerError::new(BrokerErrorKind::Unavailable, message))
+        self.delete().await
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
@@ -308,6 +327,6 @@ impl DeliveryHandle for QueueDelivery {
         {
             return Ok(());
         }
-        self.ack().await
+        self.delete().await
     }
 }

@@ -174,12 +174,13 @@ impl QueueSubscription {
                 self.settling.clone(),
                 seq,
                 chain(&stored.message),
+                stored.replay,
                 in_flight,
             )),
             message: stored.message,
             origin: stored.origin,
             deliveries,
-            replay: None,
+            replay: stored.replay,
         };
         messages.into_iter().map(deliver).collect()
     }

@@ -1,0 +1,170 @@
+//! Moves the due replays of an ordered consumer into its queue. A letter in the queue has no due time.
+
+use std::{collections::HashMap, time::SystemTime};
+
+use outbox_core::{
+    broker::{ConsumerSpec, Replayed},
+    error::StoreError,
+};
+use sea_orm::Value;
+
+use super::claim;
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{binds, padded},
+        rows::signed,
+        system_transaction::SystemTransaction,
+    },
+    queue::{
+        consumer_queue::Queue,
+        head::{self, State},
+        message,
+        replays::{self, Replay},
+    },
+    state::stored::Stored,
+};
+
+const REQUEUE: &str = "move replayed dead letters into their queue";
+
+/// Letters that are read at a time, since they may be large.
+const PAGE: usize = 32;
+
+struct Due {
+    replay: Replayed,
+    stored: Stored,
+    read_at: SystemTime,
+}
+
+/// Moves one page. Returns whether it has moved a letter.
+pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool, StoreError> {
+    let queue = Queue::named(store, store.service.qualify(&spec.name));
+    // Before the lock, because the payloads may be large.
+    let due = read_due(&queue).await?;
+    let Some(now) = due.first().map(|it| it.read_at) else {
+        return Ok(false);
+    };
+    let tx = SystemTransaction::begin_volatile(store, REQUEUE).await?;
+    // A replay at the end of the queue would end its rewinding.
+    let head = head::lock(&tx, &queue.name).await?;
+    let Some(head) = head.filter(|it| it.state != State::Rewinding) else {
+        tx.rollback().await;
+        return Ok(false);
+    };
+    let replays = take(&tx, due, spec).await?;
+    if replays.is_empty() {
+        tx.rollback().await;
+        return Ok(false);
+    }
+
+    replays::add(&queue, &tx, &head, &replays, now).await?;
+    tx.commit().await?;
+    queue.notify();
+    Ok(true)
+}
+
+/// Gives a due time to the letters that their queue no longer has. The late acknowledgement of a frozen process can delete one there.
+pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
+    let tables = store.tables();
+    let is_queued = "paced_by = 0 AND replay_at IS NULL";
+    let select = format!(
+        "SELECT number FROM {} WHERE consumer = ? AND {is_queued} AND number NOT IN (\
+         SELECT origin_seq FROM {} WHERE queue = ? AND origin_stream = '{}')",
+        tables.dead_letter,
+        tables.queue_message,
+        replays::LETTERS
+    );
+    let missing = store.fetch(
+        REQUEUE,
+        store.sql(&select, vec![consumer.into(); 2]),
+        |row| row.get("number"),
+    );
+    let update = format!(
+        "UPDATE {} SET replay_at = {} WHERE number = ? AND {is_queued}",
+        tables.dead_letter,
+        store.now()
+    );
+    for number in missing.await? {
+        store
+            .execute(REQUEUE, store.sql(&update, vec![signed(number)]))
+            .await?;
+    }
+    Ok(())
+}
+
+/// The next letters, in the order in which their messages were stored.
+async fn read_due(queue: &Queue) -> Result<Vec<Due>, StoreError> {
+    let store = &queue.store;
+    let sql = format!(
+        "SELECT {}, {}, {} AS read_at FROM {} WHERE consumer = ? AND {} ORDER BY replay_at, number LIMIT {PAGE}",
+        message::columns(store),
+        replays::COLUMNS,
+        store.dialect().micros(&store.now()),
+        store.tables().dead_letter,
+        claim::is_due(store)
+    );
+    let statement = store.sql(&sql, vec![queue.name.as_ref().into()]);
+    let due = store.fetch(REQUEUE, statement, |row| {
+        Ok(Due {
+            replay: replays::replayed(row)?,
+            stored: message::read(row)?,
+            read_at: row.get("read_at")?,
+        })
+    });
+    let mut due = due.await?;
+    due.sort_by_key(|it| {
+        (
+            it.stored.origin.stored_at,
+            it.stored.origin.sequence,
+            it.replay.number,
+        )
+    });
+    Ok(due)
+}
+
+/// Marks the letters as queued, unless another process was first.
+async fn take(
+    tx: &SystemTransaction<'_>,
+    due: Vec<Due>,
+    spec: &ConsumerSpec,
+) -> Result<Vec<Replay>, StoreError> {
+    let db = tx.db;
+    let table = &db.tables().dead_letter;
+    let numbers: Vec<Value> = padded(&due).map(|it| signed(it.replay.number)).collect();
+    let select = format!(
+        "SELECT number, replays, blocking_seq FROM {table} WHERE number IN ({}) AND {} ORDER BY number{}",
+        binds(numbers.len()),
+        claim::is_due(db),
+        db.dialect().for_update()
+    );
+    let locked = tx.fetch(db.sql(&select, numbers), |row| {
+        let replay: (u64, u32) = (row.get("number")?, row.get("replays")?);
+        Ok((replay, row.get("blocking_seq")?))
+    });
+    let locked: HashMap<_, _> = locked.await?.into_iter().collect();
+    let mut taken = Vec::new();
+    for Due {
+        replay, mut stored, ..
+    } in due
+    {
+        let Some(&blocking_seq) = locked.get(&(replay.number, replay.count)) else {
+            continue;
+        };
+        // The build that has stored the letter may not have had the `key` function.
+        spec.keys.apply(&mut stored.message, &stored.origin);
+        taken.push(Replay {
+            number: replay.number,
+            message: stored.message,
+            blocking_seq,
+        });
+    }
+    if !taken.is_empty() {
+        let numbers: Vec<Value> = padded(&taken).map(|it| signed(it.number)).collect();
+        let update = format!(
+            "UPDATE {table} SET replay_at = NULL, blocking_seq = NULL WHERE number IN ({})",
+            binds(numbers.len())
+        );
+        tx.execute(db.sql(&update, numbers)).await?;
+    }
+    Ok(taken)
+}
