@@ -32,6 +32,6 @@ pub use outbox_seaorm::admin::{
     DeadLetterCause, DeadLetterSummary, DiscardedMessage, EntryKind, HistoryEntry,
     InvalidMessageRef, KeyedMessage, MessageContent, MessageFilter, MessageHistory, MessageRef,
     MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay,
-    ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage, Selection, Step, TargetOverview,
-    View,
+    ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage, Selection, Step, SubjectRemoval,
+    TargetOverview, View,
 };

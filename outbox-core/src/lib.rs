@@ -86,7 +86,7 @@ pub mod internal {
         bus::TestHooks,
         loss::{self, expiry},
         name::check as check_name,
-        problem::{retries, stage},
+        problem::{retries, stage, subjects},
         runtime::HandledMessages,
         telemetry::Chain,
         text::{counted, one_line, rough},

@@ -61,6 +61,8 @@ pub struct Periods {
     pub start_margin: Duration,
     /// The shortest time after which a broker forgets the position of a consumer that does not read. Kafka before 2.0 does so after a day.
     pub position_expiry: Duration,
+    /// A message without a handler waits for so long after the last heartbeat of a process with the handler.
+    pub missing_handler: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
     pub settle: Duration,
 }
@@ -93,6 +95,7 @@ impl Periods {
         database_ping: Duration::from_secs(20),
         start_margin: Duration::from_secs(60),
         position_expiry: Duration::from_hours(24),
+        missing_handler: Duration::from_secs(60),
         settle: Duration::from_secs(30),
     };
 

@@ -83,6 +83,8 @@ pub(crate) enum Command {
     AcknowledgeLoss(ConsumerChange),
     /// Delete a consumer that is no longer in the code: its pending messages, its position and its inbox
     RemoveConsumer(ConsumerChange),
+    /// End a consumer's subscription to a subject whose handler is no longer in the code
+    RemoveSubject(SubjectChange),
     /// Make this database the owner of the service's consumers and dead letters in NATS, after it was recreated or renamed
     TakeOver(ChangeOptions),
     /// Forget the processes of a stopped service, so that other services in the database can use another broker
@@ -207,6 +209,19 @@ pub(crate) struct Change {
 pub(crate) struct ConsumerChange {
     /// The consumer's name
     pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) options: ChangeOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SubjectChange {
+    /// The consumer's name
+    pub(crate) consumer: String,
+    /// The subject, as `outbox check` prints it
+    pub(crate) subject: String,
+    /// Also discard the subject's dead letters, which releases their keys
+    #[arg(long)]
+    pub(crate) discard: bool,
     #[command(flatten)]
     pub(crate) options: ChangeOptions,
 }

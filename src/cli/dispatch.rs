@@ -19,6 +19,7 @@ use super::{
     session::Session,
     show, status, trace,
 };
+use crate::admin::SubjectRemoval;
 
 pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Result<Status, Error> {
     if !matches!(command, Command::Status | Command::Watch) {
@@ -111,6 +112,11 @@ fn as_change(command: &Command) -> Result<Option<(Action, &ChangeOptions)>, Erro
         Command::Pause(it) => (Action::Pause(it.component()), &it.options),
         Command::Resume(it) => (Action::Resume(it.component()), &it.options),
         Command::AcknowledgeLoss(it) => (Action::AcknowledgeLoss(it.name.clone()), &it.options),
+        Command::RemoveSubject(it) => {
+            let mut removal = SubjectRemoval::new(&it.consumer, &it.subject);
+            removal.discard = it.discard;
+            (Action::RemoveSubject(removal), &it.options)
+        }
         Command::RemoveConsumer(it) => (Action::RemoveConsumer(it.name.clone()), &it.options),
         Command::TakeOver(options) => (Action::TakeOver, options),
         Command::Forget(options) => (Action::ForgetService, options),

@@ -20,6 +20,14 @@ pub fn command_line(program: &str, step: &Step) -> String {
         Step::Apply(Action::RemoveConsumer(name)) => {
             (format!("remove-consumer {}", quote(name)), None)
         }
+        Step::Apply(Action::RemoveSubject(it)) => (
+            format!(
+                "remove-subject {} {}",
+                quote(&it.consumer),
+                quote(&it.subject)
+            ),
+            None,
+        ),
         Step::Apply(Action::AcknowledgeLoss(name)) => {
             (format!("acknowledge-loss {}", quote(name)), None)
         }

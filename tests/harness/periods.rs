@@ -34,6 +34,7 @@ const SHORT: Periods = Periods {
     late: Duration::from_secs(16),
     gap: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
+    missing_handler: Duration::from_secs(3),
     ..Periods::DEFAULT
 };
 

@@ -69,12 +69,21 @@ pub enum DeadReason {
     /// An operator has ended its retries.
     Operator,
 
-    /// A deploy has removed its handler. Such a dead letter never blocks its key.
+    /// No running build has its handler. A process with the handler replays it.
     HandlerRemoved,
+    /// The consumer's `subjects` leave it out. Only an operator replays it, because another database may have handled it.
+    SubjectExcluded,
 }
 
 impl DeadReason {
-    const ALL: [Self; 11] = [
+    /// Whether no handler has seen the message. A deploy can cause many such letters, so they get no copy in the DLQ.
+    #[must_use]
+    pub const fn is_missing_handler(self) -> bool {
+        matches!(self, Self::HandlerRemoved | Self::SubjectExcluded)
+    }
+
+    const ALL: [Self; 12] = [
+        Self::SubjectExcluded,
         Self::HandlerRemoved,
         Self::Undecodable,
         Self::UnknownType,
@@ -102,6 +111,7 @@ impl DeadReason {
             Self::ReusedId => "reused-id",
             Self::Unavailable => "unavailable",
             Self::HandlerRemoved => "handler-removed",
+            Self::SubjectExcluded => "subject-excluded",
             Self::Operator => "operator",
         }
     }

@@ -58,12 +58,10 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
         instance: &Instance,
     ) -> Result<Box<dyn Subscription>, BrokerError>;
 
-    /// Stops the delivery of a removed handler's messages. `spec.subjects` are all subjects that any build of the consumer
-    /// still needs, and `subject` is that of a delivered message.
+    /// Stops the delivery of `subject`, at an operator's command. `spec.subjects` are the subjects that the consumer keeps.
     ///
-    /// If the message is of a needed subject, or if the broker may not be changed, returns `false`.
-    /// Otherwise removes all subjects from the consumer that are not needed, and returns `true`. The caller then
-    /// makes the message a dead letter.
+    /// If the consumer needs `subject` for one of those, or if the broker may not be changed, returns `false`.
+    /// Otherwise removes all other subjects from the consumer, and returns `true`.
     ///
     /// # Errors
     ///

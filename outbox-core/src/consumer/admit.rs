@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
+use super::unhandled::Whereabouts;
 use super::{
     decide::{exhausted, is_isolated},
     in_flight::{Attempt, InFlight, OpenStart},
@@ -148,6 +149,20 @@ impl<S: RuntimeStore> Shared<S> {
             }
             return handler;
         }
+        let mut missing = None;
+        if self.settings.handler(&attempt.message.envelope).is_none() {
+            match Box::pin(self.find_handler(attempt)).await {
+                Some(Whereabouts::Elsewhere(delay)) => {
+                    self.nak(attempt.flight, delay).await;
+                    return None;
+                }
+                Some(whereabouts) => missing = Some(whereabouts),
+                None => {
+                    self.nak(attempt.flight, Duration::ZERO).await;
+                    return None;
+                }
+            }
+        }
         let Some(log) = self.read_log(attempt).await else {
             self.nak(attempt.flight, Duration::ZERO).await;
             return None;
@@ -174,8 +189,8 @@ impl<S: RuntimeStore> Shared<S> {
         let ended = handler.and_then(|handler| exhausted(log, &handler.options));
         let requested = log.request == Some(OperatorRequest::DeadLetter);
         let Some(reason) = ended.or(requested.then_some(DeadReason::Operator)) else {
-            if handler.is_none() {
-                Box::pin(self.settle_unhandled(attempt)).await;
+            if let Some(whereabouts) = missing {
+                Box::pin(self.settle_unhandled(attempt, whereabouts)).await;
             } else if let Some(schedule) = exclusive_schedule(attempt)
                 && !Box::pin(self.admit_period(attempt, schedule)).await
             {

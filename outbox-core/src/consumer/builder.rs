@@ -181,7 +181,7 @@ impl Consumer {
     ///
     /// Give all processes of a consumer the same filters. Deploy a new filter before its first event is published,
     /// because RabbitMQ and Kafka may not deliver earlier events.
-    /// If a deploy removes a filter, the messages that the consumer still receives for it become dead letters.
+    /// If a deploy removes a filter, its messages become dead letters until an operator runs `outbox remove-subject`.
     ///
     /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that overlap in part.
     pub fn subjects(mut self, filters: impl IntoIterator<Item = impl Into<String>>) -> Self {

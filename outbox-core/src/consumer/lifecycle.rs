@@ -11,6 +11,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
+use super::unhandled::Unhandled;
 use super::{
     builder::Built,
     database_watch::DatabaseWatch,
@@ -95,6 +96,11 @@ impl Group {
                 state: built.state,
                 connections: built.connections,
                 isolation: isolation.clone(),
+                // A test does not wait a real minute.
+                unhandled: match bus.hooks().clock {
+                    Some(_) => Unhandled::with_patience(Duration::ZERO),
+                    None => Unhandled::default(),
+                },
                 exclusive: Arc::default(),
                 suspended_at: None.into(),
                 stop: group.stop.clone(),

@@ -417,13 +417,23 @@ impl<S: RuntimeStore> Shared<S> {
         self.retries().remove(id);
         self.retries().totals.dead += 1;
         telemetry::dead_lettered(consumer, reason.as_str());
-        tracing::error!(
-            %consumer, stream = %origin.stream, sequence = origin.sequence,
-            message_id = key.map(|key| tracing::field::display(key.id())), letter = %number, %reason,
-            attempts = letter.attempts, error = letter.error, "dead-lettered"
-        );
+        if !reason.is_missing_handler() {
+            tracing::error!(
+                %consumer, stream = %origin.stream, sequence = origin.sequence,
+                message_id = key.map(|key| tracing::field::display(key.id())), letter = %number, %reason,
+                attempts = letter.attempts, error = letter.error, "dead-lettered"
+            );
+        } else if self.unhandled.is_first_letter(&letter.message.subject) {
+            tracing::error!(
+                %consumer, letter = %number, %reason, error = letter.error,
+                "dead-lettered; further dead letters of this subject are not logged"
+            );
+        }
         let terminate = flight.delivered.handle.terminate(reason.as_str());
-        if self.answer(flight, terminate).await && key.is_some() {
+        // Most messages without a handler have no attempt log, and there can be very many of them.
+        let has_log =
+            key.is_some() && (!reason.is_missing_handler() || letter.first_failed_at.is_some());
+        if self.answer(flight, terminate).await && has_log {
             self.clear_log(id, None).await;
         }
     }

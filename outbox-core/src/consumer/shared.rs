@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::unhandled::Unhandled;
 use super::{
     database_watch::DatabaseWatch,
     decide::AFTER_OUTAGE,
@@ -48,6 +49,7 @@ pub(super) struct Shared<S> {
     pub(super) exclusive: ExclusiveStarts,
     pub(super) rate_limiter: Option<RateLimiter>,
     pub(super) isolation: IsolationLock,
+    pub(super) unhandled: Unhandled,
     /// When shared transactions were last suspended.
     pub(super) suspended_at: Mutex<Option<Instant>>,
     pub(super) database: DatabaseWatch,

@@ -1,121 +1,200 @@
-//! Messages for which this build has no handler: another build has one, or the handler was removed.
+//! Messages for which this build has no handler.
+//!
+//! Such a message waits while a process with the handler was alive in the last minute. Then it becomes a dead letter, which a
+//! process with the handler replays. Heartbeats decide only between these two steps, and both can be undone. The subscription
+//! stays until an operator removes the subject.
 
-use std::time::Duration;
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
-    broker::{BrokerErrorKind, DeadReason},
-    message::{envelope::Envelope, subject::matches},
+    broker::DeadReason,
+    message::subject::matches,
+    periods::Periods,
     policy::Backoff,
     store::{Process, RuntimeStore},
-    telemetry::Chain,
     text::one_line,
 };
 
 /// The delay before another process gets the message.
 const REDELIVERY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
-/// A newer build keeps its subjects for so long after its last heartbeat, because it may only be restarting.
-const NEWER_BUILD: Duration = Duration::from_mins(10);
+
+/// The least time between two redeliveries of waiting messages. They come before new messages, and must not starve those.
+const PACE: Duration = Duration::from_millis(5);
+
+/// The longest delay of a waiting message.
+const LONGEST_DELAY: Duration = Duration::from_secs(60);
+
+/// A list of processes of this age can let a message wait.
+const RECENT: Duration = Duration::from_secs(1);
+
+/// The dead letters of so many subjects are logged.
+const LOGGED_SUBJECTS: usize = 1000;
+
+/// What the deliveries without a handler share, in one consumer.
+pub(super) struct Unhandled {
+    /// How long messages wait after the last heartbeat of a process with their handler.
+    patience: Duration,
+    /// The last list of processes, and when its query began.
+    processes: tokio::sync::Mutex<Option<(Instant, Arc<[Process]>)>>,
+    last_redelivery: Mutex<Instant>,
+    logged: Mutex<HashSet<String>>,
+}
+
+impl Default for Unhandled {
+    fn default() -> Self {
+        Self::with_patience(Periods::current().missing_handler)
+    }
+}
+
+impl Unhandled {
+    pub(super) fn with_patience(patience: Duration) -> Self {
+        Self {
+            patience,
+            processes: tokio::sync::Mutex::default(),
+            last_redelivery: Mutex::new(Instant::now()),
+            logged: Mutex::default(),
+        }
+    }
+
+    /// Whether no dead letter of this subject has been logged. The rollback of a handler can cause very many.
+    pub(super) fn is_first_letter(&self, subject: &str) -> bool {
+        let mut logged = self.logged.lock();
+        logged.len() < LOGGED_SUBJECTS && logged.insert(subject.to_owned())
+    }
+
+    /// `delay`, or a longer one while many messages wait.
+    fn paced(&self, delay: Duration) -> Duration {
+        let now = Instant::now();
+        let mut last = self.last_redelivery.lock();
+        *last = (*last + PACE).clamp(now, now + LONGEST_DELAY);
+        delay.max(*last - now)
+    }
+}
+
+/// Where the handler of a message is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Whereabouts {
+    /// Another process has it, or may only be restarting. The message returns after this delay.
+    Elsewhere(Duration),
+    /// A process had it, and has ended.
+    Gone,
+    /// No known process has had it.
+    Unknown,
+}
 
 impl<S: RuntimeStore> Shared<S> {
-    /// Settles a message that has no handler here.
-    ///
-    /// If the handler was removed, the message becomes a dead letter. So a rollback at the same moment cannot lose it.
-    pub(super) async fn settle_unhandled(&self, attempt: &Attempt<'_>) {
-        let (name, flight) = (&*self.settings.name, attempt.flight);
-        let Envelope {
-            event_type,
-            subject,
-            ..
-        } = &*attempt.message.envelope;
-        let delay = REDELIVERY.delay(flight.deliveries());
-        let Some(processes) = self.until_database_works(|| self.store.processes()).await else {
-            return self.nak(flight, Duration::ZERO).await;
-        };
-        let own = processes
-            .iter()
-            .filter(|it| it.service == *self.service_name);
-        let is_excluded = self.settings.excludes(subject);
-        let has_handler = |process: &Process| {
-            process.consumer(name).is_some_and(|it| {
-                it.handlers
-                    .iter()
-                    .any(|handler| handler.route().takes(event_type, subject))
-                    && (!is_excluded || it.subjects.iter().any(|filter| matches(filter, subject)))
+    /// Looks for the handler of a message in the other processes. `None` if the runtime stops.
+    pub(super) async fn find_handler(&self, attempt: &Attempt<'_>) -> Option<Whereabouts> {
+        let now = Instant::now();
+        let recent = self
+            .processes_since(now.checked_sub(RECENT).unwrap_or(now))
+            .await?;
+        let mut found = self.whereabouts(attempt, &recent);
+        // A process registers before it subscribes. So a list from after the delivery has the process that has asked for the message.
+        if !matches!(found, Whereabouts::Elsewhere(_)) {
+            found = self.whereabouts(attempt, &self.processes_since(now).await?);
+        }
+        Some(match found {
+            Whereabouts::Elsewhere(delay) => Whereabouts::Elsewhere(self.unhandled.paced(delay)),
+            other => other,
+        })
+    }
+
+    /// The service's processes, from a query that has begun at or after `time`. Concurrent deliveries share the query.
+    async fn processes_since(&self, time: Instant) -> Option<Arc<[Process]>> {
+        let mut known = self.unhandled.processes.lock().await;
+        if known.as_ref().is_none_or(|(began, _)| *began < time) {
+            let began = Instant::now();
+            let mut all = self.until_database_works(|| self.store.processes()).await?;
+            all.retain(|process| process.service == *self.service_name);
+            *known = Some((began, all.into()));
+        }
+        known.as_ref().map(|(_, processes)| Arc::clone(processes))
+    }
+
+    fn whereabouts(&self, attempt: &Attempt<'_>, processes: &[Process]) -> Whereabouts {
+        let envelope = &attempt.message.envelope;
+        let is_excluded = self.settings.excludes(&envelope.subject);
+        let has_handler = |process: &&Process| {
+            process.consumer(&self.settings.name).is_some_and(|it| {
+                it.takes(&envelope.event_type, &envelope.subject)
+                    && (!is_excluded || is_among(&it.subjects, &envelope.subject))
             })
         };
-        if own.clone().any(|it| it.is_live() && has_handler(it)) {
-            return self.nak(flight, delay).await;
+        let with_handler = processes.iter().filter(has_handler);
+        if with_handler.clone().any(Process::is_live) {
+            return Whereabouts::Elsewhere(REDELIVERY.delay(attempt.flight.deliveries()));
         }
-        let shown = one_line(subject, 200);
-        let reason = if is_excluded {
-            format!(
-                "the `subjects` of consumer `{name}` leave out `{shown}`; discard the message, or add a filter and replay it"
-            )
-        } else {
-            format!(
-                "consumer `{name}` no longer has a handler for the subject `{shown}`; discard the message, or add a handler and replay it"
-            )
+        let Some(silence) = with_handler.map(|it| it.heartbeat_age).min() else {
+            return Whereabouts::Unknown;
         };
-        // An operator has asked for a replayed message, so it waits for a deploy.
-        if !attempt.message.replayed {
-            let mut spec = self.settings.spec();
-            let mut is_newer = false;
-            for process in own {
-                if process.is_live() || is_newer && process.heartbeat_age < NEWER_BUILD {
-                    let theirs = process
-                        .consumer(name)
-                        .into_iter()
-                        .flat_map(|it| &it.subjects);
-                    spec.subjects.extend(theirs.cloned());
-                }
-                is_newer |= process.id == self.process;
+        // No process can send a heartbeat while the database is down.
+        let silence = silence.min(self.database.uptime());
+        match self.unhandled.patience.checked_sub(silence) {
+            // The longer the process has been away, the less likely it returns in a moment.
+            Some(left) if !left.is_zero() => {
+                Whereabouts::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
             }
-            match self.store.unsubscribe(&self.broker, &spec, subject).await {
-                Ok(true) => {
-                    let (key, log) = (Some(attempt.message.key), attempt.log.clone());
-                    return self
-                        .dead_letter(flight, key, DeadReason::HandlerRemoved, reason, log)
-                        .await;
-                }
-                Ok(false) => {}
-                Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
-                    return self.nak(flight, delay).await;
-                }
-                Err(error) => {
-                    tracing::warn!(consumer = name, error = %Chain(&error), "the subject of a removed handler could not be unsubscribed");
-                }
-            }
+            _ => Whereabouts::Gone,
         }
-        let routes: Vec<_> = self
-            .settings
-            .handlers
-            .values()
-            .map(|it| it.route.to_string())
-            .collect();
-        let failure = if is_excluded {
-            Failure {
-                class: FailureClass::Unsupported(DeadReason::HandlerRemoved),
-                text: reason,
-            }
-        } else if event_type.is_empty() {
-            Failure {
+    }
+
+    /// Settles a message whose handler no process has.
+    pub(super) async fn settle_unhandled(&self, attempt: &Attempt<'_>, handler: Whereabouts) {
+        let name = &self.settings.name;
+        let envelope = &attempt.message.envelope;
+        let subject = one_line(&envelope.subject, 200);
+        let (reason, error) = if self.settings.excludes(&envelope.subject) {
+            let error = format!(
+                "the `subjects` of consumer `{name}` leave out `{subject}`; discard the message, or add a filter and replay it"
+            );
+            (DeadReason::SubjectExcluded, error)
+        } else if handler == Whereabouts::Gone
+            || !is_among(&self.settings.subjects, &envelope.subject)
+        {
+            let error = format!(
+                "no running build of consumer `{name}` has a handler for `{subject}`; a build with the handler replays the \
+                 message. If the handler will not return, run `outbox remove-subject`"
+            );
+            (DeadReason::HandlerRemoved, error)
+        } else {
+            let failure = self.unknown_type(&envelope.event_type);
+            return self.fail(attempt, &failure, Duration::ZERO).await;
+        };
+        let key = Some(attempt.message.key);
+        self.dead_letter(attempt.flight, key, reason, error, attempt.log.clone())
+            .await;
+    }
+
+    /// The failure of a message on a subject of this build, with a type that it does not know.
+    fn unknown_type(&self, event_type: &str) -> Failure {
+        let name = &self.settings.name;
+        if event_type.is_empty() {
+            return Failure {
                 class: FailureClass::Fatal(DeadReason::Undecodable),
                 text: format!(
                     "the message has no `ce-specversion` header, so it is not a CloudEvent; to handle such messages, give \
                      consumer `{name}` a handler that takes `Json` or `Bytes` and names their `subject`"
                 ),
-            }
-        } else {
-            Failure {
-                class: FailureClass::Unsupported(DeadReason::UnknownType),
-                text: format!(
-                    "no handler of consumer `{name}` takes events of type `{}`; it takes {routes:?}",
-                    one_line(event_type, 200)
-                ),
-            }
-        };
-        self.fail(attempt, &failure, Duration::ZERO).await;
+            };
+        }
+        let handlers = self.settings.handlers.values();
+        let routes: Vec<_> = handlers.map(|it| it.route.to_string()).collect();
+        Failure {
+            class: FailureClass::Unsupported(DeadReason::UnknownType),
+            text: format!(
+                "no handler of consumer `{name}` takes events of type `{}`; it takes {routes:?}",
+                one_line(event_type, 200)
+            ),
+        }
     }
+}
+
+fn is_among(filters: &[String], subject: &str) -> bool {
+    filters.iter().any(|filter| matches(filter, subject))
 }

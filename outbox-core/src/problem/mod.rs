@@ -8,6 +8,7 @@ mod failure_rate;
 mod kind;
 pub mod retries;
 pub mod stage;
+pub mod subjects;
 
 use std::{
     fmt,
@@ -42,6 +43,8 @@ pub struct Problem {
     about: Option<String>,
     count: Option<u64>,
     dead_letter: Option<DeadLetterId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
     #[serde(default, with = "serde_time")]
     since: Option<SystemTime>,
 }
@@ -101,6 +104,12 @@ impl Problem {
         self.dead_letter
     }
 
+    /// The subscribed subject that no running build handles, if that is the problem.
+    #[must_use]
+    pub fn subject(&self) -> Option<&str> {
+        self.subject.as_deref()
+    }
+
     /// When the problem began, if that is known.
     #[must_use]
     pub const fn since(&self) -> Option<SystemTime> {
@@ -126,6 +135,7 @@ impl Problem {
             about: None,
             count: None,
             dead_letter: None,
+            subject: None,
             since: None,
         }
     }

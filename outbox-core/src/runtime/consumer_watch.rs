@@ -16,6 +16,7 @@ use crate::{
     problem::stage::{Flow, Stage},
     store::{Loss, RuntimeStore},
 };
+use crate::{problem::subjects, store::Process};
 
 /// The consumers that no process runs, each with the age of its last heartbeat.
 type Unattended = BTreeMap<String, Duration>;
@@ -29,19 +30,26 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
     pub(super) waiting_since: BTreeMap<String, Instant>,
     /// The consumers that this process was reading at the last observation.
     pub(super) read: Vec<String>,
+    /// Whether the start's log has the subjects that this build does not handle.
+    pub(super) has_named_subjects: bool,
 }
 
 impl<S: RuntimeStore> ConsumerWatch<S> {
     /// After an error, the last problems stay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
-        let (store, unattended) = (self.bus.store(), self.unattended().await?);
+        let store = self.bus.store();
+        let mut processes = store.processes().await?;
+        processes.retain(|it| it.service == self.bus.service());
+        let unattended = self.unattended(&processes);
         let mut read = self.health.report().consumers;
         read.retain(|it| !it.paused && !it.every_instance);
         let read: Vec<_> = read.into_iter().map(|it| it.name).collect();
         let losses = self.report_losses().await?;
         let direct = store.direct_broker(&self.broker).await?;
         // Listing all consumers needs another permission in NATS, which the service can lack.
-        let all = match !unattended.is_empty() || direct.is_none() && read.len() < self.own.len() {
+        let needs_own =
+            read.len() < self.own.len() || !self.has_named_subjects && !self.own.is_empty();
+        let all = match !unattended.is_empty() || direct.is_none() && needs_own {
             true => store.consumers(&self.broker).await.map(Some),
             false => Ok(None),
         };
@@ -54,6 +62,9 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             (all, _) => all?.unwrap_or_default(),
         };
         self.report_backlogs(&progress, &unattended, &read);
+        if !std::mem::replace(&mut self.has_named_subjects, true) {
+            self.name_unhandled_subjects(&progress, &processes);
+        }
 
         let Some(broker) = direct else { return Ok(()) };
         for name in self.own.iter().map(|it| &it.name).chain(unattended.keys()) {
@@ -70,9 +81,42 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         Ok(())
     }
 
-    async fn unattended(&self) -> Result<Unattended, BoxError> {
-        let (mut ages, all) = (Unattended::new(), self.bus.store().processes().await?);
-        for process in all.iter().filter(|it| it.service == self.bus.service()) {
+    /// Logs the subscribed subjects that this build does not handle.
+    fn name_unhandled_subjects(&self, all: &[ConsumerProgress], processes: &[Process]) {
+        for progress in all {
+            let consumer = &progress.name;
+            let Some(own) = self.own.iter().find(|it| it.name == *consumer) else {
+                continue;
+            };
+            let live = processes.iter().filter(|it| it.is_live());
+            let of_all = live
+                .filter_map(|it| it.consumer(consumer))
+                .flat_map(|it| &it.subjects);
+            let of_no_build = subjects::unhandled(progress, &Vec::from_iter(of_all));
+            for subject in subjects::unhandled(progress, &Vec::from_iter(&own.subjects)) {
+                let remedy = format!(
+                    "If the handler will not return, run `outbox remove-subject {consumer} '{subject}'`"
+                );
+                if of_no_build.contains(&subject) {
+                    tracing::warn!(
+                        consumer,
+                        subject,
+                        "no running build handles this subject, so its messages become dead letters. {remedy}"
+                    );
+                } else {
+                    tracing::info!(
+                        consumer,
+                        subject,
+                        "only another build handles this subject. {remedy}"
+                    );
+                }
+            }
+        }
+    }
+
+    fn unattended(&self, processes: &[Process]) -> Unattended {
+        let mut ages = Unattended::new();
+        for process in processes {
             for consumer in &process.description.consumers {
                 let age = ages.entry(consumer.name.clone()).or_insert(Duration::MAX);
                 *age = process.heartbeat_age.min(*age);
@@ -80,7 +124,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         }
         ages.retain(|name, _| self.own.iter().all(|it| it.name != *name));
         ages.retain(|_, age| *age >= Periods::current().inactive);
-        Ok(ages)
+        ages
     }
 
     async fn report_losses(&self) -> Result<Vec<Loss>, BoxError> {

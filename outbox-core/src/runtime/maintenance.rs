@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::{FutureExt, TryFutureExt, future::join_all};
 use tokio::time::{sleep, timeout};
 
+use super::dead_letters::DeadLetterWatch;
 use super::{
     backlog::BacklogWatch,
     consumer_watch::ConsumerWatch,
@@ -18,8 +19,7 @@ use crate::{
     pauses::Pauses,
     periods::Periods,
     problem::Problem,
-    store::{InboxStore, Pruned, RuntimeStore},
-    telemetry,
+    store::{ConsumerDescription, InboxStore, Pruned, RuntimeStore},
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,7 +46,12 @@ pub(super) struct Maintenance<S: InboxStore> {
 
 impl<S: RuntimeStore> Maintenance<S> {
     /// Starts all periodic jobs.
-    pub(super) fn start(self, mut jobs: Periodic<'_>, consumers: Vec<ConsumerSpec>) {
+    pub(super) fn start(
+        self,
+        mut jobs: Periodic<'_>,
+        consumers: Vec<ConsumerSpec>,
+        described: Vec<ConsumerDescription>,
+    ) {
         let periods = Periods::current();
         let backlog = BacklogWatch {
             bus: self.bus.clone(),
@@ -65,6 +70,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             own: consumers.clone(),
             waiting_since: Default::default(),
             read: Vec::new(),
+            has_named_subjects: false,
         };
         jobs.add(
             "watching the consumers",
@@ -85,11 +91,18 @@ impl<S: RuntimeStore> Maintenance<S> {
                     .boxed()
             },
         );
+        let dead_letters = DeadLetterWatch {
+            bus: self.bus.clone(),
+            health: self.health.clone(),
+            consumers: described,
+            retention: self.retention,
+            searched: None,
+        };
         jobs.add(
             "counting the dead letters",
             periods.dead_letter_count,
-            self.clone(),
-            |it| it.count_dead_letters().boxed(),
+            dead_letters,
+            |it| it.tick().boxed(),
         );
         jobs.add(
             "checking the database's settings",
@@ -126,13 +139,6 @@ impl<S: RuntimeStore> Maintenance<S> {
                 |(it, pruned)| it.prune_inbox(pruned).boxed(),
             );
         }
-    }
-
-    async fn count_dead_letters(&self) -> Result<(), BoxError> {
-        let count = self.bus.store().dead_letter_count().await;
-        self.health.dead_letters(count.as_ref().ok().copied());
-        telemetry::dead_letter_count(count?);
-        Ok(())
     }
 
     /// Reports wrong settings of the database. They can change while the runtime runs.

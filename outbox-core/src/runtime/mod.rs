@@ -5,6 +5,7 @@ mod check;
 mod conflict;
 mod consumer_watch;
 mod copy;
+mod dead_letters;
 mod handled;
 mod maintenance;
 mod os_signals;

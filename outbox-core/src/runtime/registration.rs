@@ -113,6 +113,7 @@ impl<S: RuntimeStore> Registration<S> {
                 }
             };
             log.worked("runtime");
+            health.database().heartbeat_stored();
             sent = status;
             let conflict = self
                 .conflict(&processes)

@@ -67,6 +67,7 @@ impl<S: RuntimeStore> Runtime<S> {
         let may_be_new = specs(&consumers, |it| it.settings.may_be_new)
             .into_iter()
             .map(|it| it.name);
+        let described = description.consumers.clone();
         let registration = Registration::new(&self.bus, description, may_be_new.collect());
         let pauses = Pauses::default();
         let database = self.health.database();
@@ -141,6 +142,7 @@ impl<S: RuntimeStore> Runtime<S> {
                 health: self.health.clone(),
             },
             durable,
+            described,
         );
 
         Ok(Some(Started {
@@ -192,6 +194,7 @@ async fn wait_for_database<S: RuntimeStore>(
                 outage.worked("start");
                 database.up();
                 let Some(refusal) = refusal else {
+                    database.heartbeat_stored();
                     return Ok(true);
                 };
                 registration.withdraw().await;

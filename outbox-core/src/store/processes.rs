@@ -130,6 +130,17 @@ pub struct ConsumerDescription {
     pub ack_wait: Duration,
 }
 
+impl ConsumerDescription {
+    /// Whether one of its handlers takes a message with this type and subject.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn takes(&self, event_type: &str, subject: &str) -> bool {
+        self.handlers
+            .iter()
+            .any(|it| it.route().takes(event_type, subject))
+    }
+}
+
 /// A handler of a consumer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

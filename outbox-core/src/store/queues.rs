@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{MessageKey, Store};
+use super::{ConsumerDescription, MessageKey, Store};
 use crate::{
     broker::{
         Broker, BrokerError, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
@@ -46,13 +46,13 @@ pub trait QueueStore: Store {
     /// Delivers the dead letters of a consumer when their replay is due.
     fn subscribe_replays(&self, spec: &ConsumerSpec) -> Box<dyn Subscription>;
 
-    /// Removes the subject of a removed handler, as [`SubscribingBroker::unsubscribe`] does.
-    async fn unsubscribe(
+    /// Replays the dead letters that had no handler, if one of `consumers` has it, and if their messages are younger than `max_age`.
+    /// Returns their number.
+    async fn replay_unhandled(
         &self,
-        broker: &Broker,
-        spec: &ConsumerSpec,
-        subject: &str,
-    ) -> Result<bool, BrokerError>;
+        consumers: &[ConsumerDescription],
+        max_age: Duration,
+    ) -> Result<u64, StoreError>;
 
     /// The age of a consumer's oldest message that can be delivered again. Younger inbox rows are not pruned.
     async fn oldest_unsettled(

@@ -101,11 +101,6 @@ impl Reader {
                 });
             }
         }
-        let streams: Vec<_> = plan.parts.iter().map(|it| it.stream.clone()).collect();
-        for part in &mut plan.parts {
-            part.other_streams.clone_from(&streams);
-            part.other_streams.retain(|it| *it != part.stream);
-        }
         Ok(plan)
     }
 

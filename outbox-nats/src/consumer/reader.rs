@@ -48,8 +48,6 @@ pub(super) struct Part {
     pub(super) since: Option<OffsetDateTime>,
     /// A deploy has added all of `subjects` to the consumer.
     pub(super) is_added: bool,
-    /// The streams of the other parts.
-    pub(super) other_streams: Vec<String>,
 }
 
 impl Reader {
@@ -150,7 +148,6 @@ impl Reader {
 
             instance: self.instance,
             since: None,
-            other_streams: Vec::new(),
         })
     }
 
@@ -167,7 +164,7 @@ impl Reader {
         let mut durable = self.durable(&part.stream, &part.subjects, &settings)?;
         durable.filters.extend(part.filters.iter().cloned());
         durable.since = part.since;
-        durable.other_streams.clone_from(&part.other_streams);
+
         let topology = self.topology();
         let history = if part.is_added {
             History::Empty

@@ -1,4 +1,4 @@
-//! Removes the subjects of removed handlers from a consumer's durables.
+//! Removes a subject from a consumer's durables, at an operator's command.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use outbox_core::{
 use super::reader::Reader;
 
 impl Reader {
-    /// Keeps only the reader's subjects, unless one of them matches the `delivered` subject. Returns whether none does.
-    pub(crate) async fn unsubscribe(&self, delivered: &str) -> Result<bool, BrokerError> {
+    /// Keeps only the reader's subjects, unless one of them covers the `removed` subject. Returns whether none does.
+    pub(crate) async fn unsubscribe(&self, removed: &str) -> Result<bool, BrokerError> {
         let Self {
             api,
             positions,
@@ -19,20 +19,20 @@ impl Reader {
             ..
         } = self;
         let (name, mut durables) = (self.name(), Vec::new());
-        for stream in self.streams_to_change(delivered).await? {
+        for stream in self.streams_to_change(removed).await? {
             let settings = match positions.of(&stream, &name).stream_settings() {
                 Some(settings) => settings,
                 None => Arc::new(self.provision.inspect(&stream).await?),
             };
             let durable = self.durable(&stream, &self.subjects(), &settings)?;
             let is_needed =
-                |filter: &String| subject::matches(&scope.namespace.plain(filter), delivered);
+                |filter: &String| subject::covers(&scope.namespace.plain(filter), removed);
             if durable.filters.iter().any(is_needed) {
                 return Ok(false);
             }
             durables.push((durable, settings));
         }
-        let (mut kept, mut unneeded) = (Vec::new(), Vec::new());
+        let mut unneeded = Vec::new();
         for (durable, settings) in durables {
             let stream = &durable.stream;
             let info = match api.consumer(stream, &name).await {
@@ -43,26 +43,26 @@ impl Reader {
             durable.check_owner(&info, false)?;
             if !durable.remove_extra_filters(api, &info).await? {
                 let Some(subjects) = self.locate().await?.streams.remove(stream) else {
-                    unneeded.push((durable, info));
+                    unneeded.push(durable);
                     continue;
                 };
                 self.durable(stream, &subjects, &settings)?
                     .replace_filters(api, &info)
                     .await?;
             }
-            kept.push(durable);
         }
-        for (durable, info) in unneeded {
-            durable.delete_unneeded(api, &info, &kept).await?;
+        for durable in unneeded {
+            let deleted = api.delete_consumer(&durable.stream, &name).await;
+            deleted.map_err(|error| durable.refused(&error, "delete"))?;
+            tracing::info!("{durable} is deleted, because no handler needs its subjects");
         }
         Ok(true)
     }
 
-    /// The streams that this process reads, and the stream of `delivered` if the consumer has a durable there. A message from the
-    /// queue in the database can come from a durable that this process has not found yet.
-    async fn streams_to_change(&self, delivered: &str) -> Result<Vec<String>, BrokerError> {
+    /// The streams of the subjects that stay, and the stream of `removed` if the consumer has a durable there.
+    async fn streams_to_change(&self, removed: &str) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.streams().await?;
-        let subject = self.scope.namespace.subject(delivered);
+        let subject = self.scope.namespace.subject(removed);
         let carriers = match self.api.streams_of(&subject).await {
             Ok(carriers) => carriers,
             Err(error) if error.is_denied() => Vec::new(),

@@ -12,4 +12,3 @@ pub(crate) mod settings;
 pub(crate) mod spec;
 pub(crate) mod start;
 pub(crate) mod transform;
-pub(crate) mod unsubscribed;

@@ -69,13 +69,6 @@ impl Durable {
         }
         let known = position.lock().clone();
         if let Some(known) = known {
-            if *start == StartAt::Beginning && self.was_unsubscribed(api, known.durable).await? {
-                tracing::warn!(
-                    "consumer `{name}` of stream `{on}` is created again, because a build without its handlers has deleted \
-                     it; it starts with the first message, and the inbox drops those that were handled"
-                );
-                return Ok(Start::All);
-            }
             let floor = known.floor;
             let created = stream.map_or("", |stream| &stream.created);
             if !created.is_empty() && !known.stream.is_empty() && created != known.stream {

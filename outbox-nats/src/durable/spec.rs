@@ -51,8 +51,6 @@ pub(crate) struct Durable {
     pub(crate) instance: Option<Instance>,
     /// Since when its subjects have been in this stream, if they came from another.
     pub(crate) since: Option<OffsetDateTime>,
-    /// The other streams that its consumer reads.
-    pub(crate) other_streams: Vec<String>,
 }
 
 impl fmt::Display for Durable {
@@ -470,8 +468,7 @@ impl Durable {
         let extra: Vec<&str> = extra.map(String::as_str).collect();
         if !extra.is_empty() {
             tracing::info!(
-                "{self} also receives `{}`, for which this build has no handler. That is normal during a deploy. The \
-                 subjects are unsubscribed when no running process has a handler for them",
+                "{self} also receives `{}`, for which this build has no handler. That is normal during a deploy",
                 extra.join("`, `")
             );
         }

@@ -49,6 +49,8 @@ pub enum Action {
     /// Deletes a consumer that no process runs: its pending messages, its position in the broker, its inbox rows and its
     /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again.
     RemoveConsumer(String),
+    /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject is a new one.
+    RemoveSubject(SubjectRemoval),
     /// Ends the report that this consumer has lost messages.
     AcknowledgeLoss(String),
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
@@ -83,6 +85,7 @@ impl Action {
             Self::Reschedule(..) => ("reschedule", "Reschedule", "rescheduled"),
             Self::Cancel(_) => ("cancel", "Cancel", "cancelled"),
             Self::RemoveConsumer(_) => ("remove", "Remove", "removed"),
+            Self::RemoveSubject(_) => ("remove-subject", "Remove", "removed"),
             Self::AcknowledgeLoss(_) => ("acknowledge", "Acknowledge", "acknowledged"),
             Self::TakeOver => ("take-over", "Take over", "taken over"),
             Self::ForgetService => ("forget", "Forget", "forgotten"),
@@ -128,6 +131,30 @@ impl fmt::Debug for Action {
         match self {
             Self::Edit(id, _) => write!(f, "edit {id}"),
             other => f.write_str(&serde_json::to_string(other).unwrap_or_default()),
+        }
+    }
+}
+
+/// The subject that [`Action::RemoveSubject`] removes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SubjectRemoval {
+    /// The consumer's name.
+    pub consumer: String,
+    /// One of the consumer's subscribed subjects, with its wildcards.
+    pub subject: String,
+    /// Whether to discard the dead letters that the missing handler has caused. That releases their keys. Default `false`.
+    pub discard: bool,
+}
+
+impl SubjectRemoval {
+    /// A removal that keeps the dead letters.
+    #[must_use]
+    pub fn new(consumer: impl Into<String>, subject: impl Into<String>) -> Self {
+        Self {
+            consumer: consumer.into(),
+            subject: subject.into(),
+            discard: false,
         }
     }
 }

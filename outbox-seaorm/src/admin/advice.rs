@@ -3,6 +3,7 @@
 use outbox_core::{Problem, ProblemKind, store::Component};
 use serde::Serialize;
 
+use super::action::SubjectRemoval;
 use super::{action::Action, messages::MessageState, selection::MessageRef};
 
 /// The first step for a [`Problem`].
@@ -67,6 +68,9 @@ impl Advice {
         let messages = |state| Show(View::Messages(state, consumer.clone()));
         if let Some(id) = problem.dead_letter() {
             return ("Replay, discard or release the dead letter. The later messages of its key then continue.", Show(View::Message(id.into())));
+        }
+        if let (Some(consumer), Some(subject)) = (&consumer, problem.subject()) {
+            return ("Its messages become dead letters. Deploy a build with the handler, or remove the subject.", Apply(Action::RemoveSubject(SubjectRemoval::new(consumer, subject))));
         }
         match (problem.kind(), problem.component()) {
             (K::MessagesLost, Some(Consumer(name))) => (

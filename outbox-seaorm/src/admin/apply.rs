@@ -10,6 +10,7 @@ use outbox_core::{
     store::{HeldReason, OperatorRequest, QueueStore, RuntimeStore},
 };
 
+use super::selection::Selection;
 use super::{
     AuditState,
     action::Action,
@@ -122,6 +123,13 @@ impl Admin {
             Action::Resume(component) => store.set_pause(component, None).await?,
             Action::StopReplay(id) => self.stop_replay(*id, operator).await?,
             Action::RemoveConsumer(name) => self.remove_consumer(name).await?,
+            Action::RemoveSubject(removal) => {
+                self.remove_subject(removal).await?;
+                if !plan.messages.is_empty() {
+                    let discarded = self.discard_planned(plan, entry).await?;
+                    return Ok(format!("{subject} is removed; {discarded}"));
+                }
+            }
             Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, &plan.loss).await?,
             Action::ForgetService => self.forget_service().await?,
             Action::TakeOver => {
@@ -139,6 +147,16 @@ impl Admin {
             _ => {}
         }
         Ok(format!("{subject} is {}", plan.action.words().2))
+    }
+
+    /// Discards the messages of a plan whose own action is another one. Returns the summary.
+    async fn discard_planned(&self, plan: &Plan, entry: i64) -> Result<String, AdminError> {
+        let discard = Plan {
+            action: Action::Discard(Selection::Ids(Vec::new())),
+            ..plan.clone()
+        };
+        self.change_messages(&discard, entry, &mut Outcome::default(), |_| {})
+            .await
     }
 
     /// Returns the summary.

@@ -27,10 +27,11 @@ mod replays;
 mod search;
 mod selection;
 pub(crate) mod sql;
+mod subjects;
 mod summary;
 
 pub use self::{
-    action::{Action, ReplayOptions},
+    action::{Action, ReplayOptions, SubjectRemoval},
     activity::Activity,
     advice::{Advice, Step, View},
     causes::DeadLetterCause,

@@ -101,7 +101,10 @@ impl Plan {
     /// Whether a tool should ask first: the plan has several messages, or cannot be undone.
     #[must_use]
     pub const fn needs_confirmation(&self) -> bool {
-        let is_final = matches!(self.action, Action::Erase(_) | Action::RemoveConsumer(_));
+        let is_final = matches!(
+            self.action,
+            Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_)
+        );
         let is_doubtful = matches!(self.action, Action::Edit(..)) && !self.warnings.is_empty();
         !self.is_empty() && (self.messages.len() > 1 || is_final || is_doubtful)
     }

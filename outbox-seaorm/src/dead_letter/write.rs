@@ -10,6 +10,7 @@ use outbox_core::{
 use sea_orm::Value;
 use uuid::Uuid;
 
+use super::copies;
 use crate::{
     SeaOrm,
     db::{
@@ -38,10 +39,14 @@ pub(crate) async fn store(
     let columns = columns(store, &consumer, letter, has_copy);
     let values = || columns.iter().map(|(.., value)| value.clone());
     let replace = async |number: u64, condition: &str| {
-        let changes: Vec<_> = columns
+        let mut changes: Vec<_> = columns
             .iter()
             .map(|(name, bind, _)| format!("{name} = {bind}"))
             .collect();
+        if !has_copy {
+            // The DLQ can still have the copy of an earlier failure.
+            changes.push(copies::outdate(store));
+        }
         let sql = format!(
             "UPDATE {table} SET {}, state = 'dead', paced_by = NULL WHERE number = ? AND {condition}",
             changes.join(", ")
@@ -102,10 +107,12 @@ pub(crate) async fn store(
     };
     if !is_new {
         // After a rollback, the handler that was missing can fail.
-        let removed = DeadReason::HandlerRemoved;
+        let (removed, excluded) = (DeadReason::HandlerRemoved, DeadReason::SubjectExcluded);
         replace(
             find().await?,
-            &format!("(state = 'deleted' OR state = 'dead' AND reason = '{removed}')"),
+            &format!(
+                "(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))"
+            ),
         )
         .await?;
     }
@@ -123,7 +130,7 @@ fn columns(
     let plain = |name, value: Value| (name, "?".to_owned(), value);
     let time =
         |name, at: Option<SystemTime>| (name, store.time_parameter(), at.map(time_micros).into());
-    vec![
+    let mut columns = vec![
         plain("message_id", message.id.into()),
         plain("subject", text(&message.subject).into()),
         plain("headers", lines(&message.headers).into()),
@@ -139,9 +146,12 @@ fn columns(
         plain("deliveries", signed(letter.deliveries)),
         time("first_failed_at", letter.first_failed_at),
         time("dead_at", Some(letter.dead_at)),
-        plain("has_copy", i32::from(has_copy).into()),
-        time("copy_outdated_at", has_copy.then_some(letter.dead_at)),
-    ]
+    ];
+    if has_copy {
+        columns.push(plain("has_copy", 1_i32.into()));
+        columns.push(time("copy_outdated_at", Some(letter.dead_at)));
+    }
+    columns
 }
 
 /// PostgreSQL has no NUL character in texts.

@@ -31,7 +31,7 @@ use outbox_core::{
     },
     error::StoreError,
     internal::Chain,
-    store::{MessageKey, QueueStore},
+    store::{ConsumerDescription, MessageKey, QueueStore},
 };
 use tokio::time::Instant;
 
@@ -40,12 +40,10 @@ use crate::{
     SeaOrm,
     dead_letter::{
         copies,
-        replay::{schedule, subscription::ReplaySubscription},
+        replay::{schedule, subscription::ReplaySubscription, unhandled},
         write,
     },
-    queue::{
-        self, broker_error, consumer_queue::Queue, consumers, progress, tail::TailSubscription,
-    },
+    queue::{self, broker_error, consumer_queue::Queue, progress, tail::TailSubscription},
 };
 
 #[async_trait]
@@ -102,23 +100,12 @@ impl QueueStore for SeaOrm {
         Box::new(ReplaySubscription::new(self, spec))
     }
 
-    async fn unsubscribe(
+    async fn replay_unhandled(
         &self,
-        broker: &Broker,
-        spec: &ConsumerSpec,
-        subject: &str,
-    ) -> Result<bool, BrokerError> {
-        if let Some(direct) = self.direct_broker(broker).await?
-            && !direct.unsubscribe(spec, subject).await?
-        {
-            return Ok(false);
-        }
-        if let Broker::Source(source) = broker {
-            source::unbind(self, source, spec, subject).await?;
-        }
-        consumers::unsubscribe(self, spec, subject)
-            .await
-            .map_err(broker_error)
+        consumers: &[ConsumerDescription],
+        max_age: Duration,
+    ) -> Result<u64, StoreError> {
+        unhandled::replay(self, consumers, max_age).await
     }
 
     async fn oldest_unsettled(
@@ -184,15 +171,10 @@ impl QueueStore for SeaOrm {
         key: Option<MessageKey>,
         replayed: Option<u64>,
     ) -> Result<u64, StoreError> {
-        let number = write::store(
-            self,
-            letter,
-            key,
-            replayed,
-            matches!(broker, Broker::Direct(_)),
-        )
-        .await?;
-        if let Ok(Some(direct)) = self.direct_broker(broker).await
+        let has_copy = matches!(broker, Broker::Direct(_)) && !letter.reason.is_missing_handler();
+        let number = write::store(self, letter, key, replayed, has_copy).await?;
+        if has_copy
+            && let Ok(Some(direct)) = self.direct_broker(broker).await
             && let Err(error) = copies::update(self, direct.as_ref(), number).await
         {
             tracing::warn!(consumer = letter.consumer, error = %Chain(&error), "a dead letter is stored in the database, and its copy in the DLQ follows later");

@@ -155,42 +155,19 @@ async fn lock_or_create<'a>(
     Ok((tx, stream, head))
 }
 
-/// Removes the subjects that `spec` does not have, unless it has `subject`. Returns whether `subject` is not needed.
-pub(crate) async fn unsubscribe(
+/// Removes all subjects of a consumer's queue that `kept` does not cover. The queue keeps its messages.
+pub(crate) async fn keep_subjects(
     store: &SeaOrm,
-    spec: &ConsumerSpec,
-    subject: &str,
-) -> Result<bool, StoreError> {
-    if spec
-        .subjects
-        .iter()
-        .any(|filter| subject::matches(filter, subject))
-    {
-        return Ok(false);
-    }
-    let name = store.service.qualify(&spec.name);
-    if !head::get(store, &name)
-        .await?
-        .is_some_and(|head| head.wants(subject))
-    {
-        return Ok(true);
-    }
+    consumer: &str,
+    kept: &[String],
+) -> Result<(), StoreError> {
     let (tx, _) = counter::lock(store, UNSUBSCRIBE).await?;
-    if let Some(mut head) = head::lock(&tx, &name).await? {
-        for removed in head
-            .subjects
-            .extract_if(.., |filter| !spec.subjects.contains(filter))
-        {
-            tracing::info!(
-                consumer = spec.name,
-                subject = removed,
-                "no process has a handler for this subject any more; the consumer has unsubscribed"
-            );
-        }
+    if let Some(mut head) = head::lock(&tx, &store.service.qualify(consumer)).await? {
+        head.subjects
+            .retain(|own| kept.iter().any(|it| subject::covers(it, own)));
         tx.execute(head.update(store)).await?;
     }
-    tx.commit().await?;
-    Ok(true)
+    tx.commit().await
 }
 
 /// Deletes the queue of a consumer. Returns whether it had one.

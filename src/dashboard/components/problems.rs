@@ -93,6 +93,7 @@ pub(in crate::dashboard) fn label(action: &Action) -> String {
         Action::Pause(_) => "Pause the relay".to_owned(),
         Action::Resume(_) => "Resume the relay".to_owned(),
         Action::RemoveConsumer(name) => format!("Remove {name}"),
+        Action::RemoveSubject(_) => "Remove the subject".to_owned(),
         Action::AcknowledgeLoss(_) => "Acknowledge the loss".to_owned(),
         other => capitalized(other.name()),
     }

@@ -81,7 +81,7 @@ fn effect(action: &Action) -> String {
         Action::Discard(_) => return format!("They will not be handled. You can restore them for {kept}."),
         Action::Cancel(_) => return format!("They will not be published. You can restore them as dead letters for {kept}."),
         Action::Restore(_) => "They become dead letters again, with new ids.",
-        Action::Erase(_) | Action::RemoveConsumer(_) => "This cannot be undone.",
+        Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_) => "This cannot be undone.",
         Action::Edit(..) => return format!("The message is replayed with this payload. The audit log keeps the old one for {kept}."),
         Action::ReleaseKey(_) => "Later messages of the key then pass, so the key's order is lost. The dead letter stays.",
         Action::RetryNow(_) => "Their next attempt starts now.",

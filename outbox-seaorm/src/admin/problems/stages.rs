@@ -9,6 +9,7 @@ use outbox_core::{
         expiry,
         retries::{self, Retried},
         stage::{Flow, MINUTES, Stage},
+        subjects,
     },
     periods::Periods,
     store::{Backlog, Component, Process, Sample},
@@ -64,6 +65,15 @@ pub(super) fn of_consumer(
     let retrying = retrying.iter().filter(|it| it.consumer == *name);
     let error = retrying.clone().find_map(|it| it.error.as_deref());
     let mut problems = Vec::from_iter(expiry::expiring(&progress));
+    let live = processes.iter().filter(|it| it.is_live());
+    let handled = Vec::from_iter(
+        live.filter_map(|it| it.consumer(name))
+            .flat_map(|it| &it.subjects),
+    );
+    if !handled.is_empty() {
+        let unhandled = subjects::unhandled(&progress, &handled).into_iter();
+        problems.extend(unhandled.map(|subject| subjects::problem(name, subject)));
+    }
     if let Some(pause) = &consumer.paused {
         problems.push(paused(component, pause, count).with_error(error));
         return problems;

@@ -8,3 +8,4 @@ mod pace;
 mod requeue;
 pub(crate) mod schedule;
 pub(crate) mod subscription;
+pub(crate) mod unhandled;

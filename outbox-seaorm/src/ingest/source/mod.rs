@@ -93,26 +93,15 @@ pub(super) async fn subscribe(
     })
 }
 
-/// Lets the broker stop keeping the subjects that `spec` lacks, if `subject` is one of them.
-pub(super) async fn unbind(
+/// Lets the broker stop keeping a subject for a consumer.
+pub(crate) async fn unbind(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
-    spec: &ConsumerSpec,
+    consumer: &str,
     subject: &str,
 ) -> Result<(), BrokerError> {
-    let mut removed = source_spec(store, &spec.name, Vec::new());
-    let level = queue::level(store, &removed.name, tokio::time::Instant::now()).await;
-    let subjects = level
-        .map_err(broker_error)?
-        .into_iter()
-        .flat_map(|it| it.subjects);
-    removed.subjects = subjects.filter(|it| !spec.subjects.contains(it)).collect();
-    let is_needed = |filter: &String| outbox_core::subject::matches(filter, subject);
-    // Before the queue forgets the subjects, so that a failure is repeated.
-    if removed.subjects.iter().any(is_needed) && !spec.subjects.iter().any(is_needed) {
-        answer(broker, broker.unbind(&removed)).await?;
-    }
-    Ok(())
+    let removed = source_spec(store, consumer, vec![subject.to_owned()]);
+    answer(broker, broker.unbind(&removed)).await
 }
 
 /// Counts the messages that wait for a consumer in the broker.

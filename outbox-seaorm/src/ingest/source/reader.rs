@@ -101,6 +101,12 @@ impl Reader {
         })?;
         if level.subjects != self.spec.subjects && !level.subjects.is_empty() {
             self.close_source().await;
+            // An operator has removed these. The tool may have had no connection to the broker.
+            let mut removed = self.spec.clone();
+            removed.subjects.retain(|it| !level.subjects.contains(it));
+            if !removed.subjects.is_empty() {
+                answer(&self.broker, self.broker.unbind(&removed)).await?;
+            }
             self.spec.subjects.clone_from(&level.subjects);
         }
         self.sequence = self.sequence.max(level.last_seq);

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use outbox_core::broker::Replayed;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{BrokerError, BrokerErrorKind, DeadReason, DeliveryHandle},
+    broker::{BrokerError, BrokerErrorKind, DeliveryHandle},
     error::StoreError,
 };
 use sea_orm::{Statement, Value};
@@ -315,9 +315,8 @@ impl DeliveryHandle for QueueDelivery {
         postponed.map_err(broker_error)
     }
 
-    async fn terminate(&self, reason: &str) -> Result<(), BrokerError> {
+    async fn terminate(&self, _reason: &str) -> Result<(), BrokerError> {
         if let Some(chain) = self.chain
-            && reason != DeadReason::HandlerRemoved.as_str()
             && self.queue.order == Some(DeadKeyPolicy::Block)
             && self
                 .queue

@@ -1,0 +1,156 @@
+//! Removes a subject from a consumer. Only this action ends a subscription, because that cannot be undone.
+
+use outbox_core::{
+    broker::{Broker, ConsumerSpec, DeadReason, History, StartAt},
+    foreign::KeyFunctions,
+    internal::counted,
+    store::QueueStore,
+    subject::{covers, matches, union},
+};
+
+use super::{
+    action::SubjectRemoval,
+    error::AdminError,
+    handle::{Admin, current},
+    names::check_name,
+    plan::{Plan, PlannedMessage},
+    selection::MessageFilter,
+};
+use crate::{ingest::source, queue::consumers};
+
+impl Admin {
+    pub(super) async fn plan_subject_removal(
+        &self,
+        removal: &SubjectRemoval,
+        plan: &mut Plan,
+    ) -> Result<(), AdminError> {
+        let SubjectRemoval {
+            consumer, subject, ..
+        } = removal;
+        let kept = self.without_subject(removal).await?;
+        plan.subject = format!("subject {subject} of consumer {consumer}");
+        plan.warnings.push(format!(
+            "The consumer keeps `{}`. A handler that returns later is a new one. It misses the messages that are published until \
+             then, unless the consumer starts at the beginning and the stream still has them. With RabbitMQ and Kafka, it misses them.",
+            kept.subjects.join("`, `")
+        ));
+
+        let letters = self.letters_of_subject(removal, &kept).await?;
+        let count = counted(letters.len() as u64, "dead letter");
+        if removal.discard {
+            plan.warnings.push(format!("This discards {count} of the subject, and releases their keys. A later handler does not get them."));
+            plan.messages = letters;
+        } else if !letters.is_empty() {
+            plan.warnings.push(format!("The subject has {count}, which can block keys. They stay, unless you add `--discard`."));
+        }
+
+        let processes = self.own_processes().await?;
+        plan.warnings.extend(self.unseen_broker(&processes).map(|broker| {
+            format!(
+                "This tool has no connection to {broker}. A running process of the consumer removes the subject there. If none \
+                 runs, delete RabbitMQ's binding yourself."
+            )
+        }));
+        Ok(())
+    }
+
+    pub(super) async fn remove_subject(&self, removal: &SubjectRemoval) -> Result<(), AdminError> {
+        let store = self.store();
+        let kept = self.without_subject(removal).await?;
+        // The broker first. After a failure, the queue still has the subject, so the action can be repeated.
+        if let Some(direct) = self.direct().await?
+            && !direct.unsubscribe(&kept, &removal.subject).await?
+        {
+            return Err(AdminError::Refused(format!(
+                "the broker keeps `{}`: a handler needs it after a subject transform, or `Topology::Verify` forbids the change",
+                removal.subject
+            )));
+        }
+        if let Broker::Source(broker) = &self.broker {
+            source::unbind(store, broker, &kept.name, &removal.subject).await?;
+        }
+        Ok(consumers::keep_subjects(store, &kept.name, &kept.subjects).await?)
+    }
+
+    /// The consumer after the removal. Refuses while a process handles the subject.
+    async fn without_subject(&self, removal: &SubjectRemoval) -> Result<ConsumerSpec, AdminError> {
+        let SubjectRemoval {
+            consumer, subject, ..
+        } = removal;
+        self.check_consumer(consumer).await?;
+        let mut processes = self.own_processes().await?;
+        processes.retain(|process| process.consumer(consumer).is_some());
+        self.compare_broker(&processes)?;
+
+        let progress = self.store().consumers(&self.broker).await?.into_iter();
+        let subscribed = progress
+            .filter(|it| it.name == *consumer)
+            .flat_map(|it| it.subjects);
+        let mut subjects: Vec<_> = subscribed.collect();
+        check_name("subject", subject, subjects.clone())?;
+
+        let mut ack_wait = Default::default();
+        for process in current(&processes) {
+            let Some(described) = process.consumer(consumer) else {
+                continue;
+            };
+            if process.is_live() && described.subjects.iter().any(|own| covers(own, subject)) {
+                return Err(AdminError::Refused(format!(
+                    "a process of consumer `{consumer}` still handles `{subject}` ({}): stop it first. A killed process counts \
+                     as running for 50 seconds",
+                    process.description.host
+                )));
+            }
+            // A build can have a narrower filter, for which the broker has only the wider one.
+            subjects.extend(described.subjects.iter().cloned());
+            ack_wait = described.ack_wait;
+        }
+        if let Some(wider) = subjects
+            .iter()
+            .find(|it| *it != subject && covers(it, subject))
+        {
+            return Err(AdminError::Refused(format!(
+                "consumer `{consumer}` also gets `{subject}` through `{wider}`: remove that subject"
+            )));
+        }
+        subjects.retain(|it| it != subject);
+        if subjects.is_empty() {
+            return Err(AdminError::Refused(format!(
+                "`{subject}` is the only subject of consumer `{consumer}`: run `outbox remove-consumer {consumer}`"
+            )));
+        }
+        Ok(ConsumerSpec {
+            name: consumer.clone(),
+            subjects: union(subjects.iter().map(String::as_str)),
+            ack_wait,
+            // No subject is added, so none needs a backfill.
+            start: StartAt::Now,
+            order: None,
+            history: History::Unknown,
+            keys: KeyFunctions::default(),
+        })
+    }
+
+    /// The dead letters that the subject's missing handler has caused.
+    async fn letters_of_subject(
+        &self,
+        removal: &SubjectRemoval,
+        kept: &ConsumerSpec,
+    ) -> Result<Vec<PlannedMessage>, AdminError> {
+        let is_removed = |subject: &str| {
+            matches(&removal.subject, subject)
+                && !kept.subjects.iter().any(|it| matches(it, subject))
+        };
+        let mut letters = Vec::new();
+        let filter = MessageFilter::for_consumer(&removal.consumer);
+        let scan = self.scan(&filter, usize::MAX, |letter| {
+            let reason = DeadReason::from_name(&letter.reason);
+            if reason.is_some_and(DeadReason::is_missing_handler) && is_removed(&letter.subject) {
+                let place = super::plan::Place::Dead(letter.dead_at);
+                letters.push(PlannedMessage::of_dead(letter, place));
+            }
+        });
+        scan.await?;
+        Ok(letters)
+    }
+}
