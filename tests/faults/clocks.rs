@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_tests::{
     Database, eventually,
-    history::{PLACED, Settings, World},
+    history::{PLACED, Settings, Transport, World},
     program, test_on,
 };
 
@@ -22,7 +22,7 @@ async fn wrong_clocks_harm_nothing(kind: Database) {
         slots: 2,
         orders: Some(ORDERS),
         pace: 10,
-        nats: true,
+        transport: Transport::Nats,
         three_services: false,
     };
     let world = World::open(settings, kind.fresh().await).await;

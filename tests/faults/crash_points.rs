@@ -7,7 +7,8 @@ use futures_util::{StreamExt, stream};
 use outbox_tests::{
     Child, Database, eventually,
     history::{
-        Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, STOP_AT, Settings, World,
+        Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, STOP_AT, Settings, Transport,
+        World,
     },
     rotation, test_on,
 };
@@ -112,7 +113,11 @@ async fn world(kind: Database, broker: Broker) -> World {
         slots: 1,
         orders: Some(ORDERS),
         pace: 0,
-        nats: broker == Broker::Nats,
+        transport: if broker == Broker::Nats {
+            Transport::Nats
+        } else {
+            Transport::Database
+        },
         three_services: false,
     };
     World::open(settings, kind.fresh().await).await

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_tests::{
     Database,
-    history::{Fault, Restart, Settings, Storm, World},
+    history::{Fault, Restart, Settings, Storm, Transport, World},
     rotation, test_on,
 };
 
@@ -13,17 +13,21 @@ use crate::support::server::Server;
 
 const RAGE: Duration = Duration::from_secs(12);
 /// So short a storm has few faults. These follow each storm, while the messages of a killed node wait for their time-out.
-const ALWAYS: [Fault; 7] = [
+const ALWAYS: [Fault; 11] = [
     Fault::LockTable,
     Fault::FillDatabase,
     Fault::RepeatMessage,
     Fault::KillPooler,
     Fault::DiscardAll,
-    Fault::Deploy,
+    Fault::RollBack,
     Fault::Replay,
+    Fault::DropOldMessages,
+    Fault::Replay,
+    Fault::LoseHostInHandler,
+    Fault::TurnReadOnly,
 ];
 
-fn settings(nats: bool) -> Settings {
+fn settings(transport: Transport) -> Settings {
     let seed = std::env::var("HISTORY_SEED").ok();
     Settings {
         program: PROGRAM.into(),
@@ -33,7 +37,7 @@ fn settings(nats: bool) -> Settings {
         slots: 2,
         orders: None,
         pace: 400,
-        nats,
+        transport,
         three_services: true,
     }
 }
@@ -53,26 +57,26 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
     );
 }
 
-async fn run(kind: Database, nats: bool) {
+async fn run(kind: Database, transport: Transport) {
     if kind == Database::Sqlite {
-        let world = World::open(settings(nats), kind.fresh().await).await;
+        let world = World::open(settings(transport), kind.fresh().await).await;
         return rage(Storm::begin(&world, 0, None).await, &world).await;
     }
     let (server, db) = Server::start(kind).await;
-    let world = World::open(settings(nats), db).await;
+    let world = World::open(settings(transport), db).await;
     let restart: Box<Restart<'_>> = Box::new(|| Box::pin(server.restart()));
     rage(Storm::begin(&world, 0, Some(restart)).await, &world).await;
 }
 
 async fn random_faults(kind: Database) {
-    run(kind, true).await;
+    run(kind, Transport::Nats).await;
 }
 
 // A history takes about a minute, so each database has one. `outbox-soak` runs every combination.
 test_on!(random_faults: postgres, mysql);
 
 async fn random_faults_without_nats(kind: Database) {
-    run(kind, false).await;
+    run(kind, Transport::Database).await;
 }
 
 test_on!(random_faults_without_nats: mariadb, sqlite);

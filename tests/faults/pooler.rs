@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_tests::{
     Database, PgBouncer, Postgres, TestDatabase,
-    history::{PLACED, Settings, World},
+    history::{PLACED, Settings, Transport, World},
 };
 
 use super::crash_points::PROGRAM;
@@ -23,7 +23,7 @@ async fn a_pooler_in_transaction_mode_harms_nothing() {
         slots: 2,
         orders: Some(150),
         pace: 10,
-        nats: true,
+        transport: Transport::Nats,
         three_services: false,
     };
     let db = TestDatabase::on(Database::Postgres, url).await;

@@ -1,4 +1,4 @@
-//! Random faults for as long as asked: `outbox-soak postgres|mariadb|mysql|sqlite nats|database MINUTES [SEED]`. The second argument
+//! Random faults for as long as asked: `outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]`. The second argument
 //! says which broker the events go through.
 //!
 //! Three services run with the default settings. Two share the named database, and the third has a PostgreSQL
@@ -16,7 +16,7 @@ use std::{
 
 use outbox_tests::{
     Database, MySql, Postgres, TestDatabase,
-    history::{Fault, Findings, Restart, Settings, Storm, World},
+    history::{Fault, Findings, Restart, Settings, Storm, Transport, World},
 };
 
 const ROUND: Duration = Duration::from_secs(120);
@@ -40,10 +40,16 @@ impl Server {
 #[tokio::main]
 async fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let nats = args.get(1).map(String::as_str) == Some("nats");
+    let transport = match args.get(1).map(String::as_str) {
+        Some("nats") => Transport::Nats,
+        Some("rabbitmq") => Transport::RabbitMq,
+        _ => Transport::Database,
+    };
     let minutes = args.get(2).and_then(|minutes| minutes.parse::<f64>().ok());
     let (Some(kind), Some(minutes)) = (args.first(), minutes) else {
-        eprintln!("usage: outbox-soak postgres|mariadb|mysql|sqlite nats|database MINUTES [SEED]");
+        eprintln!(
+            "usage: outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]"
+        );
         return ExitCode::from(2);
     };
     let (server, db) = match kind.as_str() {
@@ -76,7 +82,7 @@ async fn main() -> ExitCode {
         slots: 2,
         orders: None,
         pace: 1000,
-        nats,
+        transport,
         three_services: true,
     };
     println!("{kind}, {minutes} minutes, seed {}", settings.seed);

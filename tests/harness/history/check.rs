@@ -10,6 +10,7 @@ use async_nats::HeaderMap;
 use sea_orm::{ConnectionTrait, DbErr, QueryResult, Statement};
 use serde::de::DeserializeOwned;
 
+use super::notes;
 use super::{
     operator::{Action, discarded},
     plan::{Plan, SLOT},
@@ -51,7 +52,10 @@ impl fmt::Display for Findings {
             "{orders} orders, {messages} messages ({repeated} repeated, {discarded} discarded), {} violations",
             violations.len()
         )?;
-        for violation in violations.iter().take(SHOWN) {
+        // One of each kind, so that many missing effects hide no other violation.
+        let mut kinds = HashSet::new();
+        let is_new = |it: &&String| kinds.insert(it.replace(char::is_numeric, ""));
+        for violation in violations.iter().filter(is_new).take(SHOWN) {
             write!(f, "\n  {violation}")?;
         }
         Ok(())
@@ -99,6 +103,9 @@ pub(super) async fn check(world: &World, violations: Vec<String>) -> Findings {
         }
     }
     check_effects(world, plan, &mut findings).await;
+    if world.has_notes() {
+        notes::check(world, &mut findings.violations).await;
+    }
     check_reports(&world.db, nats, &mut findings.violations).await;
     findings
 }
@@ -160,6 +167,7 @@ async fn check_effects(world: &World, plan: Plan, findings: &mut Findings) {
             }
         }
         check_steps(db, service, violations).await;
+        check_overlaps(db, service, violations).await;
     }
 }
 
@@ -281,8 +289,8 @@ async fn check_owners(world: &World, service: Service, violations: &mut Vec<Stri
         let mut all = world.services().iter();
         all.any(|other| other.name() == name && other.shares_database_with(service))
     };
-    let effects = OF_PLACED.into_iter().chain(OF_SHIPPED);
-    let columns = effects.map(|table| (table, "service"));
+    let effects = OF_PLACED.iter().chain(OF_SHIPPED);
+    let columns = effects.map(|table| (*table, "service"));
     for (table, column) in columns.chain([("outbox_inbox", "consumer")]) {
         let sql = format!("SELECT DISTINCT {column} AS what FROM {table}");
         for owner in texts(world.db_of(service), &sql).await {
@@ -333,6 +341,18 @@ async fn check_steps(db: &TestDatabase, service: Service, violations: &mut Vec<S
                 "{service}: {customer}: {number} had its effect after {previous}, and not after {before}"
             ));
         }
+    }
+}
+
+/// Two handlers of one key in an ordered consumer have never committed overlapping work.
+async fn check_overlaps(db: &TestDatabase, service: Service, violations: &mut Vec<String>) {
+    let sql = format!(
+        "SELECT customer AS what FROM counts WHERE service = '{service}' GROUP BY customer, previous HAVING COUNT(*) > 1"
+    );
+    for customer in texts(db, &sql).await {
+        violations.push(format!(
+            "{service}: {customer}: two handlers have overlapped"
+        ));
     }
 }
 

@@ -20,6 +20,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct ConnectionWatch {
     pub(super) peaks: BTreeMap<String, i64>,
     pub(super) violations: Vec<String>,
+    /// Nodes without a slot of their own. They can be clients of the pooler.
+    pub(super) further_nodes: usize,
     excesses: BTreeMap<String, u32>,
 }
 
@@ -27,7 +29,7 @@ impl ConnectionWatch {
     pub(super) async fn run(&mut self, world: &World) -> Infallible {
         loop {
             // The count fails while the server restarts.
-            for (name, open, limit) in count(world).await.unwrap_or_default() {
+            for (name, open, limit) in count(world, self.further_nodes).await.unwrap_or_default() {
                 let excesses = self.excesses.entry(name.clone()).or_default();
                 *excesses = if open > limit { *excesses + 1 } else { 0 };
                 if *excesses == COUNTS {
@@ -44,7 +46,7 @@ impl ConnectionWatch {
 }
 
 /// Names, open connections and limits.
-async fn count(world: &World) -> Result<Vec<(String, i64, i64)>, DbErr> {
+async fn count(world: &World, further_nodes: usize) -> Result<Vec<(String, i64, i64)>, DbErr> {
     let both = OF_OUTBOX + OF_APPLICATION;
     let clients = world
         .way_of(Service::Branch)
@@ -52,7 +54,7 @@ async fn count(world: &World) -> Result<Vec<(String, i64, i64)>, DbErr> {
     let mut counts = vec![(
         "the pooler's clients".to_owned(),
         clients,
-        both * world.settings.slots,
+        both * world.settings.slots + OF_OUTBOX * i64::try_from(further_nodes).unwrap_or_default(),
     )];
     let (sql, limit) = match world.db.kind {
         Database::Sqlite => return Ok(counts),

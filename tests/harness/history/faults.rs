@@ -14,6 +14,13 @@ use sea_orm::{ConnectionTrait, DbBackend, TransactionTrait};
 use tokio::time::{Instant, sleep};
 
 use super::{
+    build::Build,
+    failover,
+    node::STOP_AT,
+    notes,
+    recovery::{OVERLAP, RECOVERY, Recovery},
+};
+use super::{
     check::Findings,
     connections::ConnectionWatch,
     node::PLACED,
@@ -23,9 +30,13 @@ use super::{
     world::{NO_LIMIT, World},
 };
 use crate::{Child, Database, Direction, NatsServer, Proxy, TestDatabase, eventually};
+use crate::{Periods, RabbitMqServer};
 
 /// How long a node may take to start or stop, and an operator's action to succeed.
 const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The environment variable that limits a storm to some faults, such as `RollBack,Replay`.
+const FAULTS: &str = "HISTORY_FAULTS";
 
 /// Something that breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,18 +47,26 @@ pub enum Fault {
     StopNode,
     /// A node is frozen, sometimes beyond its lease and its messages' ack wait, and goes on.
     FreezeNode,
-    /// NATS is killed and started again.
-    KillNats,
+    /// A further node freezes for ever, in the transaction of a handler.
+    LoseHostInHandler,
+    /// A further node freezes for ever, after a random statement.
+    LoseHost,
+    /// The broker is killed and started again.
+    KillBroker,
     /// NATS is frozen for a while.
     FreezeNats,
-    /// All connections to NATS are reset.
-    ResetNats,
-    /// The network to NATS forwards nothing for a while.
-    PauseNats,
+    /// All connections to the broker are reset.
+    ResetBroker,
+    /// The network to the broker forwards nothing for a while.
+    PauseBroker,
     /// The network to NATS loses what goes one way for a while.
     LoseOneWayToNats,
-    /// The network to NATS is slow for a while.
-    SlowNats,
+    /// The network to the broker is slow for a while.
+    SlowBroker,
+    /// A stream drops old messages while their consumer is paused, and while publishing continues.
+    DropOldMessages,
+    /// The open connections to the database can only read from now on. New connections can write.
+    TurnReadOnly,
     /// All connections to the database are reset.
     ResetDatabase,
     /// The network to the database forwards nothing for a while.
@@ -66,10 +85,12 @@ pub enum Fault {
     RepeatMessage,
     /// PgBouncer is killed and started again.
     KillPooler,
-    /// A rolling deploy adds two handlers to a service, or removes them.
+    /// A rolling deploy gives a service a build with more or fewer handlers and subjects.
     Deploy,
     /// The same for one node, so that both builds run side by side.
     DeployOneNode,
+    /// A service is rolled back to its smallest build. Sometimes its other messages become dead letters before the next deploy.
+    RollBack,
     /// An operator pauses a consumer of a service, and resumes it some faults later.
     PauseConsumer,
     /// The same for a relay.
@@ -80,7 +101,8 @@ pub enum Fault {
     DiscardAll,
 }
 
-const EVERYWHERE: [Fault; 10] = [
+const EVERYWHERE: [Fault; 11] = [
+    Fault::RollBack,
     Fault::KillNode,
     Fault::StopNode,
     Fault::FreezeNode,
@@ -92,17 +114,27 @@ const EVERYWHERE: [Fault; 10] = [
     Fault::Replay,
     Fault::DiscardAll,
 ];
-const WITH_NATS: [Fault; 8] = [
-    Fault::KillNats,
+const OF_BROKERS: [Fault; 4] = [
+    Fault::KillBroker,
+    Fault::ResetBroker,
+    Fault::PauseBroker,
+    Fault::SlowBroker,
+];
+
+const WITH_NATS: [Fault; 5] = [
     Fault::FreezeNats,
-    Fault::ResetNats,
-    Fault::PauseNats,
     Fault::LoseOneWayToNats,
-    Fault::SlowNats,
+    Fault::DropOldMessages,
     Fault::DeleteDurable,
     Fault::RepeatMessage,
 ];
-const OF_DATABASES: [Fault; 6] = [
+/// A storm loses at most so many hosts, because each keeps its connections.
+const LOST_HOSTS: usize = 3;
+
+const OF_DATABASES: [Fault; 9] = [
+    Fault::LoseHost,
+    Fault::LoseHostInHandler,
+    Fault::TurnReadOnly,
     Fault::LockTable,
     Fault::FillDatabase,
     Fault::ResetDatabase,
@@ -126,22 +158,16 @@ pub type Restart<'a> = dyn Fn() -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a;
 /// A process, and its build.
 struct Node {
     slot: i64,
-    /// Whether it has the handlers that deploys add and remove.
-    extras: bool,
+    build: Build,
     process: Child,
 }
 
 impl Node {
-    fn start(world: &World, slot: i64, extras: bool) -> Self {
-        let roles = if extras {
-            "orders,relay,consumer,extras"
-        } else {
-            "orders,relay,consumer"
-        };
-        let process = world.node(slot, roles, &[]);
+    fn start(world: &World, slot: i64, build: Build) -> Self {
+        let process = world.node(slot, &build.with_roles("orders,relay,consumer"), &[]);
         Self {
             slot,
-            extras,
+            build,
             process,
         }
     }
@@ -156,6 +182,10 @@ pub struct Storm<'a> {
     world: &'a World,
     random: fastrand::Rng,
     nodes: Vec<Node>,
+    /// The nodes that are frozen for ever.
+    lost: Vec<Child>,
+    /// The oldest fault from which a service has not recovered.
+    recovery: Option<Recovery>,
     /// The paused parts, and when they are resumed.
     paused: Vec<(Service, Component, Instant)>,
     /// When the random faults end.
@@ -191,6 +221,8 @@ impl<'a> Storm<'a> {
             world,
             random: fastrand::Rng::with_seed(world.settings.seed.wrapping_add(round)),
             nodes: Vec::new(),
+            lost: Vec::new(),
+            recovery: None,
             paused: Vec::new(),
             calm: Instant::now(),
             connections: ConnectionWatch::default(),
@@ -199,11 +231,11 @@ impl<'a> Storm<'a> {
             faults: BTreeMap::new(),
         };
         for service in world.services() {
-            let extras = storm.random.bool();
+            let build = Build::random(&mut storm.random);
             let slots = service.slots(world.settings.slots);
             storm
                 .nodes
-                .extend(slots.map(|slot| Node::start(world, slot, extras)));
+                .extend(slots.map(|slot| Node::start(world, slot, build)));
         }
         for node in &storm.nodes {
             node.process.line_with("ready", TIMEOUT).await;
@@ -227,13 +259,25 @@ impl<'a> Storm<'a> {
         if self.world.nats.is_some() {
             possible.extend(WITH_NATS);
         }
+        if self.world.nats.is_some() || self.world.rabbitmq.is_some() {
+            possible.extend(OF_BROKERS);
+        }
         possible.extend(OF_DATABASES);
         if self.restart_database.is_none() {
             possible.retain(|fault| *fault != Fault::KillDatabase);
         }
-        // A new durable delivers the whole stream again: not all the time.
+        if let Ok(names) = std::env::var(FAULTS) {
+            possible.retain(|fault| names.split(',').any(|name| name == format!("{fault:?}")));
+            assert!(
+                !possible.is_empty(),
+                "{FAULTS} names no fault of this world"
+            );
+            return possible[self.random.usize(..possible.len())];
+        }
+        // These faults are long, or cause much work.
         if self.random.u8(..4) > 0 {
-            possible.retain(|fault| *fault != Fault::DeleteDurable);
+            possible
+                .retain(|fault| ![Fault::DeleteDurable, Fault::DropOldMessages].contains(fault));
         }
         possible[self.random.usize(..possible.len())]
     }
@@ -244,12 +288,38 @@ impl<'a> Storm<'a> {
     ///
     /// When a node does not stop, or an operator's action keeps failing.
     pub async fn strike(&mut self, fault: Fault) {
-        let (world, mut connections) = (self.world, std::mem::take(&mut self.connections));
+        let world = self.world;
+        let mut connections = std::mem::take(&mut self.connections);
+        // The fault can lose one more host.
+        connections.further_nodes = self.lost.len() + 1;
         tokio::select! {
-            () = Box::pin(self.cause(fault)) => {}
-            never = connections.run(world) => match never {},
+                    () = Box::pin(self.cause(fault)) => {}
+                    never = connections.run(world) => match never {},
         }
         self.connections = connections;
+        let recovery = || Recovery::after(format!("{fault:?}"), world);
+        self.recovery.get_or_insert_with(recovery);
+        self.await_recovery(OVERLAP).await;
+    }
+
+    /// Waits until all services handle new orders again, unless the fault is younger than `overlap`.
+    async fn await_recovery(&mut self, overlap: Duration) {
+        let began = Instant::now();
+        while let Some(mut recovery) = self.recovery.take() {
+            if recovery.is_complete(self.world).await {
+                return;
+            }
+            if recovery.since.elapsed() < overlap {
+                self.recovery = Some(recovery);
+                return;
+            }
+            if began.elapsed() > RECOVERY {
+                return self.violations.push(recovery.violation());
+            }
+            self.recovery = Some(recovery);
+            self.resume(false).await;
+            sleep(Duration::from_millis(200)).await;
+        }
     }
 
     /// `moment`, or in one of so many cases a number of seconds. A long fault ends with the random faults.
@@ -269,34 +339,53 @@ impl<'a> Storm<'a> {
         self.resume(false).await;
         self.replace_failed_nodes();
         let index = self.random.usize(..self.nodes.len());
-        let Node { slot, extras, .. } = self.nodes[index];
+        let Node { slot, build, .. } = self.nodes[index];
         let service = Service::of_slot(slot);
         let consumer = CONSUMERS[self.random.usize(..CONSUMERS.len())];
         let moment = Duration::from_millis(self.random.u64(300..4000));
         println!(
-            "{}: {fault:?}: {service}, slot {slot}, extras {extras}, {consumer}",
+            "{}: {fault:?}: {service}, slot {slot}, {build:?}, {consumer}",
             now()
         );
         match fault {
             Fault::KillNode => {
                 self.nodes[index].process.kill();
-                self.nodes[index] = Node::start(world, slot, extras);
+                self.nodes[index] = Node::start(world, slot, build);
             }
-            Fault::StopNode => self.replace(index, extras).await,
+            Fault::StopNode => self.replace(index, build).await,
+            Fault::LoseHostInHandler => {
+                let place = "1, consumer `shipping` handles `shop.orders.placed`: RETURN";
+                self.lose_host(service, build, place).await;
+            }
+            Fault::LoseHost => {
+                let place = format!("{}, anywhere", self.random.u32(1..200));
+                self.lose_host(service, build, &place).await;
+            }
+            // It lasts until the end of the storm.
+            Fault::TurnReadOnly
+                if self.faults[&fault] == 1 && world.db.kind != Database::Sqlite =>
+            {
+                failover::begin(world).await
+            }
+            Fault::DropOldMessages if world.has_notes() => self.drop_old_messages(service).await,
             Fault::FreezeNode => {
                 let time = self.sometimes_long(moment, 4, 11..36);
                 self.nodes[index].process.freeze();
                 sleep(time).await;
                 self.nodes[index].process.thaw();
             }
-            Fault::DeployOneNode => self.replace(index, !extras).await,
+            Fault::DeployOneNode => {
+                let build = Build::random(&mut self.random);
+                self.replace(index, build).await;
+            }
             Fault::Deploy => {
-                for index in 0..self.nodes.len() {
-                    if self.nodes[index].service() == service {
-                        self.replace(index, !extras).await;
-                        sleep(moment / 4).await;
-                    }
-                }
+                let build = Build::random(&mut self.random);
+                self.deploy(service, build, moment / 4).await;
+            }
+            Fault::RollBack => {
+                self.deploy(service, Build::SMALLEST, moment / 4).await;
+                sleep(self.sometimes_long(moment * 2, 2, 65..80)).await;
+                self.deploy(service, Build::COMPLETE, moment / 4).await;
             }
             Fault::PauseConsumer => {
                 self.pause(service, Component::Consumer(consumer.to_owned()))
@@ -348,7 +437,13 @@ impl<'a> Storm<'a> {
                 world.limit_connections(NO_LIMIT).await;
             }
             Fault::HoldSnapshot => hold_snapshot(world.db_of(service), moment).await,
+            // No backfill restores a deleted durable of this consumer.
+            Fault::DeleteDurable if consumer == "billing" => {}
+            Fault::TurnReadOnly | Fault::DropOldMessages => {}
             _ => {
+                if let Some((server, proxy)) = &world.rabbitmq {
+                    strike_rabbitmq(fault, server, proxy, moment).await;
+                }
                 if let Some((server, proxy)) = &world.nats {
                     let durable = format!("{service}_{consumer}");
                     self.strike_nats(fault, &durable, server, proxy, moment)
@@ -358,12 +453,57 @@ impl<'a> Storm<'a> {
         }
     }
 
+    /// Replaces the nodes of a service, with a pause after each.
+    async fn deploy(&mut self, service: Service, build: Build, pause: Duration) {
+        for index in 0..self.nodes.len() {
+            if self.nodes[index].service() == service {
+                self.replace(index, build).await;
+                sleep(pause).await;
+            }
+        }
+    }
+
+    /// Starts a node that freezes at `place`, and never continues it.
+    ///
+    /// The node places no orders. The locks of an application's own transactions are a known limit, and so is SQLite's writer.
+    async fn lose_host(&mut self, service: Service, build: Build, place: &str) {
+        if self.world.db.kind == Database::Sqlite || self.lost.len() == LOST_HOSTS {
+            return;
+        }
+        let slot = service.slots(self.world.settings.slots).end + self.random.i64(0..2);
+        let node = self.world.node(
+            slot,
+            &build.with_roles("relay,consumer"),
+            &[(STOP_AT, place)],
+        );
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while !node.printed().contains("reached:") && Instant::now() < deadline {
+            sleep(Duration::from_millis(100)).await;
+        }
+        node.freeze();
+        println!(
+            "{}: slot {slot} is frozen: {}",
+            now(),
+            node.printed().contains("reached:")
+        );
+
+        self.lost.push(node);
+    }
+
+    async fn drop_old_messages(&mut self, service: Service) {
+        self.pause(service, Component::Consumer(notes::CONSUMER.to_owned()))
+            .await;
+        sleep(Periods::current().operator_requests).await;
+        notes::overflow(self.world).await;
+        self.resume(true).await;
+    }
+
     /// Stops a node gracefully, and starts this build in its place.
-    async fn replace(&mut self, index: usize, extras: bool) {
+    async fn replace(&mut self, index: usize, build: Build) {
         let node = &mut self.nodes[index];
         node.process.terminate();
         node.process.exit(TIMEOUT).await;
-        *node = Node::start(self.world, node.slot, extras);
+        *node = Node::start(self.world, node.slot, build);
     }
 
     /// No fault may end a process or refuse its start.
@@ -375,7 +515,7 @@ impl<'a> Storm<'a> {
                 let service = node.service();
                 self.violations
                     .push(format!("{service}: a node has ended: {last}"));
-                *node = Node::start(self.world, node.slot, node.extras);
+                *node = Node::start(self.world, node.slot, node.build);
             }
         }
     }
@@ -442,13 +582,13 @@ impl<'a> Storm<'a> {
         moment: Duration,
     ) {
         match fault {
-            Fault::KillNats => server.restart().await,
+            Fault::KillBroker => server.restart().await,
             Fault::FreezeNats => {
                 server.freeze();
                 sleep(moment).await;
                 server.thaw();
             }
-            Fault::ResetNats => proxy.reset().await,
+            Fault::ResetBroker => proxy.reset().await,
             Fault::DeleteDurable => {
                 let jetstream = server.nats().jetstream().await;
                 if let Ok(stream) = jetstream.get_stream("SHOP").await {
@@ -458,8 +598,8 @@ impl<'a> Storm<'a> {
             Fault::RepeatMessage => self.repeat_message(server).await,
             _ => {
                 match fault {
-                    Fault::PauseNats => proxy.pause(),
-                    Fault::SlowNats => proxy.delay(moment / 10),
+                    Fault::PauseBroker => proxy.pause(),
+                    Fault::SlowBroker => proxy.delay(moment / 10),
                     _ if self.random.bool() => proxy.drop_direction(Direction::Upstream),
                     _ => proxy.drop_direction(Direction::Downstream),
                 }
@@ -506,10 +646,11 @@ impl<'a> Storm<'a> {
     /// When a node does not start or stop.
     pub async fn end(mut self) -> (Findings, BTreeMap<Fault, u32>) {
         self.resume(true).await;
+        self.await_recovery(Duration::ZERO).await;
         self.replace_failed_nodes();
         for index in 0..self.nodes.len() {
-            if !self.nodes[index].extras {
-                self.replace(index, true).await;
+            if self.nodes[index].build != Build::COMPLETE {
+                self.replace(index, Build::COMPLETE).await;
             }
             self.nodes[index].process.write_line("no more orders");
         }
@@ -536,8 +677,24 @@ impl<'a> Storm<'a> {
         for node in &self.nodes {
             node.process.exit(TIMEOUT).await;
         }
+        if self.faults.contains_key(&Fault::TurnReadOnly) && self.world.db.kind != Database::Sqlite
+        {
+            failover::end(self.world).await;
+        }
         (findings, self.faults)
     }
+}
+
+async fn strike_rabbitmq(fault: Fault, server: &RabbitMqServer, proxy: &Proxy, moment: Duration) {
+    match fault {
+        Fault::KillBroker => return server.restart().await,
+        Fault::ResetBroker => return proxy.reset().await,
+        Fault::PauseBroker => proxy.pause(),
+        Fault::SlowBroker => proxy.delay(moment / 10),
+        _ => return,
+    }
+    sleep(moment).await;
+    proxy.restore().await;
 }
 
 /// The time of day, as in the logs of the nodes.

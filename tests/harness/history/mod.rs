@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `plan` | what a seed says about each order: how it is placed, and what its handler does |
 //! | `service` | the three services, and their slots |
+//! | `build` | the builds of a service |
+//! | `notes` | a stream that drops old messages |
 //! | `shop` | the events, the handlers and the tables; placing an order |
 //! | `operator` | listing, replaying and discarding dead letters |
 //! | `node` | a process that places, relays, ships and operates, and can be told where to die |
@@ -15,13 +17,19 @@
 //! | `check` | what must be true at the end |
 //! | `connections` | counting the connections at the servers |
 //! | `faults` | breaking them at random |
+//! | `failover` | connections that turn read-only |
+//! | `recovery` | whether work moves again after a fault |
 
+mod build;
 mod check;
 mod connections;
+mod failover;
 mod faults;
 mod node;
+mod notes;
 mod operator;
 mod plan;
+mod recovery;
 mod rest;
 mod service;
 mod shop;
@@ -31,4 +39,4 @@ pub use self::check::Findings;
 pub use self::faults::{Fault, Restart, Storm};
 pub use self::node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node};
 pub use self::plan::{Handling, Plan, Planned, Publishing, SLOT};
-pub use self::world::{Settings, World};
+pub use self::world::{Settings, Transport, World};

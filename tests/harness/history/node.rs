@@ -3,6 +3,8 @@
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use async_nats::jetstream::stream::Config;
+use outbox::StartAt;
+use outbox::health::ConsumerState;
 use outbox::{
     Backoff, Broker, Bus, Consumer, DeadKeyPolicy, JetStream, RelayOptions, SeaOrm, StreamSpec,
     handlers, health::Health,
@@ -17,6 +19,7 @@ use sea_orm::DatabaseConnection;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::{build::Build, failover, notes::note, shop::count};
 use super::{
     operator::{Action, Operator},
     plan::{Plan, SLOT},
@@ -33,7 +36,7 @@ pub const ORDERS: &str = "HISTORY_ORDERS";
 pub const PACE: &str = "HISTORY_PACE_MS";
 /// The environment variable that names the place to die at: `how often it is passed, its name`.
 pub const KILL_AT: &str = "HISTORY_KILL_AT";
-/// As [`KILL_AT`], to be frozen there instead.
+/// As [`KILL_AT`], to be frozen there instead. With the name `anywhere`, all places count.
 pub const STOP_AT: &str = "HISTORY_STOP_AT";
 /// The environment variable that makes the node print `place: ..` for each place that it passes.
 pub const LISTING: &str = "HISTORY_LISTING";
@@ -47,6 +50,9 @@ pub(super) const DEFAULTS: &str = "HISTORY_DEFAULTS";
 /// The start of a line with the problems of the node's health. Nothing follows if it has none.
 pub(super) const HEALTH: &str = "health:";
 
+/// The line that a node prints when all its consumers have subscribed.
+pub(super) const SUBSCRIBED: &str = "all consumers run";
+
 /// The line that a node prints when all its orders are placed. No name of a place, or of a subject, contains it.
 pub const PLACED: &str = "all orders are placed";
 
@@ -55,10 +61,11 @@ const REPORTS: i64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`.
-/// With `extras`, two consumers have a second handler. The slot says to which service the node belongs.
+/// `extras` and `narrow` choose its build. The slot says to which service the node belongs.
 /// In odd slots, the messages of `shipping` share transactions.
 ///
-/// It works on `DATABASE_URL` until SIGTERM. Its events go through `NATS_URL`, or stay in the database without it. It prints `ready` when it has started and
+/// It works on `DATABASE_URL` until SIGTERM. Its events go through `NATS_URL` or `AMQP_URL`, or else stay in the database.
+/// It prints `ready` when it has started and
 /// [`PLACED`] when all its orders are placed. A line on its standard input ends its orders. It prints its health
 /// after each change.
 ///
@@ -79,6 +86,12 @@ pub async fn run_node(slot: i64, roles: &str) -> Result<(), Box<dyn Error>> {
     } else {
         Bus::new(service.name(), db.clone())
     };
+    #[cfg(feature = "rabbitmq")]
+    if let Ok(url) = std::env::var("AMQP_URL") {
+        let broker =
+            connected(async || outbox::rabbitmq::RabbitMq::builder().connect(&url).await).await?;
+        return run(slot, roles, &bus, &db, Broker::new(broker), None).await;
+    }
     match std::env::var("NATS_URL") {
         Ok(nats) => {
             let broker = connected(async || {
@@ -123,7 +136,11 @@ async fn run(
         runtime = runtime.relay(relay());
     }
     if roles.contains("consumer") {
-        for consumer in consumers(slot, roles.contains("extras")) {
+        let mut consumers = consumers(slot, Build::of_roles(roles));
+        if has_defaults() && nats.is_some() {
+            consumers.push(handlers![note]);
+        }
+        for consumer in consumers {
             runtime = runtime.consumer(if has_defaults() {
                 consumer
             } else {
@@ -162,16 +179,16 @@ async fn run(
         if roles.contains("operator") {
             let operator = Operator {
                 service: Service::of_slot(slot),
-                bus,
-                broker,
+                admin: bus.admin().broker(broker),
                 db,
             };
-            operate(&operator, nats, &stop).await;
+            operate(&operator, bus, nats, &stop).await;
         }
     };
     let running = runtime.start().await?;
     println!("ready");
     tokio::spawn(print_health(running.health()));
+    tokio::spawn(print_subscribed(running.health()));
     let stopped = async {
         let stopped = running.until(stop.cancelled()).await;
         // A runtime that has failed ends the process.
@@ -181,6 +198,17 @@ async fn run(
     let (report, (), ()) = tokio::join!(stopped, placing, operating);
     println!("stopped {:?}", report?);
     Ok(())
+}
+
+async fn print_subscribed(health: Health) {
+    let is_running = || {
+        let mut consumers = health.report().consumers.into_iter();
+        consumers.all(|consumer| consumer.state == ConsumerState::Running)
+    };
+    while !is_running() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    println!("{SUBSCRIBED}");
 }
 
 async fn print_health(health: Health) {
@@ -195,23 +223,31 @@ async fn print_health(health: Health) {
     }
 }
 
-fn consumers(slot: i64, extras: bool) -> [Consumer; 4] {
+fn consumers(slot: i64, build: Build) -> Vec<Consumer> {
     let mut shipping = handlers![ship].concurrency(8);
     if slot % 2 == 1 {
         shipping = shipping.messages_per_transaction(8);
     }
-    let (billing, following) = if extras {
+    let (billing, following) = if build.has_extras {
         (handlers![bill, quote], handlers![follow, confirm])
     } else {
         (handlers![bill], handlers![follow])
     };
     let following = following.ordered().on_dead_event(DeadKeyPolicy::Block);
-    [
-        shipping,
-        billing.concurrency(2).messages_per_transaction(8),
-        handlers![book].batch_size(10),
-        following.concurrency(4),
-    ]
+    let mut booking = handlers![book].batch_size(10);
+    if build.is_narrow {
+        booking = booking.subjects(["shop.orders.shipped.0"]);
+    }
+    let billing = billing.concurrency(2).messages_per_transaction(8);
+    let mut all = vec![shipping, booking, following.concurrency(4)];
+    if has_defaults() {
+        // No backfill can bring back a message that this consumer has lost.
+        all.push(billing.start_at(StartAt::Now));
+        all.push(handlers![count].ordered());
+    } else {
+        all.push(billing);
+    }
+    all
 }
 
 fn impatient(consumer: Consumer) -> Consumer {
@@ -254,18 +290,26 @@ fn observe_places() {
     static PASSED: Mutex<Option<HashMap<String, u32>>> = Mutex::new(None);
     failpoint::observe(|place| {
         let mut passed = PASSED.lock();
-        let count = passed
-            .get_or_insert_default()
-            .entry(place.to_owned())
-            .or_default();
-        *count += 1;
-        let here = format!("{count}, {place}");
+        let mut pass = |place: &str| {
+            let times = passed
+                .get_or_insert_default()
+                .entry(place.to_owned())
+                .or_default();
+            *times += 1;
+            format!("{times}, {place}")
+        };
+        let here = pass(place);
+        let anywhere = pass("anywhere");
         if std::env::var_os(LISTING).is_some() {
             println!("place: {place}");
         }
         let signal = match () {
             () if std::env::var(KILL_AT).is_ok_and(|wanted| wanted == here) => Signal::KILL,
-            () if std::env::var(STOP_AT).is_ok_and(|wanted| wanted == here) => Signal::STOP,
+            () if std::env::var(STOP_AT)
+                .is_ok_and(|wanted| wanted == here || wanted == anywhere) =>
+            {
+                Signal::STOP
+            }
             () => return,
         };
         println!("reached: {here}");
@@ -308,6 +352,9 @@ async fn orders(
             // Whether an attempt whose commit nobody saw was one is asked, as a client does.
             let found = numbers(db, &there).await.ok()?;
             let placed = !found.is_empty() || shop::place(bus, db, &planned).await.is_ok();
+            if !placed {
+                failover::renew_pool(db);
+            }
             placed.then_some(order + 1)
         })
         .await;
@@ -349,8 +396,7 @@ async fn until_done<T>(
 
 /// Repairs the shop once messages are dead and replays them, and lets the stream of the reports take
 /// them once they wait for that.
-async fn operate(operator: &Operator<'_>, nats: Option<&str>, stop: &CancellationToken) {
-    let bus = operator.bus;
+async fn operate(operator: &Operator<'_>, bus: &Bus, nats: Option<&str>, stop: &CancellationToken) {
     while !stop.is_cancelled() {
         sleep(Duration::from_millis(400)).await;
         // An order may fail as well, on a busy machine.

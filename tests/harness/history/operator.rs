@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use outbox::{
-    Broker, Bus,
-    admin::{DeadLetterSummary, MessageFilter, Selection},
-};
+use outbox::admin::{Admin, DeadLetterSummary, MessageFilter, Selection};
 use outbox_core::BoxError;
 use sea_orm::DatabaseConnection;
 use uuid::Uuid;
 
+use super::shop::OF_REJECTING;
 use super::{
     service::Service,
     shop::{has, insert_for, numbers, rejected_order, violation},
@@ -37,6 +35,7 @@ impl Rejected {
         let table = match consumer {
             "shipping" => "effects",
             "following" => "steps",
+            "counting" => "counts",
             _ => return None,
         };
         let number = rejected_order(id)?;
@@ -52,8 +51,7 @@ impl Rejected {
 /// The operator of one service.
 pub(super) struct Operator<'a> {
     pub(super) service: Service,
-    pub(super) bus: &'a Bus,
-    pub(super) broker: Broker,
+    pub(super) admin: Admin,
     pub(super) db: &'a DatabaseConnection,
 }
 
@@ -61,12 +59,15 @@ impl Operator<'_> {
     /// Lists the dead letters, acts, and returns the planned ones. Each other dead letter is recorded as a violation
     /// first, so that no replay hides it.
     pub(super) async fn act(&self, action: Action) -> Result<BTreeSet<Rejected>, BoxError> {
-        let admin = self.bus.admin().broker(self.broker.clone());
+        let admin = &self.admin;
         let mut all = MessageFilter::default();
         all.limit = u32::MAX;
         let mut dead = admin.dead_letters(&all).await?;
-        // A rollback leaves these. Their effects must come from the backfill, without an operator.
+        // A rollback leaves these. Their effects must come without an operator.
         dead.retain(|letter| letter.reason != "handler-removed");
+        // A narrow build leaves these. The operator replays them, and never discards them.
+        let excluded = dead.extract_if(.., |letter| letter.reason == "subject-excluded");
+        let excluded: Vec<_> = excluded.map(|letter| letter.id.into()).collect();
         let mut planned = BTreeSet::new();
         for letter in &dead {
             match Rejected::of(letter) {
@@ -83,6 +84,7 @@ impl Operator<'_> {
                 for letter in dead {
                     admin.replay(letter.id).await?;
                 }
+                admin.replay(Selection::Ids(excluded)).await?;
             }
             Action::DiscardAll => {
                 // Dead letters that were stored after the listing stay.
@@ -123,7 +125,7 @@ pub(super) async fn discarded(
     service: Service,
     table: &str,
 ) -> Result<Vec<i64>, sea_orm::DbErr> {
-    if !["effects", "steps"].contains(&table) {
+    if !OF_REJECTING.contains(&table) {
         return Ok(Vec::new());
     }
     let sql = format!("SELECT DISTINCT number FROM discarded_{table} WHERE service = '{service}'");

@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::TryStreamExt;
+use outbox::health::Problem;
 use outbox_core::BoxError;
 use tokio::time::{Instant, sleep};
 
+use super::notes;
 use super::{
     check::{Findings, check},
     node::HEALTH,
@@ -16,8 +18,12 @@ use super::{
 };
 use crate::Child;
 
-/// How long a service may make no progress while it has work: a minute, and the time that its health takes to arrive here.
-const STANDSTILL: Duration = Duration::from_secs(70);
+/// How long a service may make no progress while it has work. The messages of a frozen process follow within the handler's
+/// time-out and the ack wait.
+const STANDSTILL: Duration = Duration::from_secs(90);
+
+/// After so long without progress, `outbox check` must fail: a minute, and the time of a heartbeat's way to the database.
+const UNREPORTED: Duration = Duration::from_secs(70);
 /// The limit for work that moves and does not end.
 const LONGEST: Duration = Duration::from_secs(600);
 /// The shortest time between two looks.
@@ -33,7 +39,7 @@ impl World {
     /// to `operate`.
     ///
     /// However much is left to do, for example because a new durable delivers a whole stream again, it
-    /// has to make progress. A minute without progress is a violation.
+    /// has to make progress. A standstill is a violation, and so is a minute without progress while `outbox check` passes.
     ///
     /// # Panics
     ///
@@ -91,6 +97,8 @@ impl World {
                 before.clone_from(left);
                 if look - *since > STANDSTILL {
                     stalls.push(stall(service, left, nodes));
+                } else if look - *since > UNREPORTED && self.passes_check(service).await {
+                    stalls.push(format!("{service}: stuck while `check` passes: {left:?}"));
                 }
                 if operate && !left.is_empty() {
                     // The next look tries again.
@@ -104,7 +112,20 @@ impl World {
         }
     }
 
-    async fn count(&self, service: Service, what: &str, from: &str) -> Result<i64, BoxError> {
+    async fn passes_check(&self, service: Service) -> bool {
+        let Ok(admin) = self.admin(service).await else {
+            return false;
+        };
+        let problems = admin.overview().await.problems;
+        problems.iter().all(Problem::is_notice)
+    }
+
+    pub(super) async fn count(
+        &self,
+        service: Service,
+        what: &str,
+        from: &str,
+    ) -> Result<i64, BoxError> {
         let sql = format!("SELECT COUNT({what}) AS number FROM {from}");
         let found = numbers(&self.db_of(service).connection, &sql).await?;
         Ok(found.first().copied().unwrap_or_default())
@@ -157,9 +178,11 @@ impl World {
         for &service in services {
             note(service, OUTBOX, self.count(service, "*", outbox).await?);
         }
-        if let Some((server, _)) = &self.nats
-            && let Ok(stream) = server.nats().jetstream().await.get_stream("SHOP").await
-        {
+        for stream in ["SHOP", notes::STREAM] {
+            let Some((server, _)) = &self.nats else { break };
+            let Ok(stream) = server.nats().jetstream().await.get_stream(stream).await else {
+                continue;
+            };
             let mut durables = stream.consumers();
             while let Some(durable) = durables.try_next().await? {
                 let left =
@@ -177,6 +200,13 @@ impl World {
             note(service, "queues that are being filled", filling.await?);
             let queued = format!("outbox_queue_message WHERE queue IN (SELECT name FROM {own})");
             note(service, "queued", self.count(service, "*", &queued).await?);
+            let replays =
+                format!("outbox_dead_letter WHERE service = '{service}' AND state = 'replaying'");
+            note(
+                service,
+                "replays",
+                self.count(service, "*", &replays).await?,
+            );
         }
         Ok(work)
     }

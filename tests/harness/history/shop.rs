@@ -17,14 +17,17 @@ use super::{
 };
 
 /// The names of all consumers.
-pub(super) const CONSUMERS: [&str; 4] = ["shipping", "billing", "booking", "following"];
+pub(super) const CONSUMERS: [&str; 5] = ["shipping", "billing", "booking", "following", "counting"];
 
 /// The tables with one effect per placed order and service.
-pub(super) const OF_PLACED: [&str; 3] = ["effects", "steps", "quotes"];
+pub(super) const OF_PLACED: &[&str] = &["effects", "steps", "quotes", "counts"];
 /// The tables with one effect per shipped order and service.
-pub(super) const OF_SHIPPED: [&str; 3] = ["bills", "bookings", "receipts"];
-/// The tables of the handlers that deploys add and remove.
-pub(super) const OF_EXTRAS: [&str; 2] = ["quotes", "receipts"];
+pub(super) const OF_SHIPPED: &[&str] = &["bills", "bookings", "receipts"];
+/// The tables of the handlers that a world of one service does not have.
+pub(super) const OF_THREE_SERVICES: [&str; 3] = ["quotes", "receipts", "counts"];
+
+/// The tables of the handlers that reject some orders.
+pub(super) const OF_REJECTING: [&str; 3] = ["effects", "steps", "counts"];
 
 /// The first half of the message id of an order that is rejected. The second half is its number.
 const REJECTED: u64 = 0x7e1e_c7ed;
@@ -41,9 +44,11 @@ pub(super) struct OrderPlaced {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.orders.shipped")]
+#[event(subject = "shop.orders.shipped.{region}")]
 pub(super) struct OrderShipped {
     pub(super) number: i64,
+    /// 0 or 1.
+    region: i64,
 }
 
 /// The key of all reports.
@@ -59,11 +64,11 @@ pub(super) struct ReportMade {
 
 /// Creates the shop's own tables.
 pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> {
-    let of_services = OF_PLACED.into_iter().chain(OF_SHIPPED);
-    let of_services = of_services.chain(["repaired", "discarded_effects", "discarded_steps"]);
-    let of_services = of_services.map(|table| {
+    let discards = ["discarded_effects", "discarded_steps", "discarded_counts"];
+    let of_services = [OF_PLACED, OF_SHIPPED, &discards, &["repaired", "noted"]].concat();
+    let of_services = of_services.into_iter().map(|table| {
         let more = match table {
-            "steps" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
+            "steps" | "counts" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
             _ => "",
         };
         format!("CREATE TABLE {table} (service VARCHAR(40) NOT NULL, number BIGINT NOT NULL{more})")
@@ -71,6 +76,7 @@ pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> 
     let others = [
         "CREATE TABLE orders (number BIGINT NOT NULL PRIMARY KEY)",
         "CREATE TABLE reports (number BIGINT NOT NULL PRIMARY KEY)",
+        "CREATE TABLE notes (number BIGINT NOT NULL PRIMARY KEY)",
         "CREATE TABLE violations (what TEXT NOT NULL)",
         "CREATE INDEX steps_of_customer ON steps (service, customer, number)",
     ];
@@ -81,7 +87,7 @@ pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> 
 }
 
 /// The service under which outbox runs a handler.
-fn service(cx: &Context) -> String {
+pub(super) fn service(cx: &Context) -> String {
     let key = cx.idempotency_key();
     key.split('.').next().unwrap_or_default().to_owned()
 }
@@ -101,7 +107,8 @@ pub(super) async fn ship(
     let (number, service) = (order.number, service(&cx));
     insert_for(tx, "effects", &service, number).await?;
     if service == Service::of_order(number).name() {
-        cx.publish(tx, &OrderShipped { number }).await?;
+        let region = number % 2;
+        cx.publish(tx, &OrderShipped { number, region }).await?;
     }
     match order.handling {
         Handling::FailAfterTheEffect if first => Err(HandlerError::retry("no paper for the label")),
@@ -134,6 +141,33 @@ pub(super) async fn follow(order: OrderPlaced, cx: Context) -> Result<(), Handle
         ),
     };
     tx.execute_unprepared(&sql).await?;
+    Ok(())
+}
+
+/// Writes each order with the number of its customer's earlier effects. Two handlers that overlap write the same number.
+///
+/// A rejected order does not block its key, and its replay is slow. So new orders of the key arrive during the replay.
+#[handler(consumer = "counting")]
+pub(super) async fn count(
+    order: OrderPlaced,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let number = order.number;
+    let service = service(&cx);
+    let customer = order.customer.clone().unwrap_or_else(|| number.to_string());
+    let earlier = format!(
+        "SELECT COUNT(*) AS number FROM counts WHERE service = '{service}' AND customer = '{customer}'"
+    );
+    let previous = numbers(tx, &earlier).await?[0];
+    if order.handling == Handling::Reject {
+        misbehave(&order, tx, &cx).await?;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    let insert = format!(
+        "INSERT INTO counts (service, number, customer, previous) VALUES ('{service}', {number}, '{customer}', {previous})"
+    );
+    tx.execute_unprepared(&insert).await?;
     Ok(())
 }
 

@@ -1,21 +1,36 @@
 //! The servers and processes of one history.
 
+use std::time::Duration;
 use std::{collections::BTreeSet, path::PathBuf};
 
+use outbox::admin::Admin;
 use outbox::{Bus, JetStream, SeaOrm};
 use outbox_core::BoxError;
 use sea_orm::ConnectionTrait;
 
+use super::{build::Build, failover, notes};
 use super::{
-    node::{DEFAULTS, ORDERS, PACE, SEED, reports_stream},
+    node::{DEFAULTS, ORDERS, PACE, SEED, SUBSCRIBED, reports_stream},
     operator::{Action, Operator, Rejected},
     service::Service,
-    shop::{OF_EXTRAS, create_tables},
+    shop::{OF_THREE_SERVICES, create_tables},
 };
+use crate::RabbitMqServer;
 use crate::{Child, Database, NatsServer, PgBouncer, Postgres, Proxy, TestDatabase};
 
 /// A connection limit that no node reaches. MySQL only counts the connections of a user that has a limit.
 pub(super) const NO_LIMIT: u32 = 1000;
+
+/// The broker of a history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    /// Events stay in the database.
+    Database,
+    /// JetStream.
+    Nats,
+    /// RabbitMQ. The nodes need the feature `rabbitmq`.
+    RabbitMq,
+}
 
 /// The settings of one history.
 #[derive(Debug, Clone)]
@@ -30,12 +45,12 @@ pub struct Settings {
     pub orders: Option<i64>,
     /// Milliseconds between two orders of a slot.
     pub pace: u64,
-    /// Whether events go through NATS. Otherwise they stay in the database.
-    pub nats: bool,
+    /// The broker that events go through.
+    pub transport: Transport,
     /// Whether three services run with the default settings. Otherwise one service runs with short time-outs.
     ///
-    /// Two of the three share the world's database. The third has a PostgreSQL database behind PgBouncer. With NATS,
-    /// each service gets the events of all. Without NATS, each gets the events of its database.
+    /// Two of the three share the world's database. The third has a PostgreSQL database behind PgBouncer. With a broker,
+    /// each service gets the events of all. Otherwise each gets the events of its database.
     pub three_services: bool,
 }
 
@@ -48,8 +63,10 @@ pub struct World {
     pub db: TestDatabase,
     /// The way to the database; none for a file.
     pub to_database: Option<Proxy>,
-    /// The broker and the way to it; none if events stay in the database.
+    /// The server and the way to it, with [`Transport::Nats`].
     pub nats: Option<(NatsServer, Proxy)>,
+    /// The same with [`Transport::RabbitMq`].
+    pub(super) rabbitmq: Option<(RabbitMqServer, Proxy)>,
     pub(super) branch: Option<Branch>,
     /// The buses of the operators, in the order of the services.
     buses: Vec<Bus>,
@@ -102,13 +119,25 @@ impl World {
     /// # Panics
     ///
     /// When it cannot be set up.
-    pub async fn open(settings: Settings, db: TestDatabase) -> Self {
+    pub async fn open(settings: Settings, mut db: TestDatabase) -> Self {
+        if settings.three_services {
+            failover::exempt(&mut db).await;
+        }
         prepare(&db).await;
-        let nats = if settings.nats {
+        let rabbitmq = if settings.transport == Transport::RabbitMq {
+            let server = Box::pin(RabbitMqServer::start()).await;
+            let proxy = Proxy::start(&server.url()).await;
+            Some((server, proxy))
+        } else {
+            None
+        };
+        let nats = if settings.transport == Transport::Nats {
             let server = NatsServer::start().await;
             let jetstream = server.nats().jetstream().await;
             let reports = jetstream.create_stream(reports_stream(1)).await;
             reports.expect("create the stream of the reports");
+            let notes = jetstream.create_stream(notes::stream()).await;
+            notes.expect("create the stream of the notes");
             let proxy = Proxy::start(server.nats().url()).await;
             Some((server, proxy))
         } else {
@@ -129,6 +158,7 @@ impl World {
             db,
             to_database,
             nats,
+            rabbitmq,
             branch,
             buses: Vec::new(),
         };
@@ -151,11 +181,31 @@ impl World {
                 .expect("create the user of a node");
         }
         world.limit_connections(NO_LIMIT).await;
+        if world.settings.three_services {
+            world.subscribe_all().await;
+        }
         world
     }
 
+    /// Runs the complete build of each service once, before the first event. Some consumers get no earlier events.
+    async fn subscribe_all(&self) {
+        const TIMEOUT: Duration = Duration::from_secs(90);
+        let roles = Build::COMPLETE.with_roles("consumer");
+        for service in self.services() {
+            let node = self.node(service.slots(1).start, &roles, &[]);
+            node.line_with(SUBSCRIBED, TIMEOUT).await;
+            node.terminate();
+            node.exit(TIMEOUT).await;
+        }
+    }
+
+    /// Whether the nodes have the consumer of the notes.
+    pub(super) const fn has_notes(&self) -> bool {
+        self.settings.three_services && self.nats.is_some()
+    }
+
     /// The slots whose nodes connect as the database user `node<slot>`.
-    fn slots_with_user(&self) -> impl Iterator<Item = i64> {
+    pub(super) fn slots_with_user(&self) -> impl Iterator<Item = i64> {
         let has_users = self.settings.three_services && self.db.kind != Database::Sqlite;
         let services = self
             .services()
@@ -198,6 +248,8 @@ impl World {
             self.settings.seed.to_string(),
             self.settings.pace.to_string(),
         );
+        let rabbitmq = self.rabbitmq.as_ref();
+        let rabbitmq = rabbitmq.map(|(server, proxy)| proxy.through(&server.url()));
         let orders = self.settings.orders.map(|orders| orders.to_string());
         let mut envs = vec![
             ("DATABASE_URL", database.as_str()),
@@ -206,6 +258,7 @@ impl World {
             ("RUST_LOG", "warn"),
         ];
         envs.extend(nats.as_deref().map(|nats| ("NATS_URL", nats)));
+        envs.extend(rabbitmq.as_deref().map(|url| ("AMQP_URL", url)));
         envs.extend(orders.as_deref().map(|orders| (ORDERS, orders)));
         envs.extend(self.settings.three_services.then_some((DEFAULTS, "1")));
         envs.extend(more);
@@ -223,7 +276,8 @@ impl World {
     /// The services whose events a service gets, itself included.
     pub(super) fn publishers_for(&self, service: Service) -> impl Iterator<Item = Service> {
         let all = self.services().iter().copied();
-        all.filter(move |other| self.settings.nats || service.shares_database_with(*other))
+        let has_broker = self.settings.transport != Transport::Database;
+        all.filter(move |other| has_broker || service.shares_database_with(*other))
     }
 
     /// One service of each database.
@@ -233,10 +287,10 @@ impl World {
     }
 
     /// Those of the tables that a handler of this world writes.
-    pub(super) fn written(&self, tables: [&'static str; 3]) -> impl Iterator<Item = &'static str> {
-        let has_extras = self.settings.three_services;
-        let tables = tables.into_iter();
-        tables.filter(move |table| has_extras || !OF_EXTRAS.contains(table))
+    pub(super) fn written(&self, tables: &'static [&str]) -> impl Iterator<Item = &'static str> {
+        let has_all = self.settings.three_services;
+        let tables = tables.iter().copied();
+        tables.filter(move |table| has_all || !OF_THREE_SERVICES.contains(table))
     }
 
     fn branch_of(&self, service: Service) -> Option<&Branch> {
@@ -264,19 +318,20 @@ impl World {
         service: Service,
         action: Action,
     ) -> Result<BTreeSet<Rejected>, BoxError> {
-        let (bus, db) = (self.bus_of(service), &self.db_of(service).connection);
-        let broker = match &self.nats {
-            Some((server, _)) => {
-                outbox::Broker::new(JetStream::connect(server.nats().url()).await?)
-            }
-            None => bus.broker(),
-        };
         let operator = Operator {
             service,
-            bus,
-            broker,
-            db,
+            admin: self.admin(service).await?,
+            db: &self.db_of(service).connection,
         };
         Box::pin(operator.act(action)).await
+    }
+
+    /// The administration API of a service. Like the command, it connects to NATS and not to RabbitMQ.
+    pub(super) async fn admin(&self, service: Service) -> Result<Admin, BoxError> {
+        let admin = self.bus_of(service).admin();
+        Ok(match &self.nats {
+            Some((server, _)) => admin.broker(JetStream::connect(server.nats().url()).await?),
+            None => admin,
+        })
     }
 }
