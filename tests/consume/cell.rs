@@ -135,3 +135,23 @@ macro_rules! matrix {
 }
 
 pub(super) use matrix;
+
+/// Makes the tests `name::variant::database` of an `async fn name(cell: Cell)`, for the databases with a server.
+///
+/// Each variant is a broker and a mode. Name it as a broker or a mode, so that `tests/select` knows it.
+macro_rules! on_servers {
+    ($name:ident: $($(#[$cfg:meta])* $variant:ident = $broker:ident $mode:ident),+ $(,)?) => {
+        mod $name {
+            use $crate::consume::cell::*;
+            $(
+                $(#[$cfg])*
+                async fn $variant(database: outbox_tests::Database) {
+                    super::$name(Cell { broker: Broker::$broker, mode: Mode::$mode, database }).await;
+                }
+                $(#[$cfg])*
+                outbox_tests::test_on!($variant: postgres, mariadb, mysql);
+            )+
+        }
+    };
+}
+pub(super) use on_servers;

@@ -1,14 +1,11 @@
 //! A deploy changes an ordered consumer while messages wait.
 
-use outbox::{
-    Consumer, DeadKeyPolicy,
-    admin::{Action, MessageFilter, MessageState},
-};
+use outbox::admin::{Action, MessageFilter, MessageState};
 use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Broker, Cell, Mode},
-    service::{Step, jobs, of_one_key, redos},
+    service::{Step, jobs, of_one_key},
     world::{World, problems},
 };
 use crate::support::shop::DEADLINE;
@@ -45,25 +42,4 @@ async fn health_says_why_a_newly_ordered_consumer_waits() {
     .await;
     assert!(admin.act(Action::RetryNow(all.into())).await.unwrap());
     world.finish(new, [1, 2], &[]).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_message_of_a_removed_handler_does_not_block_its_key() {
-    let world = World::open(Cell::of(Mode::Ordered, Database::Sqlite)).await;
-    let blocking =
-        |consumer: Consumer| world.start_consumer(consumer.on_dead_event(DeadKeyPolicy::Block));
-    blocking(Mode::Ordered.larger_consumer())
-        .await
-        .stop()
-        .await
-        .unwrap();
-    world.publish(&redos([1])).await;
-    world.publish(&of_one_key([2])).await;
-    world
-        .finish(
-            blocking(Mode::Ordered.consumer()).await,
-            [2],
-            &["handler-removed"],
-        )
-        .await;
 }

@@ -341,12 +341,14 @@ on_every_database! {
         shop.await_effects([1, 101]).await;
         deploying.stop().await;
         cancel(2).await;
-        eventually("the older build has met it", DEADLINE, async || shop.count("outbox_attempt").await == 1).await;
+        shop.await_empty("outbox_event").await;
+        shop.order(2).await;
+        shop.await_effects([1, 2, 101]).await;
         let new = shop.consumer(&script, newer());
         old.stop().await;
-        shop.await_effects([1, 101, 102]).await;
+        shop.await_effects([1, 2, 101, 102]).await;
         shop.await_empty("outbox_attempt").await;
-        assert!(shop.dead_letters().await.is_empty());
+        shop.await_empty("outbox_dead_letter").await;
         new.stop().await;
         // A rollback, and the next deploy.
         let old = shop.consumer(&script, older());
@@ -356,13 +358,13 @@ on_every_database! {
         let removed = shop.await_dead_letters(1).await.remove(0);
         assert_eq!(removed.reason, "handler-removed");
         let new = shop.consumer(&script, newer());
-        shop.await_effects([1, 101, 102, 103]).await;
-        assert!(shop.bus.admin().discard(removed.id).await.unwrap());
+        shop.await_effects([1, 2, 101, 102, 103]).await;
+        shop.await_empty("outbox_dead_letter").await;
         // The newer build does not come back.
         new.stop().await;
         cancel(4).await;
         let dead = shop.await_dead_letters(1).await;
-        assert_eq!((dead[0].reason.as_str(), dead[0].attempts), ("unknown-type", 0), "{dead:?}");
+        assert_eq!((dead[0].reason.as_str(), dead[0].attempts), ("handler-removed", 0), "{dead:?}");
         assert!(dead[0].error.contains("shop.orders.cancelled"), "{dead:?}");
         old.stop().await;
         relay.stop().await;

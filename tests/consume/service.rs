@@ -36,6 +36,9 @@ pub(super) enum Step {
     Unavailable,
     UnavailableFor(Duration),
     Reject,
+    /// Rejects the job at its first call.
+    RejectOnce,
+    FailWith(String),
     Panic,
     /// Ends the process.
     Abort,
@@ -148,6 +151,9 @@ pub(super) async fn work(
                 return Err(HandlerError::unavailable_for("the carrier is busy", delay));
             }
             Step::Reject => return Err(HandlerError::reject("the carrier refuses")),
+            Step::RejectOnce if probe.attempts(job.number).len() > 1 => {}
+            Step::RejectOnce => return Err(HandlerError::reject("the carrier refuses")),
+            Step::FailWith(text) => return Err(HandlerError::retry(text)),
             Step::Panic => panic!("the carrier has a bug"),
             Step::Abort => std::process::abort(),
             Step::Hang => {

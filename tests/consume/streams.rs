@@ -1,6 +1,7 @@
 //! A consumer whose two handlers read two streams.
 
 use async_nats::jetstream;
+use outbox::admin::SubjectRemoval;
 use outbox::{
     IntegrationEvent, JetStream,
     admin::{Action, Component},
@@ -83,23 +84,33 @@ async fn deploys(mode: Mode) {
         ("JOBS, REDOS", 3)
     );
 
-    // The removed handler leaves no durable.
+    // The removed subject leaves no durable.
     let running = world.start().await;
     world
-        .until("the durable is gone", async || {
-            durables(&world, "REDOS").await == 0
+        .until("the dead letters", async || {
+            world.dead_letters().await.len() == 2
         })
         .await;
+    let removal = SubjectRemoval::new("worker", "shop.jobs.reopened");
+    world
+        .admin()
+        .run(Action::RemoveSubject(removal), "ann", "")
+        .await
+        .unwrap();
+    assert_eq!(durables(&world, "REDOS").await, 0);
     world.until_effects(21).await;
     world.settle(&running).await;
     running.stop().await.unwrap();
-    // The second message can go with its durable, before it is delivered.
-    let removed = vec!["handler-removed"; world.dead_letters().await.len().clamp(1, 2)];
-    world.assert_result(1..=21, &removed).await;
+    world.assert_result(1..=21, &["handler-removed"; 2]).await;
+    assert_eq!(
+        durables(&world, "REDOS").await,
+        0,
+        "no process creates it again"
+    );
 
     let running = world.start_consumer(mode.larger_consumer()).await;
     world.until_effects(23).await;
-    world.finish(running, 1..=23, &removed).await;
+    world.finish(running, 1..=23, &[]).await;
     world.remove_consumer("worker").await.unwrap();
     assert_eq!(
         durables(&world, "JOBS").await + durables(&world, "REDOS").await,

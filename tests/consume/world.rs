@@ -42,7 +42,12 @@ pub(super) struct Nats {
 
 impl World {
     pub(super) async fn open(cell: Cell) -> Self {
-        let (db, clock) = (cell.database.fresh().await, ManualClock::default());
+        Self::on(cell, cell.database.fresh().await).await
+    }
+
+    /// A world in a database that the test has prepared.
+    pub(super) async fn on(cell: Cell, db: TestDatabase) -> Self {
+        let clock = ManualClock::default();
         let store = SeaOrm::builder(db.connection.clone()).clock(Clock::Manual(clock.clone()));
         let bus = Bus::new("shop", store.build().unwrap());
         bus.migrate().await.unwrap();
@@ -117,6 +122,24 @@ impl World {
     pub(super) async fn start_consumer(&self, consumer: Consumer) -> Running {
         self.start_runtime(self.bus.runtime().consumer(consumer))
             .await
+    }
+
+    /// A bus with the database's clock, which other processes have, too.
+    pub(super) fn real_clock_bus(&self) -> Bus {
+        Bus::new("shop", self.db.connection.clone())
+    }
+
+    pub(super) async fn start_on_real_clock(&self, consumer: Consumer) -> Running {
+        self.start_runtime(self.real_clock_bus().runtime().consumer(consumer))
+            .await
+    }
+
+    /// Waits for so many effects, and does not move the clock.
+    pub(super) async fn await_effects(&self, count: i64) {
+        eventually("the effects", DEADLINE, async || {
+            self.count("effects").await >= count
+        })
+        .await;
     }
 
     pub(super) async fn start_runtime(&self, runtime: Runtime) -> Running {

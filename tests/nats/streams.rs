@@ -199,39 +199,6 @@ async fn a_running_process_finds_the_durable_of_another_build() {
     assert_eq!(streams_of(&broker).await, ["A"]);
 }
 
-/// An ordered consumer acknowledges a message when its queue has it. A build without the handler then drops the message from the queue.
-#[tokio::test]
-async fn a_process_with_the_handler_reads_an_unsubscribed_stream_again() {
-    for server in servers().await {
-        let jetstream = server.nats().jetstream().await;
-        create_stream(&jetstream, "A", &["a"]).await;
-        create_stream(&jetstream, "B", &["b"]).await;
-        let (broker, both) = (connect(&server).await, spec("c", &["a", "b"]));
-        let publisher = publisher(&broker).await;
-        let mut subscription = broker.subscribe(&both).await.expect("subscribe");
-        publish(&publisher, "b", "dropped").await;
-        handle_until(&broker, &both, &mut subscription, &["dropped"]).await;
-        until_acknowledged(subscription).await;
-
-        let (other, smaller) = (connect(&server).await, spec("c", &["a"]));
-        drop(other.subscribe(&smaller).await.expect("subscribe"));
-        assert!(other.unsubscribe(&smaller, "b").await.expect("an answer"));
-        publish(&publisher, "b", "later").await;
-        let mut subscription = broker.subscribe(&both).await.expect("subscribe");
-        let seen = handle_until(&broker, &both, &mut subscription, &["later"]).await;
-        assert_eq!(seen, ["dropped", "later"]);
-        until_acknowledged(subscription).await;
-
-        // An operator's deletion drops no message, so the durable continues at its position.
-        let deleted = jetstream.delete_consumer_from_stream("shop_c", "B");
-        deleted.await.expect("deleted");
-        publish(&publisher, "b", "last").await;
-        let mut subscription = broker.subscribe(&both).await.expect("subscribe");
-        let seen = handle_until(&broker, &both, &mut subscription, &["last"]).await;
-        assert_eq!(seen, ["last"]);
-    }
-}
-
 /// The queue of an ordered consumer can have a canary's message before the process that stays has found the canary's durable.
 #[tokio::test]
 async fn a_durable_that_the_process_has_not_found_is_unsubscribed() {

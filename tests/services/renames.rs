@@ -36,6 +36,8 @@ async fn a_renamed_consumer_is_refused(kind: Database, sharing: Sharing) {
             assert!(error.contains(part), "{error}");
         }
     }
+    // The module is renamed, too.
+    assert!(chain(&shop.refusal(handlers![confirm]).await).contains("`post`"));
     stop([old]).await;
     assert!(chain(&shop.refusal(handlers![confirm]).await).contains("`post`"));
 

@@ -1,46 +1,24 @@
 //! Messages that end their process.
 
-use std::{env, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use outbox::{Bus, Consumer, IntegrationEvent, Running, handlers};
-use outbox_tests::{Child, Database, connect, eventually};
+use outbox::{Consumer, IntegrationEvent, handlers};
+use outbox_tests::{Database, eventually};
 
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix},
-        service::{Mail, Probe, Step, send, sql, third_has},
-        source::{Client, with_client},
+        child::{self, spawn},
+        service::{Mail, Step, send, sql, third_has},
         world::World,
     },
-    support::shop::{DEADLINE, connect_to},
+    support::shop::DEADLINE,
 };
 
 matrix!(
     only_the_message_that_crashes_is_blamed,
     a_commit_and_a_crash_lose_nothing,
 );
-
-const DATABASE: &str = "CRASHING_DATABASE_URL";
-const NATS: &str = "CRASHING_NATS_URL";
-
-/// Runs the current test in another process. The test must begin with [`serve_if_spawned`].
-fn spawn(world: &World) -> Child {
-    let nats = world
-        .nats
-        .as_ref()
-        .map(|nats| (NATS, nats.server.nats().url()));
-    let env: Vec<_> = nats
-        .into_iter()
-        .chain(world.source.iter().flat_map(|source| source.variables()))
-        .chain([(DATABASE, world.db.url.as_str())])
-        .collect();
-    let (program, test) = (env::current_exe().unwrap(), std::thread::current());
-    Child::spawn(
-        program.to_str().unwrap(),
-        &[test.name().unwrap(), "--exact", "--nocapture"],
-        &env,
-    )
-}
 
 /// The test clock cannot end JetStream's ack wait.
 fn impatient(consumer: Consumer) -> Consumer {
@@ -49,24 +27,7 @@ fn impatient(consumer: Consumer) -> Consumer {
 
 /// In a process from [`spawn`], runs the cell's consumer and a second one, and never returns.
 async fn serve_if_spawned(cell: Cell) {
-    let Ok(url) = env::var(DATABASE) else { return };
-    let runtime = Bus::new("shop", connect(&url, 2).await.unwrap())
-        .runtime()
-        .without_relay();
-    let runtime = runtime
-        .state(Arc::<Probe>::default())
-        .consumer(impatient(cell.mode.consumer()))
-        .consumer(impatient(handlers![send]));
-    let _running: Running = match (env::var(NATS), &Client::from_variables(cell.broker).await) {
-        (Ok(url), _) => Box::pin(runtime.broker(connect_to(&url).await).start())
-            .await
-            .unwrap(),
-        (_, Some(client)) => {
-            with_client!(client, broker, _ => Box::pin(runtime.broker(broker).start()).await.unwrap())
-        }
-        _ => Box::pin(runtime.start()).await.unwrap(),
-    };
-    std::future::pending().await
+    child::serve_if_spawned(cell, [cell.mode.consumer(), handlers![send]].map(impatient)).await;
 }
 
 /// Its neighbours and the slow message of another consumer die with it, and are handled in the end.

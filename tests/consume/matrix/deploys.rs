@@ -1,9 +1,14 @@
 //! Releases add and remove handlers and consumers.
 
-use outbox::{IntegrationEvent, admin::AdminError, handlers};
+use outbox::{
+    IntegrationEvent,
+    admin::{Action, AdminError, SubjectRemoval},
+    handlers,
+};
+use outbox_tests::Operate;
 
 use crate::consume::{
-    cell::{Broker, Cell, Mode, matrix},
+    cell::{Cell, Mode, matrix},
     service::{Mail, of_one_key, redos, send},
     world::World,
 };
@@ -91,20 +96,19 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
         Err(AdminError::UnknownName { .. })
     ));
     world.until_effects(2).await;
-    world.until_dead().await;
+    world
+        .until("the dead letters", async || {
+            world.dead_letters().await.len() == 3
+        })
+        .await;
+    let removal = SubjectRemoval::new("worker", "shop.jobs.reopened");
+    world
+        .admin()
+        .act(Action::RemoveSubject(removal))
+        .await
+        .unwrap();
     world.settle(&new).await;
     new.stop().await.unwrap();
-    let letters = world.dead_letters().await;
-    // NATS and Kafka keep the messages that the consumer had not read when it unsubscribed.
-    let expected = match cell.broker != Broker::Database && cell.broker.keeps_all_messages() {
-        true => 1..=3,
-        false => 3..=3,
-    };
-    assert!(
-        letters.iter().all(|it| it.reason == "handler-removed"),
-        "{letters:?}"
-    );
-    assert!(expected.contains(&letters.len()), "{letters:?}");
     assert_eq!(world.effects().await, [1, 5]);
     let consumers = world.consumers().await;
     assert_eq!(consumers.len(), 1, "{consumers:?}");
@@ -119,16 +123,7 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     // The deploy is rolled back.
     let old = world.start_consumer(cell.mode.larger_consumer()).await;
     world.publish(&redos([6])).await;
-    if world.source.is_none() {
-        // The backfill needs no operator, and the replays repeat no effect.
-        world.until_effects(6).await;
-    }
-    for letter in &letters {
-        world.replay(letter).await;
-    }
-    let count = world.source.as_ref().map_or(6, |_| 3 + letters.len());
-    world.until_effects(count as i64).await;
-    let handled = std::collections::BTreeSet::from_iter(world.effects().await);
-    assert_eq!(handled.len(), count);
-    world.finish(old, handled, &[]).await;
+    // The dead letters need no operator. With the backfill, they repeat no effect.
+    world.until_effects(6).await;
+    world.finish(old, 1..=6, &[]).await;
 }

@@ -10,6 +10,7 @@ mod foreign;
 mod headers;
 mod operators;
 mod options;
+mod rollbacks;
 mod streams;
 mod tenants;
 mod timers;

@@ -1,5 +1,6 @@
 //! An event in Protobuf with a field in its subject, and consumers of some values of that field.
 
+use outbox::admin::{Action, SubjectRemoval};
 use outbox::{
     BoxError, Bus, Context, Envelope, IntegrationEvent, Json, Running, State, codec::Prost,
     handler, handlers,
@@ -131,6 +132,13 @@ async fn a_narrowed_consumer_handles_no_other_subject(cell: Cell) {
             .contains("leave out `shop.tenant-2.orders.placed`"),
         "{letter:?}"
     );
+    assert_eq!(letter.reason, "subject-excluded");
+    let removal = SubjectRemoval::new(letter.consumer.clone().unwrap(), "shop.*.orders.placed");
+    world
+        .admin()
+        .run(Action::RemoveSubject(removal), "ann", "")
+        .await
+        .unwrap();
     publish(&world, &[31]).await;
     finish(&world, narrow, &[1, 2, 11, 21, 31]).await;
     assert_eq!(
