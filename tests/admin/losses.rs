@@ -140,7 +140,7 @@ async fn messages_that_come_and_go_while_no_process_runs_are_a_loss() {
         .purge()
         .await
         .unwrap();
-    assert!(loss(&shop).await.unwrap().contains("did not read"));
+    assert!(loss(&shop).await.unwrap().contains("has deleted messages"));
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     await_checkpoint(&shop, "last_sequence", 1).await;
     acknowledge(&shop).await;

@@ -22,6 +22,112 @@ use crate::support::shop::DEADLINE;
 
 const DLQ: &str = "OUTBOX_DLQ_shop";
 
+/// Follows the steps of `recovery.md` for a copy whose message the stream no longer has.
+async fn publish_again(world: &World, copy: &outbox_tests::StoredMessage) {
+    let jetstream = &world.nats.as_ref().unwrap().jetstream;
+    let all = read_stream(jetstream, DLQ).await;
+    let body = copy
+        .header("outbox-body")
+        .map(|sequence| sequence.parse().unwrap());
+    let content = all
+        .iter()
+        .find(|it| Some(it.sequence) == body)
+        .unwrap_or(copy);
+    let mut headers = async_nats::HeaderMap::new();
+    for (name, values) in content
+        .headers
+        .iter()
+        .filter(|(name, _)| !name.to_string().starts_with("outbox-"))
+    {
+        headers.insert(name.clone(), values[0].clone());
+    }
+    if let Some(id) = copy.header("outbox-nats-msg-id") {
+        headers.insert("Nats-Msg-Id", id);
+    }
+    let subject = copy.header("outbox-subject").unwrap().to_owned();
+    let sent = jetstream.publish_with_headers(subject, headers, content.payload.clone());
+    sent.await.unwrap().await.unwrap();
+    let stream = jetstream.get_stream(DLQ).await.unwrap();
+    for sequence in body.into_iter().chain([copy.sequence]) {
+        stream.delete_message(sequence).await.unwrap();
+    }
+}
+
+#[outbox::handler(consumer = "sizes", subject = "shop.files")]
+async fn measure(
+    file: outbox::Bytes,
+    tx: &sea_orm::DatabaseTransaction,
+    rejects: outbox::State<bool>,
+) -> Result<(), outbox::HandlerError> {
+    if *rejects {
+        return Err(outbox::HandlerError::reject("no scale"));
+    }
+    let insert = format!("INSERT INTO effects (number) VALUES ({})", file.len());
+    sea_orm::ConnectionTrait::execute_unprepared(tx, &insert).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_published_again_is_whole_and_keeps_its_id() {
+    /// Fits into the stream, and not into one message of the DLQ.
+    const LARGE: usize = (1 << 20) - 100;
+
+    let world = open(Database::Sqlite).await;
+    let start = async |name, rejects: bool| {
+        let runtime = world.bus.runtime().state(rejects);
+        world
+            .start_runtime(runtime.consumer(outbox::handlers![measure].named(name)))
+            .await
+    };
+    let other = start("other", false).await;
+    let restored = start("restored", true).await;
+    world
+        .send("shop.files", &[("Nats-Msg-Id", "small")], vec![0; 3])
+        .await;
+    world
+        .send("shop.files", &[("Nats-Msg-Id", "large")], vec![0; LARGE])
+        .await;
+    let jetstream = &world.nats.as_ref().unwrap().jetstream;
+    world
+        .until("the copies", async || {
+            read_stream(jetstream, DLQ).await.len() == 3
+        })
+        .await;
+    world.until_effects(2).await;
+    restored.stop().await.unwrap();
+
+    // The backup has no dead letters. The stream has forgotten the messages and their ids.
+    world.run("DELETE FROM outbox_dead_letter").await;
+    let config = jetstream
+        .get_stream("SHOP")
+        .await
+        .unwrap()
+        .cached_info()
+        .config
+        .clone();
+    other.stop().await.unwrap();
+    jetstream.delete_stream("SHOP").await.unwrap();
+    jetstream.create_stream(config).await.unwrap();
+    let other = start("other", false).await;
+
+    let restored = start("restored", false).await;
+    for copy in read_stream(jetstream, DLQ).await {
+        if copy.header("outbox-subject").is_some() {
+            publish_again(&world, &copy).await;
+        }
+    }
+    world.until_effects(4).await;
+    world
+        .until("the end", async || world.is_settled().await)
+        .await;
+    let mut sizes = world.effects().await;
+    sizes.sort_unstable();
+    assert_eq!(sizes, [3, 3, LARGE as i64, LARGE as i64]);
+    assert!(read_stream(jetstream, DLQ).await.is_empty());
+    other.stop().await.unwrap();
+    restored.stop().await.unwrap();
+}
+
 async fn open(database: Database) -> World {
     World::open(Cell {
         broker: Broker::JetStream,

@@ -20,6 +20,44 @@ use tower::{
 
 use crate::support::shop::{Act, DEADLINE, Script, Shop, shipping};
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_layer_sees_the_time_out_of_a_handler() {
+    use outbox::middleware::{self, DeliveryError, DeliveryErrorKind, Next};
+
+    use super::{
+        cell::{Cell, Mode},
+        service::{Step, jobs},
+        world::World,
+    };
+
+    const TIMEOUT: Duration = Duration::from_millis(200);
+    let world = World::open(Cell::of(Mode::Plain, outbox_tests::Database::Sqlite)).await;
+    let (sender, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let report = middleware::from_fn(move |delivery: Delivery, next: Next| {
+        let sender = sender.clone();
+        async move {
+            let result = next.run(delivery).await;
+            let error = result
+                .as_ref()
+                .err()
+                .and_then(|it| it.downcast_ref::<DeliveryError>());
+            sender.send(error.map(DeliveryError::kind)).unwrap();
+            result
+        }
+    });
+    let consumer = Mode::Plain.consumer().layer(report);
+    let running = world
+        .start_consumer(consumer.options(|options| options.timeout(TIMEOUT).max_attempts(1)))
+        .await;
+    world.publish(&jobs(1, |_| vec![Step::Hang])).await;
+    world.until_dead().await;
+    running.stop().await.unwrap();
+    assert_eq!(
+        seen.try_recv(),
+        Ok(Some(DeliveryErrorKind::TimedOut(TIMEOUT)))
+    );
+}
+
 /// Tries a delivery again at once, each time in a separate transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct Again(pub(crate) u32);

@@ -2,16 +2,19 @@
 
 mod cell;
 mod changes;
+mod child;
 mod clock;
 mod connections;
 mod consuming;
 mod database_broker;
+mod database_trouble;
 mod dlq;
 mod duplicates;
 mod entity_versions;
 pub(crate) mod formats;
 pub(crate) mod isolation;
 mod layers;
+mod lost_hosts;
 mod matrix;
 mod missing_rows;
 mod modes;
@@ -21,8 +24,11 @@ mod publish;
 mod retries;
 mod service;
 mod services;
+mod side_paths;
 #[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
 mod source;
 mod stalls;
+mod stops;
+mod stream_limits;
 mod streams;
 mod world;

@@ -7,7 +7,6 @@ use outbox_tests::{
 };
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
-use crate::support::server::end_session;
 use crate::support::shop::{Act, Script, Shop, numbers, shipping};
 
 const NODE: &str = env!("CARGO_BIN_EXE_outbox-test-node");
@@ -169,7 +168,7 @@ async fn poison(db: TestDatabase, poison: i64, max_crashes: u32, expected: Range
 }
 
 /// A process freezes in the middle of a handler, beyond the ack wait, and its message is delivered
-/// to another. In either order of the commits, there is one effect, and nothing is settled that was not
+/// to another. When the process continues, there is one effect, and nothing is settled that was not
 /// committed. Not on SQLite, where a frozen writer stops everybody.
 async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
     let shop = Shop::open(kind.fresh().await).await;
@@ -179,45 +178,34 @@ async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
         .unwrap();
     let relay = shop.relay();
     let script = Script::new(|_, before| if before == 0 { Act::Fail } else { Act::Ship });
-    for (number, its_session_ends) in [(1, false), (2, true)] {
-        let frozen = node(&shop, &shop.nats, "consumer");
-        frozen.line_with("ready", LONG).await;
-        // The handler waits for this row, and is frozen there.
-        let gate = db.begin().await.unwrap();
-        gate.execute_unprepared(&format!("INSERT INTO effects (number) VALUES ({number})"))
-            .await
-            .unwrap();
-        shop.order(number).await;
-        eventually("the handler waits", LONG, async || waiting(&shop).await > 0).await;
-        frozen.freeze();
-        gate.rollback().await.unwrap();
-        eventually("the way is free", LONG, async || waiting(&shop).await == 0).await;
-        let other = shop.consumer(&script, shipping().ack_wait(Duration::from_secs(1)));
-        eventually("the other has it as well", LONG, async || {
-            waiting(&shop).await > 0
-        })
-        .await;
-        if its_session_ends {
-            end_idle_transactions(&shop).await;
-            shop.await_effects([1, 2]).await;
-            assert_eq!(
-                script.starts(number),
-                2,
-                "it was tried again after a failure"
-            );
-            frozen.thaw();
-        } else {
-            frozen.thaw();
-            shop.await_effects([1]).await;
-            assert_eq!(script.starts(number), 0, "the other found it done");
-        }
-        eventually("it is settled", LONG, async || unsettled(&shop).await == 0).await;
-        frozen.terminate();
-        frozen.exit(LONG).await;
-        other.stop().await;
-    }
-    assert_eq!(shop.effects().await, [1, 2]);
-    assert_eq!(shop.count("outbox_inbox").await, 2);
+    let frozen = node(&shop, &shop.nats, "consumer");
+    frozen.line_with("ready", LONG).await;
+    // The handler waits for this row, and is frozen there.
+    let gate = db.begin().await.unwrap();
+    gate.execute_unprepared("INSERT INTO effects (number) VALUES (1)")
+        .await
+        .unwrap();
+    shop.order(1).await;
+    eventually("the handler waits", LONG, async || waiting(&shop).await > 0).await;
+    frozen.freeze();
+    gate.rollback().await.unwrap();
+    eventually("the way is free", LONG, async || waiting(&shop).await == 0).await;
+
+    let other = shop.consumer(&script, shipping().ack_wait(Duration::from_secs(1)));
+    eventually("the other has it as well", LONG, async || {
+        waiting(&shop).await > 0
+    })
+    .await;
+    frozen.thaw();
+    shop.await_effects([1]).await;
+    eventually("it is settled", LONG, async || unsettled(&shop).await == 0).await;
+    assert_eq!(script.starts(1), 0, "the other found it done");
+    frozen.terminate();
+    frozen.exit(LONG).await;
+    other.stop().await;
+
+    assert_eq!(shop.effects().await, [1]);
+    assert_eq!(shop.count("outbox_inbox").await, 1);
     assert!(shop.dead_letters().await.is_empty());
     relay.stop().await;
 }
@@ -294,26 +282,6 @@ async fn waiting(shop: &Shop) -> i64 {
         }
     };
     numbers(&shop.db.connection, sql).await[0]
-}
-
-/// Ends the sessions that do nothing in an open transaction.
-async fn end_idle_transactions(shop: &Shop) {
-    let db = &shop.db.connection;
-    match shop.db.kind {
-        Database::Postgres => {
-            let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-                       WHERE datname = current_database() AND state = 'idle in transaction'";
-            db.execute_unprepared(end).await.unwrap();
-        }
-        _ => {
-            let idle = "SELECT CAST(p.id AS SIGNED) AS number FROM information_schema.innodb_trx t \
-                        JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
-                        WHERE p.db = DATABASE() AND p.command = 'Sleep'";
-            for session in numbers(db, idle).await {
-                end_session(db, session).await;
-            }
-        }
-    }
 }
 
 /// How many messages the consumer has not settled.

@@ -119,6 +119,20 @@ impl Service {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_continues_after_the_clock_was_ahead() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-02T11:00").await;
+    let running = service.start(Some(nightly("30 * * * *")), 0).await;
+    service.run_until("06-02T11:01").await;
+    running.stop().await.unwrap();
+
+    service.clock.set(at("06-02T03:00"));
+    let running = service.start(Some(nightly("30 * * * *")), 0).await;
+    service.clock.set(at("06-02T03:31"));
+    assert_eq!(service.published().await, ["06-02T03:30"]);
+    running.stop().await.unwrap();
+}
+
 /// Rejects the first period, and records the minutes since then for the others.
 #[handler(consumer = "closing")]
 async fn close(_: CloseDay, tx: &DatabaseTransaction, cx: Context) -> Result<(), HandlerError> {

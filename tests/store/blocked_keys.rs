@@ -18,14 +18,8 @@ struct StepTaken {
     key: String,
 }
 
-/// Runs `before` for the first of two messages of a key, and terminates its delivery. Returns the next deliveries.
-async fn next_after_termination(
-    db: &TestDatabase,
-    before: impl AsyncFnOnce(&Bus, DeadLetter, &dyn DeliveryHandle),
-) -> Vec<u64> {
-    let bus = Bus::new("shop", store(db).await);
-    let broker = bus.broker();
-    let spec = ConsumerSpec {
+fn spec() -> ConsumerSpec {
+    ConsumerSpec {
         name: "following".to_owned(),
         subjects: vec![StepTaken::SUBJECT.to_owned()],
         ack_wait: Duration::from_hours(1),
@@ -33,7 +27,17 @@ async fn next_after_termination(
         order: Some(DeadKeyPolicy::Block),
         history: History::Unknown,
         keys: Default::default(),
-    };
+    }
+}
+
+/// Runs `before` for the first of two messages of a key, and terminates its delivery. Returns the next deliveries.
+async fn next_after_termination(
+    db: &TestDatabase,
+    before: impl AsyncFnOnce(&Bus, DeadLetter, &dyn DeliveryHandle),
+) -> Vec<u64> {
+    let bus = Bus::new("shop", store(db).await);
+    let broker = bus.broker();
+    let spec = spec();
     let tx = bus.begin().await.unwrap();
     let step = StepTaken {
         key: "a".to_owned(),
@@ -63,12 +67,11 @@ async fn next_after_termination(
     first.handle.terminate("rejected").await.unwrap();
     let mut next = subscription.pull_waiting(2).await.unwrap();
     if next.is_empty() {
-        next = bus
-            .store()
-            .subscribe_replays(&spec)
-            .pull_within(2, MINUTE)
-            .await
-            .unwrap();
+        let mut replays = bus.store().subscribe_replays(&spec);
+        next = tokio::select! {
+            pulled = subscription.pull_within(2, MINUTE) => pulled.unwrap(),
+            _ = replays.pull(2) => panic!("a replay has gone round the queue"),
+        };
         next[0].handle.ack().await.unwrap();
         next.extend(subscription.pull_within(2, MINUTE).await.unwrap());
     }
@@ -92,6 +95,26 @@ on_every_database! {
             assert!(bus.admin().replay(DeadLetterId::Consumer(number)).await.unwrap());
         });
         assert_eq!(next.await, [1, 2]);
+    }
+
+    /// The replay has taken the place of the original in the queue.
+    async fn a_late_acknowledgement_does_not_lose_a_replayed_message(db: TestDatabase) {
+        let next = next_after_termination(&db, async |bus, letter, delivery| {
+            let number = bus.store().dead_letter(&bus.broker(), &letter, None, None).await.unwrap();
+            assert!(bus.admin().replay(DeadLetterId::Consumer(number)).await.unwrap());
+            let queued = "UPDATE outbox_dead_letter SET replay_at = NULL";
+            sea_orm::ConnectionTrait::execute_unprepared(&db.connection, queued).await.unwrap();
+            delivery.ack().await.unwrap();
+        });
+        assert_eq!(next.await, [2]);
+        let bus = Bus::new("shop", db.connection.clone());
+        let subscription = bus.store().subscribe(&bus.broker(), &spec()).await.unwrap();
+        let mut replays = bus.store().subscribe_replays(&spec());
+        let is_queued = async || subscription.pending().await.unwrap().pending == 1;
+        tokio::select! {
+            () = outbox_tests::eventually("the replay is in the queue again", MINUTE, is_queued) => {}
+            _ = replays.pull(1) => panic!("a replay has gone round the queue"),
+        }
     }
 
     /// The original has died before, and an operator has released its key. The copy has another id in the broker.

@@ -316,6 +316,49 @@ async fn an_event_for_an_unknown_topic_is_held_with_its_reason() {
     running.stop().await.unwrap();
 }
 
+/// No commit succeeds, as below. The newest inbox row is of this moment, as after the first messages of a resumed queue.
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_that_expire_during_a_pause_are_refused() {
+    use outbox::admin::{Action, Component};
+    use outbox_tests::Operate;
+
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    let scene = &shop.scene;
+    outbox_tests::set_periods(|periods| {
+        periods.position_expiry = std::time::Duration::from_millis(500)
+    });
+    scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    scene.fail(
+        OffsetCommit,
+        &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS; 1000],
+    );
+    let running = shop.start(handlers![legacy]).await;
+    for number in 0..2 {
+        shop.write_legacy(&number.to_string()).await;
+        shop.await_effects(0..number + 1).await;
+    }
+    let name = running.health().report().consumers.remove(0).name;
+    let admin = shop.bus.admin().broker(scene.kafka.clone());
+    admin
+        .act(Action::Pause(Component::Consumer(name.clone())))
+        .await
+        .unwrap();
+    eventually("the pause", DEADLINE, async || {
+        running.health().report().consumers[0].paused
+    })
+    .await;
+
+    let age = "UPDATE outbox_inbox SET processed_at = CASE WHEN processed_at = (SELECT MIN(processed_at) FROM outbox_inbox) \
+               THEN now() - INTERVAL '8 days' ELSE now() + INTERVAL '1 hour' END";
+    shop.db.connection.execute_unprepared(age).await.unwrap();
+    admin
+        .act(Action::Resume(Component::Consumer(name)))
+        .await
+        .unwrap();
+    await_problem(&running, "has forgotten the offsets", true).await;
+    running.stop().await.unwrap();
+}
+
 /// No commit succeeds, so Kafka has no offsets, as after their expiry.
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_offsets_are_refused_until_an_operator_sets_them() {
