@@ -12,9 +12,9 @@ pub use outbox_seaorm::{Bus, BusBuilder, Runtime};
 
 // Publishing.
 pub use outbox_core::{
-    __private::IntegrationEvent, OpenTx, OrderingKey, PublishOptions, Publishing, TraceContext,
+    __private::IntegrationEvent, Cancellation, OpenTx, OrderingKey, PublishOptions, Publishing,
+    TimerRef, TraceContext,
 };
-pub use outbox_core::{Cancellation, TimerRef};
 pub use outbox_macros::IntegrationEvent;
 pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
 
@@ -52,8 +52,7 @@ pub mod kafka;
 
 /// Conversions and descriptions of brokers.
 pub mod broker {
-    pub use outbox_core::broker::IntoBroker;
-    pub use outbox_core::broker::{BrokerInfo, StreamPosition};
+    pub use outbox_core::broker::{BrokerInfo, IntoBroker, StreamPosition};
 }
 
 /// The formats of payloads: JSON, Protobuf, and your own.

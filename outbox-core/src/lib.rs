@@ -56,11 +56,13 @@ pub use handler::{
     MissingVersions, Payload, Rejection, Requirements, State, Unavailable, VersionError,
 };
 pub use health::{Health, HealthReport};
-pub use message::{binding, codec, foreign, media_type, subject, wire};
 pub use message::{
+    binding, codec,
     envelope::{Envelope, TraceContext},
     event::{IntegrationEvent, OrderingKey},
+    foreign,
     headers::Headers,
+    media_type, subject, wire,
 };
 pub use middleware::{
     Delivery, DeliveryError, DeliveryErrorKind, DeliveryOutcome, HandledDelivery, InboxLayer,

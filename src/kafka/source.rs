@@ -11,10 +11,13 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt};
-use outbox_core::broker::{
-    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage, async_trait,
+use outbox_core::{
+    broker::{
+        BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage,
+        async_trait,
+    },
+    periods::Periods,
 };
-use outbox_core::periods::Periods;
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},

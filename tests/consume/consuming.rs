@@ -9,8 +9,9 @@ use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, SeaOrm, State,
     StreamSpec, handler, handlers,
 };
-use outbox_tests::Operate;
-use outbox_tests::{Database, Direction, Log, Proxy, TestDatabase, eventually, on_every_database};
+use outbox_tests::{
+    Database, Direction, Log, Operate, Proxy, TestDatabase, eventually, on_every_database,
+};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait,
 };

@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
-use outbox::middleware::DeliveryService;
-use outbox::{BoxError, middleware::Delivery};
+use outbox::{
+    BoxError,
+    middleware::{Delivery, DeliveryService},
+};
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 use tokio::sync::Notify;
 use tower::{

@@ -1,10 +1,9 @@
 //! A consumer whose two handlers read two streams.
 
 use async_nats::jetstream;
-use outbox::admin::SubjectRemoval;
 use outbox::{
     IntegrationEvent, JetStream,
-    admin::{Action, Component},
+    admin::{Action, Component, SubjectRemoval},
 };
 use outbox_tests::{Database, Operate, create_stream, eventually, nats_cluster};
 

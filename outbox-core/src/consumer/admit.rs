@@ -6,13 +6,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use uuid::Uuid;
 
-use super::unhandled::Whereabouts;
 use super::{
     decide::{exhausted, is_isolated},
     in_flight::{Attempt, InFlight, OpenStart},
     overlap::exclusive_schedule,
     settings::{HandlerSettings, Settings},
     shared::Shared,
+    unhandled::Whereabouts,
 };
 use crate::{
     broker::DeadReason,

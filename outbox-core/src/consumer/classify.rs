@@ -36,10 +36,11 @@ impl Failure {
         ) {
             return self;
         }
+        let text = "the handler was cancelled while it waited for a lock of another transaction, such as a migration";
         Self {
-class: FailureClass::PartialOutage,
-text: "the handler was cancelled while it waited for a lock of another transaction, such as a migration".to_owned(),
-}
+            class: FailureClass::PartialOutage,
+            text: text.to_owned(),
+        }
     }
 }
 
@@ -88,7 +89,9 @@ pub(super) async fn classify<S: InboxStore>(
 
 /// The class while the database is available. `database` is what the store says about the error.
 fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) -> FailureClass {
-    use {DeliveryErrorKind as D, FailureClass as F, HandlerErrorKind as H};
+    use DeliveryErrorKind as D;
+    use FailureClass as F;
+    use HandlerErrorKind as H;
     let error = error.as_ref();
     let kind = find::<DeliveryError>(error).map(DeliveryError::kind);
     // A layer can reject a message, too.

@@ -17,9 +17,9 @@ use super::{
     shared::Shared,
     status::{ConsumerState, SharedConsumerStatus},
 };
-use crate::loss;
 use crate::{
     broker::{BrokerError, BrokerErrorKind, Delivered, History, Instance, Subscription},
+    loss,
     periods::Periods,
     policy::Backoff,
     store::{InboxStore, RuntimeStore},

@@ -3,15 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
-use tokio::sync::Semaphore;
 use tokio::{
+    sync::Semaphore,
     task::JoinSet,
     time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
-use super::unhandled::Unhandled;
 use super::{
     builder::Built,
     database_watch::DatabaseWatch,
@@ -22,6 +21,7 @@ use super::{
     settings::Settings,
     shared::Shared,
     status::SharedConsumerStatus,
+    unhandled::Unhandled,
 };
 use crate::{
     broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog},

@@ -13,9 +13,9 @@ use super::{
     shared::Shared,
     status::retries::Retry,
 };
-use crate::error::StoreErrorKind;
 use crate::{
     broker::{BrokerError, DeadLetter, DeadLetterId, DeadReason},
+    error::StoreErrorKind,
     middleware::{MessageOutcome, TransactionEnded},
     policy::Backoff,
     store::{AttemptEnd, AttemptLog, Charge, MessageKey, Recorded, RetryNote, RuntimeStore},

@@ -3,12 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::unhandled::Unhandled;
 use super::{
     database_watch::DatabaseWatch,
     decide::AFTER_OUTAGE,
@@ -17,6 +18,7 @@ use super::{
     rate_limit::RateLimiter,
     settings::Settings,
     status::{SharedConsumerStatus, retries::Retries},
+    unhandled::Unhandled,
 };
 use crate::{
     broker::Broker,

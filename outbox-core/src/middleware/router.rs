@@ -1,10 +1,10 @@
 //! Handlers as services, and the service that chooses one by the type and subject of a message.
 
-use std::time::Duration;
 use std::{
     panic::AssertUnwindSafe,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures_util::{FutureExt, future::BoxFuture};

@@ -13,10 +13,12 @@ use crate::{
     health::Health,
     loss::{self, expiry},
     periods::Periods,
-    problem::stage::{Flow, Stage},
-    store::{Loss, RuntimeStore},
+    problem::{
+        stage::{Flow, Stage},
+        subjects,
+    },
+    store::{Loss, Process, RuntimeStore},
 };
-use crate::{problem::subjects, store::Process};
 
 /// The consumers that no process runs, each with the age of its last heartbeat.
 type Unattended = BTreeMap<String, Duration>;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures_util::{FutureExt, TryFutureExt, future::join_all};
 use tokio::time::{sleep, timeout};
 
-use super::dead_letters::DeadLetterWatch;
 use super::{
     backlog::BacklogWatch,
     consumer_watch::ConsumerWatch,
+    dead_letters::DeadLetterWatch,
     periodic::{Periodic, is_outage},
 };
 use crate::{

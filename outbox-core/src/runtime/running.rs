@@ -9,9 +9,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::os_signals::OsSignals;
 use super::{
     Runtime, RuntimeError,
+    os_signals::OsSignals,
     stop::{ShutdownReport, Signals},
 };
 use crate::{Health, error::BoxError, store::RuntimeStore, telemetry::Chain};

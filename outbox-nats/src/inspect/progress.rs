@@ -10,15 +10,15 @@ use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::stream_change::{created, micros};
-use crate::{api::Settings, stream::ensure::subjects};
 use crate::{
-    api::{Api, ConsumerInfo},
+    api::{Api, ConsumerInfo, Settings},
     dlq::DeadLetters,
     durable::{
         position::{Positions, first_unsettled},
         settings::subscribed,
     },
     scope::Scope,
+    stream::ensure::subjects,
 };
 
 /// The progress of the scope's consumers in all streams.

@@ -3,8 +3,11 @@
 use outbox_core::{Problem, ProblemKind, store::Component};
 use serde::Serialize;
 
-use super::action::SubjectRemoval;
-use super::{action::Action, messages::MessageState, selection::MessageRef};
+use super::{
+    action::{Action, SubjectRemoval},
+    messages::MessageState,
+    selection::MessageRef,
+};
 
 /// The first step for a [`Problem`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -10,14 +10,13 @@ use outbox_core::{
     store::{HeldReason, OperatorRequest, QueueStore, RuntimeStore},
 };
 
-use super::selection::Selection;
 use super::{
     AuditState,
     action::Action,
     error::AdminError,
     handle::{Admin, current},
     plan::{Outcome, Place, Plan, PlannedMessage},
-    selection::MessageRef,
+    selection::{MessageRef, Selection},
     sql::{self, changes::HeldChange},
     summary::Stored,
 };

@@ -13,7 +13,7 @@ use super::{
     error::AdminError,
     handle::{Admin, current},
     names::check_name,
-    plan::{Plan, PlannedMessage},
+    plan::{Place, Plan, PlannedMessage},
     selection::MessageFilter,
 };
 use crate::{ingest::source, queue::consumers};
@@ -146,7 +146,7 @@ impl Admin {
         let scan = self.scan(&filter, usize::MAX, |letter| {
             let reason = DeadReason::from_name(&letter.reason);
             if reason.is_some_and(DeadReason::is_missing_handler) && is_removed(&letter.subject) {
-                let place = super::plan::Place::Dead(letter.dead_at);
+                let place = Place::Dead(letter.dead_at);
                 letters.push(PlannedMessage::of_dead(letter, place));
             }
         });

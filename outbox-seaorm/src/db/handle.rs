@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{
     clock::{Clock, ManualClock},
     dialect::{self, Dialect},
-    error::{DatabaseError, cause, failed, overdue, refused},
+    error::{DatabaseError, cause, failed, is_untranslatable, overdue, refused},
     guard,
     pools::Pools,
     retry::retried,
@@ -25,8 +25,8 @@ use super::{
     service::Service,
     single_flight::SingleFlight,
     tables::{Table, Tables},
+    text::ascii,
 };
-use super::{error::is_untranslatable, text::ascii};
 
 /// A database, as one service sees it. Clones share their connections.
 #[derive(Clone)]

@@ -107,7 +107,8 @@ pub(crate) async fn store(
     };
     if !is_new {
         // After a rollback, the handler that was missing can fail.
-        let (removed, excluded) = (DeadReason::HandlerRemoved, DeadReason::SubjectExcluded);
+        let removed = DeadReason::HandlerRemoved;
+        let excluded = DeadReason::SubjectExcluded;
         replace(
             find().await?,
             &format!(

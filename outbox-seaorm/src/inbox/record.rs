@@ -18,7 +18,6 @@ use sea_orm::{
 use uuid::Uuid;
 
 use super::handler_commit;
-use crate::db::handler_transaction::ResetOnDrop;
 use crate::{
     SeaOrm,
     db::{
@@ -26,6 +25,7 @@ use crate::{
         dialect::{Column, Items, binds, literal},
         error::{failed, is_duplicate},
         guard,
+        handler_transaction::ResetOnDrop,
         pools::Sessions,
         rows::read_all,
     },

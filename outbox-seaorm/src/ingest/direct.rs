@@ -10,8 +10,7 @@ use super::{
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
-use crate::dead_letter::resolve;
-use crate::{SeaOrm, queue};
+use crate::{SeaOrm, dead_letter::resolve, queue};
 
 /// Opens a consumer. It has a queue only if it needs one, or has needed one: other processes can still add messages to it.
 pub(super) async fn subscribe(

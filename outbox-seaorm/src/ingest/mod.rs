@@ -35,13 +35,12 @@ use outbox_core::{
 };
 use tokio::time::Instant;
 
-use crate::dead_letter::resolve;
 use crate::{
     SeaOrm,
     dead_letter::{
         copies,
         replay::{schedule, subscription::ReplaySubscription, unhandled},
-        write,
+        resolve, write,
     },
     queue::{self, broker_error, consumer_queue::Queue, progress, tail::TailSubscription},
 };

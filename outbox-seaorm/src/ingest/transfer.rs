@@ -23,8 +23,12 @@ use super::{
     input::{Input, Received},
     problems::Problems,
 };
-use crate::db::{error::is_untranslatable, text::ascii};
-use crate::{SeaOrm, outbox::lease, queue};
+use crate::{
+    SeaOrm,
+    db::{error::is_untranslatable, text::ascii},
+    outbox::lease,
+    queue,
+};
 
 const LEASE: Duration = Duration::from_secs(10);
 /// How often the other processes check whether the lease is free.

@@ -8,7 +8,6 @@ use outbox_core::{
 };
 use sea_orm::{Statement, Value};
 
-use crate::db::text::ascii;
 use crate::{
     SeaOrm,
     db::{
@@ -16,7 +15,7 @@ use crate::{
         dialect::{Items, MESSAGE},
         system_transaction::SystemTransaction,
         tables::Table,
-        text::clip,
+        text::{ascii, clip},
     },
 };
 

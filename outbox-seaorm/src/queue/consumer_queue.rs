@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use outbox_core::{DeadKeyPolicy, foreign::KeyFunctions};
-use outbox_core::{broker::Replayed, error::StoreError};
+use outbox_core::{DeadKeyPolicy, broker::Replayed, error::StoreError, foreign::KeyFunctions};
 use sea_orm::{Statement, Value};
 
 use crate::{

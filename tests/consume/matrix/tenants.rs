@@ -1,8 +1,9 @@
 //! An event in Protobuf with a field in its subject, and consumers of some values of that field.
 
-use outbox::admin::{Action, SubjectRemoval};
 use outbox::{
-    BoxError, Bus, Context, Envelope, IntegrationEvent, Json, Running, State, codec::Prost,
+    BoxError, Bus, Context, Envelope, IntegrationEvent, Json, Running, State,
+    admin::{Action, SubjectRemoval},
+    codec::Prost,
     handler, handlers,
 };
 use outbox_tests::{Database, chain};

@@ -10,8 +10,8 @@ use async_nats::HeaderMap;
 use sea_orm::{ConnectionTrait, DbErr, QueryResult, Statement};
 use serde::de::DeserializeOwned;
 
-use super::notes;
 use super::{
+    notes,
     operator::{Action, discarded},
     plan::{Plan, SLOT},
     service::Service,

@@ -15,22 +15,21 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     build::Build,
-    failover,
-    node::STOP_AT,
-    notes,
-    recovery::{OVERLAP, RECOVERY, Recovery},
-};
-use super::{
     check::Findings,
     connections::ConnectionWatch,
-    node::PLACED,
+    failover,
+    node::{PLACED, STOP_AT},
+    notes,
     operator::{Action, Rejected},
+    recovery::{OVERLAP, RECOVERY, Recovery},
     service::Service,
     shop::{CONSUMERS, OF_PLACED, has, insert_for},
     world::{NO_LIMIT, World},
 };
-use crate::{Child, Database, Direction, NatsServer, Proxy, TestDatabase, eventually};
-use crate::{Periods, RabbitMqServer};
+use crate::{
+    Child, Database, Direction, NatsServer, Periods, Proxy, RabbitMqServer, TestDatabase,
+    eventually,
+};
 
 /// How long a node may take to start or stop, and an operator's action to succeed.
 const TIMEOUT: Duration = Duration::from_secs(90);

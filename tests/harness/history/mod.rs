@@ -35,8 +35,10 @@ mod service;
 mod shop;
 mod world;
 
-pub use self::check::Findings;
-pub use self::faults::{Fault, Restart, Storm};
-pub use self::node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node};
-pub use self::plan::{Handling, Plan, Planned, Publishing, SLOT};
-pub use self::world::{Settings, Transport, World};
+pub use self::{
+    check::Findings,
+    faults::{Fault, Restart, Storm},
+    node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node},
+    plan::{Handling, Plan, Planned, Publishing, SLOT},
+    world::{Settings, Transport, World},
+};

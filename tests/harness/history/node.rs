@@ -3,11 +3,10 @@
 use std::{collections::HashMap, error::Error, time::Duration};
 
 use async_nats::jetstream::stream::Config;
-use outbox::StartAt;
-use outbox::health::ConsumerState;
 use outbox::{
-    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, JetStream, RelayOptions, SeaOrm, StreamSpec,
-    handlers, health::Health,
+    Backoff, Broker, Bus, Consumer, DeadKeyPolicy, JetStream, RelayOptions, SeaOrm, StartAt,
+    StreamSpec, handlers,
+    health::{ConsumerState, Health},
 };
 use outbox_core::{
     failpoint,
@@ -19,12 +18,14 @@ use sea_orm::DatabaseConnection;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{build::Build, failover, notes::note, shop::count};
 use super::{
+    build::Build,
+    failover,
+    notes::note,
     operator::{Action, Operator},
     plan::{Plan, SLOT},
     service::Service,
-    shop::{self, bill, book, confirm, follow, numbers, quote, ship},
+    shop::{self, bill, book, confirm, count, follow, numbers, quote, ship},
 };
 use crate::{connect, sentences};
 

@@ -7,10 +7,9 @@ use outbox_core::BoxError;
 use sea_orm::DatabaseConnection;
 use uuid::Uuid;
 
-use super::shop::OF_REJECTING;
 use super::{
     service::Service,
-    shop::{has, insert_for, numbers, rejected_order, violation},
+    shop::{OF_REJECTING, has, insert_for, numbers, rejected_order, violation},
 };
 use crate::Operate;
 

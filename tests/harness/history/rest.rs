@@ -7,10 +7,10 @@ use outbox::health::Problem;
 use outbox_core::BoxError;
 use tokio::time::{Instant, sleep};
 
-use super::notes;
 use super::{
     check::{Findings, check},
     node::HEALTH,
+    notes,
     operator::{Action, discarded},
     service::Service,
     shop::{OF_PLACED, OF_SHIPPED, numbers},

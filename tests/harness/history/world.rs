@@ -1,22 +1,23 @@
 //! The servers and processes of one history.
 
-use std::time::Duration;
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use outbox::admin::Admin;
-use outbox::{Bus, JetStream, SeaOrm};
+use outbox::{Bus, JetStream, SeaOrm, admin::Admin};
 use outbox_core::BoxError;
 use sea_orm::ConnectionTrait;
 
-use super::{build::Build, failover, notes};
 use super::{
+    build::Build,
+    failover,
     node::{DEFAULTS, ORDERS, PACE, SEED, SUBSCRIBED, reports_stream},
+    notes,
     operator::{Action, Operator, Rejected},
     service::Service,
     shop::{OF_THREE_SERVICES, create_tables},
 };
-use crate::RabbitMqServer;
-use crate::{Child, Database, NatsServer, PgBouncer, Postgres, Proxy, TestDatabase};
+use crate::{
+    Child, Database, NatsServer, PgBouncer, Postgres, Proxy, RabbitMqServer, TestDatabase,
+};
 
 /// A connection limit that no node reaches. MySQL only counts the connections of a user that has a limit.
 pub(super) const NO_LIMIT: u32 = 1000;

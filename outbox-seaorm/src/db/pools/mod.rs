@@ -11,8 +11,8 @@ mod settings;
 pub(crate) mod temporary;
 mod watchdog;
 
-use std::error::Error;
 use std::{
+    error::Error,
     io,
     pin::pin,
     sync::{

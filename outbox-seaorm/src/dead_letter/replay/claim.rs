@@ -10,8 +10,7 @@ use outbox_core::{
 use super::delivery::ReplayDelivery;
 use crate::{
     SeaOrm,
-    db::Db,
-    db::{clock::duration_micros, rows::signed, system_transaction::SystemTransaction},
+    db::{Db, clock::duration_micros, rows::signed, system_transaction::SystemTransaction},
     queue::{message, replays},
 };
 

@@ -6,12 +6,11 @@ use async_trait::async_trait;
 use outbox_core::broker::{BrokerError, DeliveryHandle, Replayed};
 
 use super::schedule;
-use crate::queue::consumer_queue::Queue;
 use crate::{
     SeaOrm,
     db::{clock::duration_micros, rows::signed},
     dead_letter::resolve,
-    queue::broker_error,
+    queue::{broker_error, consumer_queue::Queue},
     state::in_flight::InFlight,
 };
 

@@ -57,7 +57,8 @@ pub(crate) async fn replay(
 }
 
 fn is_unhandled() -> String {
-    let (removed, unknown) = (DeadReason::HandlerRemoved, DeadReason::UnknownType);
+    let removed = DeadReason::HandlerRemoved;
+    let unknown = DeadReason::UnknownType;
     format!("state = 'dead' AND reason IN ('{removed}', '{unknown}')")
 }
 

@@ -30,9 +30,9 @@ use super::{
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
-use crate::dead_letter::resolve;
 use crate::{
     SeaOrm,
+    dead_letter::resolve,
     queue::{self, broker_error},
 };
 

@@ -6,7 +6,6 @@ use outbox_core::error::{StoreError, StoreErrorKind};
 use tokio::time::Instant;
 
 use super::ordering;
-use crate::queue::replays;
 use crate::{
     db::{
         clock::{duration_micros, to_duration},
@@ -17,7 +16,7 @@ use crate::{
         claims::{Claim, claims, first_due, in_state},
         consumer_queue::Queue,
         head::{self, Head, State},
-        message,
+        message, replays,
         stream::backfill,
         watermark::low_due_at,
     },

@@ -9,21 +9,19 @@ use std::{
 };
 
 use async_trait::async_trait;
-use outbox_core::broker::Replayed;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{BrokerError, BrokerErrorKind, DeliveryHandle},
+    broker::{BrokerError, BrokerErrorKind, DeliveryHandle, Replayed},
     error::StoreError,
 };
 use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
 use super::{fetch::read, ordering};
-use crate::queue::replays::LETTERS;
 use crate::{
     SeaOrm,
     db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
-    queue::{consumer_queue::Queue, error::broker_error, head},
+    queue::{consumer_queue::Queue, error::broker_error, head, replays::LETTERS},
     state::in_flight::InFlight,
 };
 

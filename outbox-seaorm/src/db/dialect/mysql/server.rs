@@ -85,10 +85,10 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
     let has_provider = provider.is_some_and(|it| !it.is_empty() && it != "none");
     if has_provider && variable(connection, "wsrep_on").await?.as_deref() == Some("ON") {
         return Ok(Err(
-"the server is a node of a Galera cluster (wsrep_on is ON), in which a lock does not hold on the other nodes. \
+            "the server is a node of a Galera cluster (wsrep_on is ON), in which a lock does not hold on the other nodes. \
              Messages could lose their order: use a server with one writer and replicas"
-.to_owned(),
-));
+                .to_owned(),
+        ));
     }
     if row.try_get::<i64>("", "step")? != 1 {
         tracing::warn!(
