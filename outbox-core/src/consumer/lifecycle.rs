@@ -21,7 +21,7 @@ use super::{
     settings::Settings,
     shared::Shared,
     status::SharedConsumerStatus,
-    unhandled::Unhandled,
+    unhandled_state::Unhandled,
 };
 use crate::{
     broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog},

@@ -29,6 +29,7 @@ mod shared;
 mod status;
 mod subjects;
 mod unhandled;
+mod unhandled_state;
 
 pub(crate) use builder::Built;
 pub use builder::Consumer;

@@ -18,7 +18,7 @@ use super::{
     rate_limit::RateLimiter,
     settings::Settings,
     status::{SharedConsumerStatus, retries::Retries},
-    unhandled::Unhandled,
+    unhandled_state::Unhandled,
 };
 use crate::{
     broker::Broker,

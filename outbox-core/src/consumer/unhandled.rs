@@ -4,16 +4,14 @@
 //! process with the handler replays. Heartbeats decide only between these two steps, and both can be undone. The subscription
 //! stays until an operator removes the subject.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
     broker::DeadReason,
     message::subject::matches,
-    periods::Periods,
     policy::Backoff,
     store::{Process, RuntimeStore},
     text::one_line,
@@ -23,58 +21,8 @@ use crate::{
 const REDELIVERY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
 
-/// The least time between two redeliveries of waiting messages. They come before new messages, and must not starve those.
-const PACE: Duration = Duration::from_millis(5);
-
-/// The longest delay of a waiting message.
-const LONGEST_DELAY: Duration = Duration::from_secs(60);
-
 /// A list of processes of this age can let a message wait.
 const RECENT: Duration = Duration::from_secs(1);
-
-/// The dead letters of so many subjects are logged.
-const LOGGED_SUBJECTS: usize = 1000;
-
-/// What the deliveries without a handler share, in one consumer.
-pub(super) struct Unhandled {
-    /// How long messages wait after the last heartbeat of a process with their handler.
-    patience: Duration,
-    /// The last list of processes, and when its query began.
-    processes: tokio::sync::Mutex<Option<(Instant, Arc<[Process]>)>>,
-    last_redelivery: Mutex<Instant>,
-    logged: Mutex<HashSet<String>>,
-}
-
-impl Default for Unhandled {
-    fn default() -> Self {
-        Self::with_patience(Periods::current().missing_handler)
-    }
-}
-
-impl Unhandled {
-    pub(super) fn with_patience(patience: Duration) -> Self {
-        Self {
-            patience,
-            processes: tokio::sync::Mutex::default(),
-            last_redelivery: Mutex::new(Instant::now()),
-            logged: Mutex::default(),
-        }
-    }
-
-    /// Whether no dead letter of this subject has been logged. The rollback of a handler can cause very many.
-    pub(super) fn is_first_letter(&self, subject: &str) -> bool {
-        let mut logged = self.logged.lock();
-        logged.len() < LOGGED_SUBJECTS && logged.insert(subject.to_owned())
-    }
-
-    /// `delay`, or a longer one while many messages wait.
-    fn paced(&self, delay: Duration) -> Duration {
-        let now = Instant::now();
-        let mut last = self.last_redelivery.lock();
-        *last = (*last + PACE).clamp(now, now + LONGEST_DELAY);
-        delay.max(*last - now)
-    }
-}
 
 /// Where the handler of a message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
