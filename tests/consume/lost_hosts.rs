@@ -124,17 +124,27 @@ async fn no_idle_limit_stays_on_a_shared_connection(database: Database) {
         .consumer(consumer(world.cell, Duration::from_secs(2)));
     let running = world.start_runtime(runtime).await;
 
-    // A commit, a rollback and a time-out.
-    let steps = [vec![], vec![Step::Reject], vec![Step::Hang]];
-    world
-        .publish(&jobs(3, |number| steps[number as usize - 1].clone()))
-        .await;
-    eventually("two dead letters", DEADLINE, async || {
-        world.dead_letters().await.len() == 2
-    })
-    .await;
+    // A rollback, a time-out, and commits.
+    let steps = |number| match number {
+        1 => vec![Step::Reject],
+        2 => vec![Step::Hang],
+        _ => Vec::new(),
+    };
+    world.publish(&jobs(40, steps)).await;
+    let handled = eventually("the end of all messages", DEADLINE, async || {
+        world.dead_letters().await.len() == 2 && world.effects().await.len() == 38
+    });
+    // outbox's other transactions reset the limit, too. So the application looks at each connection that becomes free.
+    let application = async {
+        loop {
+            assert_eq!(numbers(&db, setting).await, usual);
+        }
+    };
+    tokio::select! {
+        _ = handled => {}
+        () = application => {}
+    }
     running.stop().await.unwrap();
-    assert_eq!(world.effects().await, [1]);
 
     let mut all = Vec::new();
     for _ in 0..CONNECTIONS {

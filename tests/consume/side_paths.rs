@@ -92,6 +92,8 @@ async fn a_replay_that_fails_again_blocks_its_key_again(cell: Cell) {
     let running = world
         .start_consumer(cell.mode.consumer().on_dead_event(DeadKeyPolicy::Block))
         .await;
+    // The letter's number then differs from its message's number in the stream.
+    pass(&world, 5).await;
     let mut all = of_one_key(1..=3);
     all[0].steps = vec![Step::Reject];
     world.publish(&all).await;
@@ -101,12 +103,12 @@ async fn a_replay_that_fails_again_blocks_its_key_again(cell: Cell) {
     })
     .await;
     pass(&world, 4).await;
-    assert_eq!(world.effects().await, [4]);
+    assert_eq!(world.effects().await, [5, 4]);
 
     world.probe.repair();
     world.replay(&world.until_dead().await).await;
-    world.finish(running, 1..=4, &[]).await;
-    assert_eq!(world.effects().await, [4, 1, 2, 3]);
+    world.finish(running, 1..=5, &[]).await;
+    assert_eq!(world.effects().await, [5, 4, 1, 2, 3]);
 }
 on_servers!(a_replay_that_fails_again_blocks_its_key_again:
     database = Database Ordered,

@@ -46,6 +46,9 @@ async fn open(limit: fn(&mut Config)) -> World {
     config.discard = async_nats::jetstream::stream::DiscardPolicy::Old;
     limit(&mut config);
     jetstream.update_stream(config).await.unwrap();
+    // A limit per subject keeps this message, so the stream's first sequence does not move.
+    let rare = jetstream.publish("shop.jobs.rare", "{}".into()).await;
+    rare.unwrap().await.unwrap();
     world
 }
 
@@ -101,7 +104,7 @@ async fn each_limit_is_reported_after_a_time_without_a_process() {
                 .get_stream("SHOP")
                 .await
                 .unwrap()
-                .get_raw_message(1)
+                .get_raw_message(2)
                 .await
                 .is_err()
         };
