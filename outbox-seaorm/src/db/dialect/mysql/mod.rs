@@ -272,7 +272,8 @@ impl Dialect for MySql {
         /// The largest `wait_timeout` on every system.
         const LONGEST: u64 = 2_147_483;
 
-        let usual = "COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout)";
+        // A variable that is not set is a text, and MySQL's `LEAST` would then compare texts.
+        let usual = "CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED)";
         let seconds = idle.as_millis().div_ceil(1000).clamp(1, LONGEST.into());
         Some(format!(
             "SET @outbox_wait_timeout = {usual}, SESSION wait_timeout = CAST(LEAST({usual}, {seconds}) AS UNSIGNED)"
