@@ -8,7 +8,7 @@ use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Broker, Cell, Mode},
-    service::{jobs, redos},
+    service::{Step, jobs, redos},
     world::World,
 };
 use crate::support::shop::DEADLINE;
@@ -112,6 +112,36 @@ async fn each_limit_is_reported_after_a_time_without_a_process() {
 
         let running = world.start().await;
         eventually("the report", DEADLINE, async || is_reported(&world).await).await;
+        running.stop().await.unwrap();
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_limit_is_reported_when_it_deletes_a_message_that_waits_for_a_retry() {
+    futures_util::future::join_all(LIMITS.map(async |limit| {
+        let world = open(limit).await;
+        let running = world.start_on_real_clock(Mode::Plain.consumer()).await;
+        let waiting = || vec![Step::UnavailableFor(Duration::from_hours(1))];
+        world.publish(&jobs(1, |_| waiting())).await;
+        eventually("the failure", DEADLINE, async || {
+            world
+                .count("outbox_attempt WHERE next_attempt_at IS NOT NULL")
+                .await
+                == 1
+        })
+        .await;
+        // The consumer keeps up, so no limit deletes another message before it is handled.
+        for job in &jobs(50, |_| Vec::new())[1..] {
+            world.publish(std::slice::from_ref(job)).await;
+            world.await_effects(job.number - 1).await;
+        }
+
+        let reason = "outbox_loss WHERE reason LIKE '%1 message that waited for a retry'";
+        eventually("the report", DEADLINE, async || {
+            world.count(reason).await == 1 && world.count("outbox_attempt").await == 0
+        })
+        .await;
         running.stop().await.unwrap();
     }))
     .await;

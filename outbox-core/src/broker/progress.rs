@@ -61,8 +61,8 @@ pub struct StreamWindow {
     pub last_sequence: u64,
     /// How many messages the stream has, of all subjects.
     pub messages: u64,
-    /// Whether the stream keeps only a number of messages per subject.
-    pub limits_subjects: bool,
+    /// The most messages that the stream keeps per subject.
+    pub max_per_subject: Option<u64>,
     /// Whether the consumer gets each message that the stream stores.
     pub is_unfiltered: bool,
     /// The sequence up to which the consumer has read the stream.

@@ -2,6 +2,7 @@
 
 pub mod expiry;
 mod positions;
+pub(crate) mod retries;
 
 use std::time::{Duration, UNIX_EPOCH};
 

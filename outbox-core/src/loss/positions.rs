@@ -109,10 +109,15 @@ impl Interval<'_> {
     /// Whether a limit per subject has deleted messages, while the consumer's backlog has not grown with the stream.
     const fn is_thinned_out(&self, deliveries: u64) -> bool {
         let Self { then, now, .. } = self;
+        let Some(limit) = now.max_per_subject else {
+            return false;
+        };
         let arrivals = now.last_sequence.saturating_sub(then.last_sequence);
         let is_incomplete = then.pending + arrivals > deliveries + now.pending;
-        let is_behind = then.pending > deliveries || !self.was_read && now.pending > 0;
-        now.limits_subjects && is_incomplete && is_behind
+        // A subject loses an unread message only when it has `limit` later ones.
+        let is_slow = then.pending > deliveries && deliveries + now.pending >= limit;
+        let was_away = !self.was_read && now.pending >= limit;
+        is_incomplete && (is_slow || was_away)
     }
 
     /// Whether messages have come and gone without a delivery.
@@ -201,6 +206,27 @@ mod tests {
     fn a_burst_between_two_observations_is_found() {
         let (then, now) = (window(1, 10, 10, 10), window(61, 110, 110, 70));
         assert_eq!(compare(then, now).0, 40);
+    }
+
+    #[test]
+    fn a_limit_per_subject_takes_nothing_from_a_small_backlog() {
+        let after_a_restart = |pending| {
+            let now = StreamWindow {
+                max_per_subject: Some(20),
+                messages: 40,
+                pending,
+                ..mixed(window(1, 100, 10, 5))
+            };
+            let interval = Interval {
+                then: &mixed(window(1, 10, 10, 5)),
+                now: &now,
+                elapsed: Duration::from_secs(20),
+                was_read: false,
+            };
+            interval.may_have_lost()
+        };
+        assert!(!after_a_restart(1));
+        assert!(after_a_restart(20));
     }
 
     #[test]

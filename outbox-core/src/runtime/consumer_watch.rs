@@ -39,7 +39,8 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
 impl<S: RuntimeStore> ConsumerWatch<S> {
     /// After an error, the last problems stay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
-        let store = self.bus.store();
+        let bus = self.bus.clone();
+        let store = bus.store();
         let mut processes = store.processes().await?;
         processes.retain(|it| it.service == self.bus.service());
         let unattended = self.unattended(&processes);
@@ -48,6 +49,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         let read: Vec<_> = read.into_iter().map(|it| it.name).collect();
         let losses = self.report_losses().await?;
         let direct = store.direct_broker(&self.broker).await?;
+        let observed_at = Instant::now();
         // Listing all consumers needs another permission in NATS, which the service can lack.
         let needs_own =
             read.len() < self.own.len() || !self.has_named_subjects && !self.own.is_empty();
@@ -76,6 +78,17 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                 && self.bus.store().save_checkpoint(old, &new).await?
                 && new.reason.is_some()
             {
+                self.report_losses().await?;
+            }
+        }
+        for consumer in progress.iter().filter(|it| read.contains(&it.name)) {
+            let found = loss::retries::record_deleted(
+                store,
+                &consumer.name,
+                &consumer.windows,
+                observed_at,
+            );
+            if found.await? {
                 self.report_losses().await?;
             }
         }

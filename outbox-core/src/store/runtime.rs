@@ -1,6 +1,9 @@
 //! The store's part of a runtime: its registration, its schedules, and its maintenance.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -70,6 +73,14 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Replaces the checkpoint `old`, and adds the loss of `new`, if it has a reason. Returns `false` if another process has replaced it
     /// before, so that each loss is counted once.
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError>;
+
+    /// The messages in a consumer's attempt log that the broker should redeliver, and whose last attempt has ended at least
+    /// `min_age` ago. Messages in the consumer's queue, and those with an inbox row or a dead letter, are not among them.
+    async fn broker_retries(
+        &self,
+        consumer: &str,
+        min_age: Duration,
+    ) -> Result<Vec<Uuid>, StoreError>;
 
     /// Counts the events that wait for a target.
     async fn backlog(&self, target: &str) -> Result<Backlog, StoreError>;

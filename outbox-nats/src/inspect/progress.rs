@@ -100,11 +100,11 @@ pub(crate) async fn of_durable(
             let per_subject = stream
                 .config
                 .get("max_msgs_per_subject")
-                .and_then(Value::as_i64);
+                .and_then(Value::as_u64);
             is_transformed = has(&stream.config, "subject_transform");
             Some(StreamWindow {
                 messages: stream.state.messages,
-                limits_subjects: per_subject > Some(0),
+                max_per_subject: per_subject.filter(|limit| *limit > 0),
                 is_unfiltered: is_unfiltered(&stream.config, &filters),
                 delivered_sequence: info.delivered.stream_seq,
                 oldest_sequence: first.map(|it| it.sequence),

@@ -1,8 +1,13 @@
 //! The record of each consumer's loss, for all brokers.
 
 use outbox_core::{error::StoreError, store::Loss};
+use std::time::Duration;
+use uuid::Uuid;
 
-use crate::{SeaOrm, db::rows::signed};
+use crate::{
+    SeaOrm,
+    db::{clock::duration_micros, rows::signed},
+};
 
 const READ: &str = "read the records of lost messages";
 const WRITE: &str = "record lost messages";
@@ -27,6 +32,35 @@ pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
         }))
     });
     Ok(all.await?.into_iter().flatten().collect())
+}
+
+pub(super) async fn broker_retries(
+    store: &SeaOrm,
+    consumer: &str,
+    min_age: Duration,
+) -> Result<Vec<Uuid>, StoreError> {
+    let tables = store.tables();
+    // The receipts of queues and of replays begin with these words.
+    let sql = format!(
+        "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
+         AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
+         AND NOT EXISTS (SELECT 1 FROM {} AS i WHERE i.consumer = a.consumer AND i.message_id IN (a.event_id, a.message_id)) \
+         AND NOT EXISTS (SELECT 1 FROM {} AS d WHERE d.consumer = a.consumer AND d.message_id = a.event_id) LIMIT 1000",
+        tables.attempt,
+        store.later(),
+        tables.inbox,
+        tables.dead_letter
+    );
+    let values = vec![
+        store.service.qualify(consumer).into(),
+        (-duration_micros(min_age)).into(),
+    ];
+    let operation = "look for deleted messages that wait for a retry";
+    store
+        .fetch(operation, store.sql(&sql, values), |row| {
+            row.get("message_id")
+        })
+        .await
 }
 
 pub(super) async fn save_checkpoint(

@@ -3,7 +3,10 @@
 pub(crate) mod loss;
 pub(crate) mod registry;
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
 use async_trait::async_trait;
 use outbox_core::{
@@ -82,6 +85,14 @@ impl RuntimeStore for SeaOrm {
 
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError> {
         loss::save_checkpoint(self, old, new).await
+    }
+
+    async fn broker_retries(
+        &self,
+        consumer: &str,
+        min_age: Duration,
+    ) -> Result<Vec<Uuid>, StoreError> {
+        loss::broker_retries(self, consumer, min_age).await
     }
 
     async fn backlog(&self, target: &str) -> Result<Backlog, StoreError> {
