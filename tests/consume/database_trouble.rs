@@ -11,7 +11,7 @@ use sea_orm::ConnectionTrait;
 
 use super::{
     cell::{Cell, Mode},
-    service::{Step, jobs},
+    service::{Step, jobs, sql},
     world::World,
 };
 use crate::support::{server::Server, shop::DEADLINE};
@@ -107,6 +107,16 @@ async fn connections_that_turn_read_only_are_replaced() {
     }
     running.stop().await.unwrap();
     world.assert_result(1..=20, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handlers_own_read_only_error_uses_an_attempt() {
+    let world = World::open(Cell::of(Mode::Plain, Database::Postgres)).await;
+    let running = world.start_consumer(impatient(Mode::Plain)).await;
+    let read_only = || vec![sql("SET TRANSACTION READ ONLY")];
+    world.publish(&jobs(1, |_| read_only())).await;
+    world.finish(running, [], &["out-of-attempts"]).await;
+    assert_eq!(world.probe.calls(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

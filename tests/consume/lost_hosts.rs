@@ -9,7 +9,7 @@ use sea_orm::{ConnectionTrait, TransactionTrait};
 use super::{
     cell::{Cell, Mode, on_servers},
     child::{serve_if_spawned, spawn},
-    service::{Step, jobs},
+    service::{Step, jobs, sql},
     world::World,
 };
 use crate::support::shop::{DEADLINE, numbers};
@@ -103,6 +103,27 @@ on_servers!(the_messages_of_a_frozen_process_follow_without_an_attempt:
     without_tx = JetStream WithoutTransaction,
 );
 
+async fn the_idle_limit_of_a_handler_follows_the_default_time_out(database: Database) {
+    let world = World::open(Cell::of(Mode::Plain, database)).await;
+    let seconds = match database {
+        Database::Postgres => {
+            "setting::bigint / 1000 FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'"
+        }
+        _ => "@@SESSION.wait_timeout",
+    };
+    let record = || {
+        vec![sql(&format!(
+            "INSERT INTO effects (number) SELECT {seconds}"
+        ))]
+    };
+    let running = world.start().await;
+    world.publish(&jobs(1, |_| record())).await;
+    world.await_effects(2).await;
+    running.stop().await.unwrap();
+    assert_eq!(world.effects().await, [1, 65]);
+}
+test_on!(the_idle_limit_of_a_handler_follows_the_default_time_out: postgres, mariadb, mysql);
+
 async fn no_idle_limit_stays_on_a_shared_connection(database: Database) {
     const CONNECTIONS: u32 = 4;
 
@@ -164,3 +185,21 @@ async fn no_idle_limit_stays_on_a_shared_connection(database: Database) {
     }
 }
 test_on!(no_idle_limit_stays_on_a_shared_connection: postgres, mariadb, mysql);
+
+async fn a_handler_that_blocks_beyond_the_idle_limit_uses_an_attempt(database: Database) {
+    let world = World::open(Cell::of(Mode::Plain, database)).await;
+    let consumer = Mode::Plain
+        .consumer()
+        .options(|it| it.timeout(Duration::from_secs(1)).max_attempts(1));
+    let running = world.start_on_real_clock(consumer).await;
+    let blocking = || vec![sql("SELECT 1"), Step::BlockThread(Duration::from_secs(8))];
+    world.publish(&jobs(1, |_| blocking())).await;
+    eventually("the dead letter", DEADLINE, async || {
+        world.dead_letters().await.len() == 1
+    })
+    .await;
+    running.stop().await.unwrap();
+    world.assert_result([], &["out-of-attempts"]).await;
+    assert_eq!(world.probe.calls(), 1);
+}
+test_on!(a_handler_that_blocks_beyond_the_idle_limit_uses_an_attempt: postgres, mariadb, mysql);

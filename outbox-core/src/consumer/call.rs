@@ -9,6 +9,7 @@ use tracing::Instrument;
 
 use super::{
     classify::{Failure, classify},
+    decide::FailureClass,
     in_flight::Attempt,
     settings::HandlerSettings,
     shared::Shared,
@@ -16,8 +17,8 @@ use super::{
 use crate::{
     error::BoxError,
     middleware::{
-        Delivery, DeliveryError, DeliveryOutcome, DeliveryService, InboxMode, NotReady, Phase,
-        Progress,
+        Delivery, DeliveryError, DeliveryOutcome, DeliveryService, IDLE_MARGIN, InboxMode,
+        NotReady, Phase, Progress,
     },
     store::RuntimeStore,
     telemetry,
@@ -87,7 +88,16 @@ impl<S: RuntimeStore> Shared<S> {
         telemetry::failed(&span, error.as_ref());
         drop(span);
         let phase = progress.state().phase;
-        Err(classify(&self.store, epoch, phase, &error).await)
+        let is_overdue = progress.timer.has_expired(IDLE_MARGIN);
+        let failure = classify(&self.store, epoch, phase, &error).await;
+        // A handler that blocks its thread cannot be cancelled. The server has ended its transaction instead.
+        if is_overdue && failure.class == FailureClass::Busy {
+            return Err(Failure {
+                class: FailureClass::TimedOut,
+                text: DeliveryError::timed_out(progress.timer.timeout()).to_string(),
+            });
+        }
+        Err(failure)
     }
 
     /// The connection is reserved before the call, so that a time-out layer does not include the wait.

@@ -37,7 +37,7 @@ pub(super) enum FailureClass {
     Outage,
     /// The database was unavailable during the attempt, and is back.
     Interrupted,
-    /// The database answers, and cannot do the work: another transaction keeps a lock, the disk is full, or it is read-only.
+    /// The database answers, and cannot do the work: another transaction keeps a lock, or the disk is full.
     PartialOutage,
     /// A layer or the inbox could not take the message. The handler did not run.
     NotStarted,

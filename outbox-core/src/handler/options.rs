@@ -75,7 +75,8 @@ impl HandlerOptions {
     /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled. Use
     /// [`Context::run_blocking`](crate::Context::run_blocking) for such work.
     ///
-    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when it has been idle for five seconds more than this.
+    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when it has been idle for five seconds more than this. That
+    /// counts as a time-out.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

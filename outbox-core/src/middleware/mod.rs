@@ -36,5 +36,5 @@ pub(crate) use self::{
     delivery::InboxMode,
     error::{Contended, NotReady, Panicked, TransactionEnded},
     inbox::{inboxes_of, without_inbox},
-    progress::{Phase, Progress, ROLLBACK_WAIT},
+    progress::{IDLE_MARGIN, Phase, Progress, ROLLBACK_WAIT},
 };

@@ -15,6 +15,9 @@ use crate::{
     store::{ConnectionPermit, ConnectionShare},
 };
 
+/// The server ends a transaction that is idle for this much longer than its handler's time-out.
+pub(crate) const IDLE_MARGIN: Duration = Duration::from_secs(5);
+
 /// How long a delivery waits for a rollback. The rollback itself waits for the statement of a cancelled handler.
 pub(crate) const ROLLBACK_WAIT: Duration = Duration::from_secs(5);
 

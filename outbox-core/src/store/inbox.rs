@@ -108,7 +108,7 @@ pub trait InboxStore: Store {
         failure: CallFailure,
     ) -> Result<Aborted, StoreError>;
 
-    /// Whether a handler's error is trouble of a database that still answers: a lock time-out, a full disk, or a read-only server.
+    /// Whether a handler's error is trouble of a database that still answers: a lock time-out, a full disk, or no free connection.
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
     /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.

@@ -80,13 +80,16 @@ impl Code {
         }
     }
 
-    /// Whether the error is trouble of the database that no statement causes: a lock time-out, a full disk, a read-only server.
+    /// Whether the error is trouble of the database that no statement causes: a lock time-out, a full disk, or no free connection.
+    ///
+    /// A read-only connection is not among them, because a handler can write to a replica by mistake. After a failover, the inbox
+    /// row fails before the handler starts.
     pub(crate) fn is_partial_outage(&self) -> bool {
         match self {
-            Self::Postgres(code) => ["55P03", "53100", "53300", "25006"].contains(&code.as_str()),
-            Self::MySql(code) => matches!(code, 1205 | 1021 | 1114 | 1040 | 1290 | 1792 | 1836),
-            // SQLITE_READONLY, SQLITE_FULL.
-            Self::Sqlite(code) => matches!(code & 0xff, 8 | 13),
+            Self::Postgres(code) => ["55P03", "53100", "53300"].contains(&code.as_str()),
+            Self::MySql(code) => matches!(code, 1205 | 1021 | 1114 | 1040),
+            // SQLITE_FULL.
+            Self::Sqlite(code) => *code & 0xff == 13,
             _ => false,
         }
     }

@@ -123,7 +123,7 @@ impl Store for SeaOrm {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
-        self.connections.replace_if_stale(error);
+        self.connections.replace_if_outdated(error);
         error::classify(error)
     }
 

@@ -1,6 +1,6 @@
 //! The steps of one inbox transaction: begin, call the handler, commit.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tower::Service;
 
@@ -9,7 +9,7 @@ use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{Message, Publisher, TransactionSlot},
     middleware::{
-        Delivery, DeliveryError, Phase, Progress, ROLLBACK_WAIT, TransactionEnded,
+        Delivery, DeliveryError, IDLE_MARGIN, Phase, Progress, ROLLBACK_WAIT, TransactionEnded,
         TransactionService, TransactionalDelivery,
     },
     store::{CallFailure, InboxStore, InboxWriter, Recorded, TxGuard},
@@ -18,9 +18,6 @@ use crate::{
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
 const STILL_BORROWED: &str = "the transaction is still in use after the handler has returned: do not move a `Context` \
     to another task after `begin`, and give that task a clone";
-
-/// The server ends a transaction that is idle for this much longer than its handler's time-out.
-const IDLE_MARGIN: Duration = Duration::from_secs(5);
 
 /// One call of the inbox.
 #[derive(Clone)]

@@ -376,6 +376,13 @@ impl Pools {
         }
     }
 
+    /// The same for a handler's error. It can come from any connection, so it does not show that the present ones are read-only.
+    pub(crate) fn replace_if_outdated(&self, error: &(dyn Error + 'static)) {
+        if find_code(error).and_then(|code| code.staleness()) == Some(Staleness::Statement) {
+            self.renew();
+        }
+    }
+
     /// Replaces all connections. The monitor's is among them, because it cancels statements and receives notifications.
     fn fail_over(&self) {
         /// Limits the reconnects while no server can write.
