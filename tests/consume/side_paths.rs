@@ -2,12 +2,15 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
-use outbox::{DeadKeyPolicy, admin::Action};
+use outbox::{
+    DeadKeyPolicy,
+    admin::{Action, MessageFilter, ReplayOptions, Selection},
+};
 use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Cell, Mode, matrix, on_servers},
-    service::{Job, Step, jobs, of_one_key},
+    service::{Job, Step, jobs, of_one_key, redos},
     world::World,
 };
 use crate::support::shop::DEADLINE;
@@ -168,4 +171,80 @@ async fn a_replay_that_no_process_takes_is_reported() {
         .iter()
         .find(|it| it.summary().contains("replays that are due"));
     assert!(stalled.is_some_and(|it| !it.is_notice()), "{problems:?}");
+}
+
+async fn a_queued_replay_keeps_the_order_of_an_added_handler(database: Database) {
+    let world = World::open(Cell::of(Mode::Ordered, database)).await;
+    let old = world.start().await;
+    let mut other = jobs(9, |_| vec![Step::RejectOnce]).split_off(8);
+    other[0].key = Some("other".to_owned());
+    world.publish(&other).await;
+    let letter = world.until_dead().await;
+    old.stop().await.unwrap();
+
+    // The only handler hangs, so the later messages stay in the queue.
+    let busy = Mode::Ordered.consumer().concurrency(1);
+    let busy = world.start_consumer(busy).await;
+    let hanging = |number: i64| Job {
+        number,
+        key: Some(number.to_string()),
+        steps: vec![Step::Hang],
+    };
+    world.publish(&Vec::from_iter((10..=49).map(hanging))).await;
+    for number in [1, 3] {
+        world.publish(&redos([number])).await;
+        world.publish(&of_one_key([number + 1])).await;
+    }
+    eventually("the backlog", DEADLINE, async || {
+        world.count("outbox_queue_message").await == 42
+    })
+    .await;
+    world.replay(&letter).await;
+    eventually("the replay in the queue", DEADLINE, async || {
+        world.count("outbox_queue_message").await == 43
+    })
+    .await;
+    // The stop begins before the handler continues, so the consumer takes no further message.
+    let (stopped, ()) = tokio::join!(biased; busy.stop(), async { world.probe.repair() });
+    stopped.unwrap();
+
+    let new = world.start_consumer(Mode::Ordered.larger_consumer()).await;
+    world.finish(new, (1..=4).chain(9..=49), &[]).await;
+    let mut effects = world.effects().await;
+    effects.retain(|number| *number <= 4);
+    assert_eq!(effects, [1, 2, 3, 4]);
+}
+outbox_tests::test_on!(a_queued_replay_keeps_the_order_of_an_added_handler: postgres, mariadb, mysql);
+
+/// The backlog takes longer than the 30 seconds for which a canary waits without progress.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_canary_waits_behind_the_backlog_of_an_ordered_consumer() {
+    let world = World::open(Cell::of(Mode::Ordered, Database::Postgres)).await;
+    let running = world
+        .start_on_real_clock(Mode::Ordered.consumer().concurrency(1))
+        .await;
+    let job = |number: i64| Job {
+        number,
+        key: Some(number.to_string()),
+        steps: vec![match number {
+            ..=5 => Step::RejectOnce,
+            _ => Step::Sleep(Duration::from_millis(500)),
+        }],
+    };
+    world.publish(&Vec::from_iter((1..=75).map(job))).await;
+    eventually("the dead letters", DEADLINE, async || {
+        world.dead_letters().await.len() == 5
+    })
+    .await;
+
+    let all = Selection::Matching(MessageFilter::for_consumer("worker"));
+    let admin = world.real_clock_bus().admin();
+    assert!(
+        admin
+            .act(Action::StartReplay(all, ReplayOptions::default()))
+            .await
+            .unwrap()
+    );
+    world.await_effects(75).await;
+    running.stop().await.unwrap();
 }

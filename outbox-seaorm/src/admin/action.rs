@@ -164,7 +164,8 @@ impl SubjectRemoval {
 #[non_exhaustive]
 pub struct ReplayOptions {
     /// How many dead letters to replay first, as a test. The replay stops if one of them fails again, or has no result after
-    /// 30 seconds. 0 replays all without a test. Default 3.
+    /// 30 seconds. That time does not run while the messages before them in the consumer's queue are handled. 0 replays all without
+    /// a test. Default 3.
     pub canary: u32,
     /// The most dead letters to replay per second. Default 200.
     pub per_second: u32,

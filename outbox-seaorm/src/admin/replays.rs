@@ -28,6 +28,7 @@ use crate::{
     db::system_transaction::SystemTransaction,
     dead_letter::replay::schedule,
     outbox::held,
+    queue::head,
 };
 
 /// How long to wait for the result of the canary.
@@ -264,7 +265,8 @@ impl Admin {
 
     /// Returns why the replay must not continue.
     async fn await_canary(&self, entry: i64, size: u32) -> Result<Option<String>, AdminError> {
-        let began = Instant::now();
+        let mut began = Instant::now();
+        let mut backlog = None;
         loop {
             let mut unknown = None;
             for message in self.replayed(entry, 0, size).await? {
@@ -272,13 +274,30 @@ impl Admin {
                     ReplayOutcome::Failed(error) => {
                         return Ok(Some(format!("{} failed again: {error}", message.id)));
                     }
-                    ReplayOutcome::Unknown => unknown = Some(message.id),
+                    ReplayOutcome::Unknown => unknown = Some((message.id, message.consumer)),
                     ReplayOutcome::Done => {}
                 }
             }
-            if unknown.is_none() || began.elapsed() > CANARY_TIMEOUT {
+            let Some((id, consumer)) = unknown else {
+                return Ok(None);
+            };
+            // The canary of an ordered consumer waits behind the messages that were in its queue.
+            if let Some(consumer) = consumer
+                && let Some(head) =
+                    head::get(self.store(), &self.store().service.qualify(&consumer)).await?
+            {
+                let left = backlog.get_or_insert(head.delivered_seq..head.last_seq);
+                if !left.is_empty() && head.delivered_seq > left.start {
+                    left.start = head.delivered_seq;
+                    began = Instant::now();
+                }
+            }
+            if began.elapsed() > CANARY_TIMEOUT {
                 let seconds = CANARY_TIMEOUT.as_secs();
-                return Ok(unknown.map(|id| format!("{id} has no result after {seconds} s. Check that its relay or consumer runs and is not paused")));
+                let why = format!(
+                    "{id} has no result after {seconds} s. Check that its relay or consumer runs, and that its key is not blocked"
+                );
+                return Ok(Some(why));
             }
             sleep(POLL).await;
         }

@@ -22,6 +22,9 @@ use crate::{
 /// The name of the broker's one stream.
 pub(crate) const STREAM: &str = "database";
 
+/// The origin of a replayed dead letter in a queue. No stream of a broker has a space in its name.
+pub(crate) const LETTERS: &str = "dead letters";
+
 /// The columns that the stream, the queues and the dead letters have in common.
 pub(crate) const CONTENT: &str = "message_id, subject, headers, payload, stored_at";
 

@@ -15,6 +15,7 @@ use super::{
     enqueue::{self, Copy},
     head::{self, Head},
     message,
+    message::LETTERS,
 };
 use crate::{
     SeaOrm,
@@ -27,9 +28,6 @@ use crate::{
 };
 
 const READ: &str = "read the dead letters of replays";
-
-/// No stream of a broker has a space in its name.
-pub(crate) const LETTERS: &str = "dead letters";
 
 /// The columns of a dead letter that [`replayed`] reads.
 pub(crate) const COLUMNS: &str = "number, replays, reason, fingerprint";

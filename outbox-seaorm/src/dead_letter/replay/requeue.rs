@@ -45,7 +45,7 @@ pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool,
         return Ok(false);
     };
     let tx = SystemTransaction::begin_volatile(store, REQUEUE).await?;
-    // A replay at the end of the queue would end its rewinding.
+    // A rewinding would remove the replays again.
     let head = head::lock(&tx, &queue.name).await?;
     let Some(head) = head.filter(|it| it.state != State::Rewinding) else {
         tx.rollback().await;
@@ -72,7 +72,7 @@ pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreEr
          SELECT origin_seq FROM {} WHERE queue = ? AND origin_stream = '{}')",
         tables.dead_letter,
         tables.queue_message,
-        replays::LETTERS
+        message::LETTERS
     );
     let missing = store.fetch(
         REQUEUE,

@@ -11,7 +11,7 @@ use crate::{
     db::{dialect::Items, system_transaction::SystemTransaction},
     queue::{
         head::{self, Head, State},
-        message::{CONTENT, STREAM},
+        message::{CONTENT, LETTERS, STREAM},
     },
 };
 
@@ -104,12 +104,12 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
 }
 
 /// Removes a page of undelivered messages from the end of the queue, if the stream still has them. So an ordered consumer
-/// gets them after the earlier messages of an added subject.
+/// gets them after the earlier messages of an added subject. The replays among them become due again.
 async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), StoreError> {
     let (store, tables) = (tx.db, tx.db.tables());
     let after = head.delivered_seq.max(head.last_seq - PAGE);
     let sql = format!(
-        "SELECT m.seq, (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \
+        "SELECT m.seq, m.origin_stream, (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \
          FROM {} AS m WHERE m.queue = ? AND m.seq > ? ORDER BY m.seq DESC",
         tables.stream_message, tables.queue_message
     );
@@ -117,21 +117,35 @@ async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), Store
     let tail = tx.fetch(
         store.sql(&sql, vec![name.as_str().into(), after.into()]),
         |row| {
-            Ok(row
-                .get::<Option<i64>>("stream_seq")?
-                .zip(Some(row.get::<i64>("seq")?)))
+            let is_replay = row.get::<String>("origin_stream")? == LETTERS;
+            let stream_seq = row.get::<Option<i64>>("stream_seq")?.filter(|_| !is_replay);
+            let can_return = is_replay || stream_seq.is_some();
+            Ok(can_return.then_some((stream_seq, row.get::<i64>("seq")?)))
         },
     );
     let (in_stream, in_queue): (Vec<_>, Vec<_>) =
         tail.await?.into_iter().map_while(|seqs| seqs).unzip();
     let mut statements = Vec::new();
-    if let Some((in_stream, in_queue)) = in_stream.iter().min().zip(in_queue.last()) {
+    if let Some(in_queue) = in_queue.last() {
         head.last_seq = in_queue - 1;
+        let removed = vec![name.into(), head.last_seq.into()];
+        if in_stream.contains(&None) {
+            let make_due = format!(
+                "UPDATE {} SET replay_at = {} WHERE paced_by = 0 AND replay_at IS NULL AND number IN (\
+                 SELECT origin_seq FROM {} WHERE queue = ? AND seq > ? AND origin_stream = '{LETTERS}')",
+                tables.dead_letter,
+                store.now(),
+                tables.queue_message
+            );
+            statements.push(store.sql(&make_due, removed.clone()));
+        }
         let delete = format!(
             "DELETE FROM {} WHERE queue = ? AND seq > ?",
             tables.queue_message
         );
-        statements.push(store.sql(&delete, vec![name.into(), head.last_seq.into()]));
+        statements.push(store.sql(&delete, removed));
+    }
+    if let Some(in_stream) = in_stream.iter().flatten().min() {
         for copied in head.copied.values_mut() {
             *copied = (in_stream - 1).min(*copied);
         }
