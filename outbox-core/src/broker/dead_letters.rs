@@ -71,6 +71,8 @@ pub enum DeadReason {
 
     /// No running build has its handler. A process with the handler replays it.
     HandlerRemoved,
+    /// Its handler has moved to another consumer. Only an operator replays it, because that consumer may have handled it.
+    HandlerMoved,
     /// The consumer's `subjects` leave it out. Only an operator replays it, because another database may have handled it.
     SubjectExcluded,
 }
@@ -79,10 +81,14 @@ impl DeadReason {
     /// Whether no handler has seen the message. A deploy can cause many such letters, so they get no copy in the DLQ.
     #[must_use]
     pub const fn is_missing_handler(self) -> bool {
-        matches!(self, Self::HandlerRemoved | Self::SubjectExcluded)
+        matches!(
+            self,
+            Self::HandlerRemoved | Self::HandlerMoved | Self::SubjectExcluded
+        )
     }
 
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
+        Self::HandlerMoved,
         Self::SubjectExcluded,
         Self::HandlerRemoved,
         Self::Undecodable,
@@ -111,6 +117,7 @@ impl DeadReason {
             Self::ReusedId => "reused-id",
             Self::Unavailable => "unavailable",
             Self::HandlerRemoved => "handler-removed",
+            Self::HandlerMoved => "handler-moved",
             Self::SubjectExcluded => "subject-excluded",
             Self::Operator => "operator",
         }

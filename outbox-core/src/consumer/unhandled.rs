@@ -4,16 +4,17 @@
 //! process with the handler replays. Heartbeats decide only between these two steps, and both can be undone. The subscription
 //! stays until an operator removes the subject.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
 use crate::{
     broker::DeadReason,
-    message::subject::matches,
+    message::{envelope::Envelope, subject::matches},
     policy::Backoff,
-    store::{Process, RuntimeStore},
+    store::{ConsumerDescription, Process, RuntimeStore},
     text::one_line,
 };
 
@@ -31,6 +32,8 @@ pub(super) enum Whereabouts {
     Elsewhere(Duration),
     /// A process had it, and has ended.
     Gone,
+    /// A process had it, and another consumer has the same function.
+    Moved,
     /// No known process has had it.
     Unknown,
 }
@@ -88,6 +91,7 @@ impl<S: RuntimeStore> Shared<S> {
             Some(left) if !left.is_zero() => {
                 Whereabouts::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
             }
+            _ if has_moved(&self.settings.name, envelope, processes) => Whereabouts::Moved,
             _ => Whereabouts::Gone,
         }
     }
@@ -102,12 +106,18 @@ impl<S: RuntimeStore> Shared<S> {
                 "the `subjects` of consumer `{name}` leave out `{subject}`; discard the message, or add a filter and replay it"
             );
             (DeadReason::SubjectExcluded, error)
+        } else if handler == Whereabouts::Moved {
+            let error = format!(
+                "the handler for `{subject}` has moved from consumer `{name}` to another one; replay the message only if that \
+                 consumer has not handled it"
+            );
+            (DeadReason::HandlerMoved, error)
         } else if handler == Whereabouts::Gone
             || !is_among(&self.settings.subjects, &envelope.subject)
         {
             let error = format!(
                 "no running build of consumer `{name}` has a handler for `{subject}`; a build with the handler replays the \
-                 message. If the handler will not return, run `outbox remove-subject`"
+                 message. If the handler will not return, discard the message; `outbox check` names the command that removes the subject"
             );
             (DeadReason::HandlerRemoved, error)
         } else {
@@ -141,6 +151,30 @@ impl<S: RuntimeStore> Shared<S> {
             ),
         }
     }
+}
+
+/// Whether the function that has taken this message in `consumer` is in another consumer of another build.
+fn has_moved(consumer: &str, envelope: &Envelope<Bytes>, processes: &[Process]) -> bool {
+    let own_function = |process: &Process| function(process.consumer(consumer)?, envelope);
+    let Some(moved) = processes.iter().rev().find_map(own_function) else {
+        return false;
+    };
+    let consumers_with_function = |builds: &[&Process]| {
+        let all = builds.iter().flat_map(|it| &it.description.consumers);
+        let found = all.filter(|it| function(it, envelope).as_ref() == Some(&moved));
+        BTreeSet::from_iter(found.map(|it| it.name.clone()))
+    };
+    let (before, after): (Vec<_>, Vec<_>) =
+        processes.iter().partition(|it| own_function(it).is_some());
+    // Two consumers that had the function in one build are independent of each other.
+    !consumers_with_function(&after).is_subset(&consumers_with_function(&before))
+}
+
+/// The name of the consumer's function for a message, without its module.
+fn function(consumer: &ConsumerDescription, envelope: &Envelope<Bytes>) -> Option<String> {
+    let mut handlers = consumer.handlers.iter();
+    let handler = handlers.find(|it| it.route().takes(&envelope.event_type, &envelope.subject))?;
+    handler.name.rsplit("::").next().map(str::to_owned)
 }
 
 fn is_among(filters: &[String], subject: &str) -> bool {

@@ -18,7 +18,7 @@ pub fn unhandled<'a>(progress: &'a ConsumerProgress, handled: &[&String]) -> Vec
 #[must_use]
 pub fn problem(consumer: &str, subject: &str) -> Problem {
     let summary = format!(
-        "consumer `{consumer}` is subscribed to `{subject}`, and no running build handles all of it"
+        "consumer `{consumer}` is subscribed to `{subject}`, which is not a subject of any running build"
     );
     let mut problem = Problem::new(ProblemKind::NoProcess, summary);
     problem.subject = Some(subject.to_owned());

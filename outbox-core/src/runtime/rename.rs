@@ -80,7 +80,7 @@ pub(super) fn check(
             let why = format!(
                 "it has taken over handlers of consumer `{old}`, which this runtime lacks. It would repeat the effects of `{old}`. \
                  Keep the name `{old}`, or set `start_at`: `StartAt::Now` skips the messages that wait for `{old}`, and \
-                 `StartAt::Beginning` handles all messages of the stream again"
+                 `StartAt::Beginning` handles all messages of the stream again. If the two only share a function's name, rename the function"
             );
             return Err(ConsumerError::new(&new.name, why));
         }

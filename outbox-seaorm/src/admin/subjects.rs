@@ -30,8 +30,9 @@ impl Admin {
         let kept = self.without_subject(removal).await?;
         plan.subject = format!("subject {subject} of consumer {consumer}");
         plan.warnings.push(format!(
-            "The consumer keeps `{}`. A handler that returns later is a new one. It misses the messages that are published until \
-             then, unless the consumer starts at the beginning and the stream still has them. With RabbitMQ and Kafka, it misses them.",
+            "The consumer keeps `{}`. A handler that returns later is a new one. It misses the messages that wait in the \
+             broker now, and those that are published until its deploy. Only a backfill from the stream of the database or of \
+             JetStream brings them back.",
             kept.subjects.join("`, `")
         ));
 

@@ -11,8 +11,9 @@ use std::{
 use async_trait::async_trait;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{BrokerError, BrokerErrorKind, DeliveryHandle, Replayed},
+    broker::{BrokerError, BrokerErrorKind, DeadReason, DeliveryHandle, Replayed},
     error::StoreError,
+    subject::matches,
 };
 use sea_orm::{Statement, Value};
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use super::{fetch::read, ordering};
 use crate::{
     SeaOrm,
     db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
-    queue::{consumer_queue::Queue, error::broker_error, head, replays::LETTERS},
+    queue::{consumer_queue::Queue, error::broker_error, head, message::LETTERS},
     state::in_flight::InFlight,
 };
 
@@ -169,6 +170,22 @@ impl Queue {
         tx.commit().await.map(|()| blocks)
     }
 
+    /// Whether an operator has removed the subject of a message from this queue.
+    async fn has_removed_subject(&self, seq: i64) -> Result<bool, StoreError> {
+        let store = &self.store;
+        let sql = format!(
+            "SELECT subject FROM {} WHERE queue = ? AND seq = ?",
+            store.tables().queue_message
+        );
+        let statement = store.sql(&sql, vec![self.name.as_ref().into(), seq.into()]);
+        let subject = store.fetch_one(BLOCK, statement, |row| row.get::<String>("subject"));
+        let Some(subject) = subject.await? else {
+            return Ok(false);
+        };
+        let head = head::get(store, &self.name).await?;
+        Ok(head.is_some_and(|it| !it.subjects.iter().any(|filter| matches(filter, &subject))))
+    }
+
     /// Gives messages back: others get them after `delay`.
     pub(crate) async fn give_back(&self, seqs: &[i64], delay: Duration) -> Result<(), StoreError> {
         self.postpone(seqs, delay).await?;
@@ -250,6 +267,23 @@ impl QueueDelivery {
         }
     }
 
+    /// Lets a dead message block its key, if the consumer asks for that. Returns whether the message does.
+    async fn block(&self, reason: &str) -> Result<bool, StoreError> {
+        let Some(chain) = self.chain else {
+            return Ok(false);
+        };
+        if self.queue.order != Some(DeadKeyPolicy::Block) {
+            return Ok(false);
+        }
+        // No handler will return for the remaining messages of a removed subject.
+        let lacks_handler =
+            DeadReason::from_name(reason).is_some_and(DeadReason::is_missing_handler);
+        if lacks_handler && self.queue.has_removed_subject(self.seq).await? {
+            return Ok(false);
+        }
+        self.queue.block(self.seq, chain).await
+    }
+
     /// Deletes the message, and releases the next one of its key.
     async fn delete(&self) -> Result<(), BrokerError> {
         if self.settling.ask((self.seq, self.chain)).await == Some(true) {
@@ -313,15 +347,8 @@ impl DeliveryHandle for QueueDelivery {
         postponed.map_err(broker_error)
     }
 
-    async fn terminate(&self, _reason: &str) -> Result<(), BrokerError> {
-        if let Some(chain) = self.chain
-            && self.queue.order == Some(DeadKeyPolicy::Block)
-            && self
-                .queue
-                .block(self.seq, chain)
-                .await
-                .map_err(broker_error)?
-        {
+    async fn terminate(&self, reason: &str) -> Result<(), BrokerError> {
+        if self.block(reason).await.map_err(broker_error)? {
             return Ok(());
         }
         self.delete().await
