@@ -169,10 +169,10 @@ mod tests {
         }
     }
 
-    fn compare(then: StreamWindow, now: StreamWindow) -> (u64, bool) {
+    fn compare(then: &StreamWindow, now: &StreamWindow) -> (u64, bool) {
         let interval = Interval {
-            then: &then,
-            now: &now,
+            then,
+            now,
             elapsed: Duration::from_secs(20),
             was_read: true,
         };
@@ -182,30 +182,30 @@ mod tests {
     #[test]
     fn delivered_messages_are_no_loss() {
         let then = || window(1, 20, 10, 10);
-        assert_eq!(compare(then(), window(21, 40, 40, 40)), (0, false));
-        assert_eq!(compare(then(), window(11, 40, 10, 10)), (0, false));
+        assert_eq!(compare(&then(), &window(21, 40, 40, 40)), (0, false));
+        assert_eq!(compare(&then(), &window(11, 40, 10, 10)), (0, false));
         let caught_up = mixed(window(31, 40, 40, 25));
-        assert_eq!(compare(mixed(then()), caught_up), (0, false));
+        assert_eq!(compare(&mixed(then()), &caught_up), (0, false));
     }
 
     #[test]
     fn new_messages_hide_no_loss() {
         let (then, now) = (window(1, 100, 0, 0), window(11, 110, 0, 0));
-        assert_eq!(compare(then.clone(), now.clone()).0, 10);
-        assert_eq!(compare(mixed(then), mixed(now)).0, 1);
+        assert_eq!(compare(&then, &now).0, 10);
+        assert_eq!(compare(&mixed(then), &mixed(now)).0, 1);
     }
 
     #[test]
     fn a_slow_consumer_reports_what_it_has_skipped() {
         let (then, now) = (window(1, 100, 0, 0), window(31, 130, 30, 10));
-        assert_eq!(compare(then.clone(), now.clone()).0, 20);
-        assert_eq!(compare(mixed(then), mixed(now)), (0, true));
+        assert_eq!(compare(&then, &now).0, 20);
+        assert_eq!(compare(&mixed(then), &mixed(now)), (0, true));
     }
 
     #[test]
     fn a_burst_between_two_observations_is_found() {
         let (then, now) = (window(1, 10, 10, 10), window(61, 110, 110, 70));
-        assert_eq!(compare(then, now).0, 40);
+        assert_eq!(compare(&then, &now).0, 40);
     }
 
     #[test]
@@ -235,6 +235,6 @@ mod tests {
             generation: "another".to_owned(),
             ..window(21, 40, 40, 20)
         };
-        assert_eq!(compare(window(1, 20, 10, 10), recreated), (0, false));
+        assert_eq!(compare(&window(1, 20, 10, 10), &recreated), (0, false));
     }
 }

@@ -4,6 +4,7 @@ use super::{Problem, ProblemKind};
 use crate::{broker::ConsumerProgress, message::subject::covers};
 
 /// The subscribed subjects that `handled` does not cover.
+#[must_use]
 pub fn unhandled<'a>(progress: &'a ConsumerProgress, handled: &[&String]) -> Vec<&'a String> {
     // The subjects of a transform differ from those in the code.
     let comparable = progress

@@ -281,7 +281,7 @@ fn to_ascii(message: &mut WireMessage) {
     message.headers = headers
         .map(|(name, value)| (ascii(name), ascii(value)))
         .collect();
-    message.subject = ascii(&message.subject).into();
+    message.subject = ascii(&message.subject);
 }
 
 /// Keeps the lease while an input is slow.
