@@ -45,6 +45,7 @@ pub(super) enum Step {
     /// Waits for the repair.
     Hang,
     Sleep(Duration),
+    /// Blocks the thread, and returns without a further statement.
     BlockThread(Duration),
     /// Runs a statement, and ignores its error.
     Sql(String),
@@ -162,7 +163,10 @@ pub(super) async fn work(
                 probe.repaired.cancelled().await;
             }
             Step::Sleep(time) => tokio::time::sleep(time).await,
-            Step::BlockThread(time) => std::thread::sleep(time),
+            Step::BlockThread(time) => {
+                std::thread::sleep(time);
+                return Ok(());
+            }
             Step::Sql(sql) => drop(tx.execute_unprepared(&sql).await),
             Step::OptionalSql(sql) => {
                 let savepoint = tx.begin().await?;
