@@ -72,7 +72,7 @@ async fn random_faults(kind: Database) {
     run(kind, Transport::Nats).await;
 }
 
-// A history takes about a minute, so each database has one. `outbox-soak` runs every combination.
+// A history takes several minutes, so each database has one. `outbox-soak` runs every combination.
 test_on!(random_faults: postgres, mysql);
 
 async fn random_faults_without_nats(kind: Database) {
