@@ -276,6 +276,8 @@ impl SeaOrmBuilder {
                 held: AtomicU64::new(0),
                 subscriptions: Subscriptions::default(),
                 notifier: Notifier::default(),
+                poll_rate: crate::state::poll_rate::PollRate::default(),
+                has_lent_handle: false.into(),
                 coalesced: parking_lot::Mutex::default(),
                 renewals: OnceLock::new(),
                 handled: parking_lot::Mutex::default(),

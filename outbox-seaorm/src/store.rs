@@ -6,7 +6,7 @@ use std::{
     ops::Deref,
     sync::{
         Arc, Once, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -24,7 +24,7 @@ use crate::{
     db::{Db, batches::Batches, error::refused, guard, service::Service},
     state::{
         handled_counts::HandledCounts, in_flight::InFlight, notifier::Notifier,
-        ready::Subscriptions,
+        poll_rate::PollRate, ready::Subscriptions,
     },
 };
 
@@ -74,6 +74,9 @@ pub(crate) struct Inner {
     /// Those to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) notifier: Notifier,
+    pub(crate) poll_rate: PollRate,
+    /// Whether a transaction of `bus.begin()` has lent SeaORM's handle.
+    pub(crate) has_lent_handle: AtomicBool,
     /// One per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
     /// The leases of idle transfers that wait for one statement.
@@ -91,6 +94,14 @@ pub(crate) struct Inner {
 }
 
 impl SeaOrm {
+    /// Whether the relay gets its rows by logical replication.
+    pub(crate) fn has_replication(&self) -> bool {
+        #[cfg(feature = "replication")]
+        return self.inner.replication.source.is_some();
+        #[cfg(not(feature = "replication"))]
+        return false;
+    }
+
     /// A comment that changes when many more rows are held than before. PostgreSQL keeps a plan for each text, and one
     /// that was made for an almost empty table reads all of it for each key.
     pub(crate) fn plan_hint(&self) -> String {

@@ -6,3 +6,4 @@ mod repositories;
 mod schedules;
 mod subjects;
 mod timers;
+mod traps;

@@ -23,7 +23,7 @@ use crate::{
     error::{PublishError, StoreError, StoreErrorKind},
     message::event::IntegrationEvent,
     store::{
-        Cancellation, ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, TimerRef,
+        BusTx, Cancellation, ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, TimerRef,
         UnitOfWork,
     },
     wake::signal::{Outlet, Signals},
@@ -220,10 +220,10 @@ impl<S: Store> Bus<S> {
             self.prepare().record(event, options, &provenance)
         });
         let records: Result<Vec<_>, _> = records.collect();
-        let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
+        let open = tx.for_bus();
         self.publishing(async move {
             let records = records?;
-            self.insert(open, notifies, &records).await?;
+            self.insert(open, &records).await?;
             Ok(records.iter().map(|record| record.id).collect())
         })
     }
@@ -234,17 +234,17 @@ impl<S: Store> Bus<S> {
         tx: &'a impl OpenTx<S>,
         timer: impl Into<TimerRef>,
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
-        let (open, timer) = (tx.open_tx(), timer.into());
+        let open = tx.for_bus();
+        let timer = timer.into();
         async move {
             self.check_service()?;
             match &timer {
                 // No event of the caller has such a name.
                 TimerRef::Name(name) if !timer_name::is_allowed(name) => Ok(Cancellation::TooLate),
-                _ => self
-                    .calls()
-                    .cancel
-                    .start()
-                    .end(self.store().cancel_timer(open?, &timer).await),
+                _ => {
+                    let call = self.calls().cancel.start();
+                    call.end(self.cancel_timer(&open?, &timer).await)
+                }
             }
         }
         .boxed()
@@ -256,7 +256,7 @@ impl<S: Store> Bus<S> {
         tx: &'a impl OpenTx<S>,
         record: Result<OutboxRecord, PublishError>,
     ) -> Publishing<'a> {
-        let (open, notifies) = (tx.open_tx(), tx.notifies_relay());
+        let open = tx.for_bus();
         self.publishing(async move {
             let record = record?;
             if record.delay.is_some() {
@@ -264,24 +264,33 @@ impl<S: Store> Bus<S> {
                 set.map_err(|error| PublishError::store(&record.event_type, error))?;
                 return Ok(record.id);
             }
-            if let (Some(name), Ok(tx)) = (&record.name, &open) {
-                let cancelled = self.store().cancel_timer(tx, &name.into()).await;
+            if let (Some(name), Ok(open)) = (&record.name, &open) {
+                let cancelled = self.cancel_timer(open, &name.into()).await;
                 cancelled.map_err(|error| PublishError::store(&record.event_type, error))?;
             }
-            self.insert(open, notifies, std::slice::from_ref(&record))
-                .await?;
+            self.insert(open, std::slice::from_ref(&record)).await?;
             Ok(record.id)
         })
     }
 
+    async fn cancel_timer(
+        &self,
+        open: &BusTx<'_, S>,
+        timer: &TimerRef,
+    ) -> Result<Cancellation, StoreError> {
+        open.watch(self.store().cancel_timer(open.tx, timer)).await
+    }
+
     async fn set_timer(
         &self,
-        tx: Result<&S::Tx, StoreError>,
+        open: Result<BusTx<'_, S>, StoreError>,
         record: &OutboxRecord,
     ) -> Result<(), StoreError> {
         self.check_service()?;
         let targets = self.targets_of(&record.subject)?;
-        self.store().set_timer(tx?, &targets, record).await?;
+        let open = open?;
+        open.watch(self.store().set_timer(open.tx, &targets, record))
+            .await?;
         tracing::debug!(
             message_id = %record.id, event_type = record.event_type, subject = record.subject,
             "published with a delay in a transaction"
@@ -298,8 +307,7 @@ impl<S: Store> Bus<S> {
 
     async fn insert(
         &self,
-        tx: Result<&S::Tx, StoreError>,
-        notifies: bool,
+        open: Result<BusTx<'_, S>, StoreError>,
         records: &[OutboxRecord],
     ) -> Result<(), PublishError> {
         let Some(first) = records.first() else {
@@ -307,14 +315,10 @@ impl<S: Store> Bus<S> {
         };
         let failed = |error| PublishError::store(&first.event_type, error);
         self.check_service().map_err(failed)?;
-        let tx = tx.map_err(failed)?;
+        let open = open.map_err(failed)?;
         let routed = self.routes.divide(records, &self.own).map_err(failed)?;
         for (outlet, records) in routed {
-            // Before the INSERT, since this future may be dropped when the row has been written.
-            outlet
-                .signal
-                .touch(records.iter().map(|record| record.id), notifies);
-            let inserted = self.store().insert(tx, &outlet.target, &records);
+            let inserted = open.watch(self.insert_into(outlet, &open, &records));
             inserted.await.map_err(failed)?;
         }
         tracing::debug!(
@@ -324,37 +328,40 @@ impl<S: Store> Bus<S> {
         Ok(())
     }
 
-    /// Begins a transaction for your own statements and for `publish`.
-    pub async fn begin(&self) -> Result<S::Transaction, StoreError> {
-        let written = Written::since_now(self.outlets().map(|outlet| &outlet.signal));
-        Ok(
-            UnitOfWork::begin(self.store(), written, Arc::clone(self.calls()))
-                .await?
-                .into(),
-        )
+    async fn insert_into(
+        &self,
+        outlet: &Outlet,
+        open: &BusTx<'_, S>,
+        records: &[OutboxRecord],
+    ) -> Result<(), StoreError> {
+        let Outlet { target, signal } = outlet;
+        // Before the INSERT, since this future may be dropped when the row has been written.
+        signal.touch(records.iter().map(|record| record.id), open.unit.is_some());
+        let row = match (open.unit, records) {
+            (Some(unit), [record]) if unit.can_keep(signal, record) => {
+                self.store()
+                    .insert_returning(open.tx, target, record)
+                    .await?
+            }
+            _ => {
+                self.store().insert(open.tx, target, records).await?;
+                None
+            }
+        };
+        if let Some(unit) = open.unit {
+            unit.inserted(signal, row);
+        }
+        Ok(())
     }
 
-    /// Runs `work` in a transaction.
-    pub async fn transaction<T, E, F>(&self, work: F) -> Result<T, E>
-    where
-        F: AsyncFnOnce(&S::Transaction) -> Result<T, E>,
-        E: From<StoreError>,
-    {
-        let tx = self.begin().await?;
-        let result = work(&tx).await;
-        let unit: UnitOfWork<S> = tx.into();
-        match result {
-            Ok(value) => {
-                unit.commit().await?;
-                Ok(value)
-            }
-            Err(error) => {
-                if let Err(rollback) = unit.rollback().await {
-                    tracing::debug!(error = %rollback, "a failed transaction could not be rolled back; the database rolls it back when the connection closes");
-                }
-                Err(error)
-            }
-        }
+    /// Awaits the store's `begin` of a transaction for the application, and adds the bus's part.
+    pub async fn begin<T>(
+        &self,
+        begin: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<(T, UnitOfWork), StoreError> {
+        let written = Written::since_now(self.outlets().map(|outlet| &outlet.signal));
+        let tx = self.calls().begin.start().end(begin.await)?;
+        Ok((tx, UnitOfWork::new(written, Arc::clone(self.calls()))))
     }
 
     /// Notifies the relays that events were committed.

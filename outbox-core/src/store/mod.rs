@@ -24,11 +24,13 @@ mod message_key;
 mod process_status;
 mod processes;
 mod publishing;
+mod queue_writer;
 mod queues;
 mod relay;
 mod runtime;
 mod schedules;
 mod timers;
+mod unit_of_work;
 
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
@@ -44,12 +46,14 @@ pub use self::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, TargetDescription,
         this_host,
     },
-    publishing::{DEFAULT_TARGET, OpenTx, Pool, Store, UnitOfWork},
+    publishing::{BusTx, DEFAULT_TARGET, OpenTx, Pool, Store},
+    queue_writer::{EncodedRow, QueueWriter, WriteOutcome},
     queues::QueueStore,
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     runtime::RuntimeStore,
     schedules::{PeriodState, StoredSchedule},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
+    unit_of_work::{Coverage, UnitOfWork},
 };
 pub(crate) use self::{
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},

@@ -1,6 +1,6 @@
 //! The store's part of publishing: transactions, and events in them.
 
-use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future, sync::Arc};
+use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;
@@ -8,12 +8,11 @@ use tokio::runtime::Handle;
 use super::{
     budget::ConnectionPermit,
     timers::{Cancellation, TimerRef},
+    unit_of_work::UnitOfWork,
 };
 use crate::{
-    bus::Written,
-    calls::Calls,
     error::{StoreError, StoreErrorKind},
-    message::row::OutboxRecord,
+    message::row::{OutboxRecord, OutboxRow},
 };
 
 /// The target that a bus writes to by default.
@@ -26,9 +25,6 @@ pub const DEFAULT_TARGET: &str = "default";
 pub trait Store: Clone + Send + Sync + 'static {
     /// An open transaction.
     type Tx: Send + Sync + 'static;
-    /// The result of [`Bus::begin`](crate::Bus::begin): a [`UnitOfWork`], or a type around it that the store's users
-    /// can run their statements on.
-    type Transaction: From<UnitOfWork<Self>> + Into<UnitOfWork<Self>> + OpenTx<Self> + Send + Sync;
 
     /// Writes `records` to the outbox of `target` inside `tx`, in order and in as few statements
     /// as the database allows. Records with a delay go to the held table.
@@ -43,6 +39,22 @@ pub trait Store: Clone + Send + Sync + 'static {
         target: &str,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError>;
+
+    /// Writes one record without a delay. Returns its row, if the store learns the row's number in the same round trip.
+    ///
+    /// # Errors
+    ///
+    /// As [`insert`](Self::insert).
+    async fn insert_returning(
+        &self,
+        tx: &Self::Tx,
+        target: &str,
+        record: &OutboxRecord,
+    ) -> Result<Option<OutboxRow>, StoreError> {
+        self.insert(tx, target, std::slice::from_ref(record))
+            .await?;
+        Ok(None)
+    }
 
     /// Writes a delayed event for each of `targets` inside `tx`, and cancels the earlier event of its name.
     ///
@@ -171,9 +183,40 @@ pub trait OpenTx<S: Store> {
     /// The database has ended it.
     fn open_tx(&self) -> Result<&S::Tx, StoreError>;
 
-    /// Whether its commit notifies the relay. If not, the relay polls more often after an event was written.
-    fn notifies_relay(&self) -> bool {
-        false
+    /// The same for the bus, which reports its statements to the [`UnitOfWork`].
+    #[doc(hidden)]
+    fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError> {
+        Ok(BusTx {
+            tx: self.open_tx()?,
+            unit: None,
+        })
+    }
+}
+
+/// An open transaction in which the bus writes.
+pub struct BusTx<'a, S: Store> {
+    /// The store's transaction.
+    pub tx: &'a S::Tx,
+    /// Set for a transaction of `bus.begin()`. Only its commit notifies the relay.
+    pub unit: Option<&'a UnitOfWork>,
+}
+
+impl<S: Store> BusTx<'_, S> {
+    /// Runs statements, so that the commit knows if they have failed or were cancelled.
+    pub(crate) async fn watch<T>(
+        &self,
+        work: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        match self.unit {
+            Some(unit) => unit.watch(work).await,
+            None => work.await,
+        }
+    }
+}
+
+impl<S: Store> fmt::Debug for BusTx<'_, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BusTx").finish_non_exhaustive()
     }
 }
 
@@ -183,87 +226,8 @@ impl<S: Store, T: OpenTx<S> + ?Sized> OpenTx<S> for &T {
         (**self).open_tx()
     }
 
-    fn notifies_relay(&self) -> bool {
-        (**self).notifies_relay()
-    }
-}
-
-/// An open transaction of a bus. A store wraps it in its own [`Transaction`](Store::Transaction) type.
-///
-/// Dropping it rolls back.
-pub struct UnitOfWork<S: Store> {
-    tx: TxGuard<S>,
-    written: Written,
-    calls: Arc<Calls>,
-}
-
-impl<S: Store> UnitOfWork<S> {
-    pub(crate) async fn begin(
-        store: &S,
-        written: Written,
-        calls: Arc<Calls>,
-    ) -> Result<Self, StoreError> {
-        let tx = calls
-            .begin
-            .start()
-            .end(TxGuard::begin(store, Pool::User).await)?;
-        Ok(Self { tx, written, calls })
-    }
-
-    /// The store's transaction.
-    #[must_use]
-    pub fn tx(&self) -> &S::Tx {
-        self.tx.get()
-    }
-
-    /// Commits, and notifies the relays of its events.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`]. After [`CommitUnknown`](crate::error::StoreErrorKind::CommitUnknown) the
-    /// work may have been committed. After every other error it was not.
-    ///
-    /// # Cancel safety
-    ///
-    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
-    pub async fn commit(self) -> Result<(), StoreError> {
-        let store = self.tx.store.clone();
-        self.calls
-            .commit
-            .start()
-            .end(self.tx.end(|tx| store.commit(tx)).await)?;
-        if self.written.committed() {
-            store.notify();
-        }
-        Ok(())
-    }
-
-    /// Rolls back, and waits until the rollback is complete.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if the connection broke. The database then rolls back on its own.
-    pub async fn rollback(self) -> Result<(), StoreError> {
-        self.tx.rollback().await
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<S: Store> OpenTx<S> for UnitOfWork<S> {
-    fn open_tx(&self) -> Result<&S::Tx, StoreError> {
-        Ok(self.tx())
-    }
-
-    fn notifies_relay(&self) -> bool {
-        true
-    }
-}
-
-impl<S: Store> fmt::Debug for UnitOfWork<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UnitOfWork")
-            .field("tx", &self.tx)
-            .finish_non_exhaustive()
+    fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError> {
+        (**self).for_bus()
     }
 }
 
@@ -278,10 +242,6 @@ pub(crate) struct TxGuard<S: Store> {
 }
 
 impl<S: Store> TxGuard<S> {
-    pub(crate) async fn begin(store: &S, pool: Pool) -> Result<Self, StoreError> {
-        Ok(Self::of(store, store.begin(pool).await?, None))
-    }
-
     /// Takes over a transaction that has just begun.
     pub(crate) fn of(store: &S, tx: S::Tx, permit: Option<ConnectionPermit>) -> Self {
         Self {

@@ -13,24 +13,33 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::unread::Unread;
+use crate::message::row::OutboxRow;
+
+/// The most rows that wait for the relay to take them.
+const OFFERED_ROWS: usize = 256;
 
 /// One target's signal.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     notify: Notify,
     wakes: AtomicU64,
+    /// Those wakes that other processes have caused.
+    notifications: AtomicU64,
     /// All writes, and those whose commit does not notify.
     touches: AtomicU64,
     silent_touches: AtomicU64,
     pub(crate) unread: Mutex<Unread>,
     /// Whether the relay of this process is the leader.
     is_leader: AtomicBool,
+    /// Committed rows that the relay can take without a read. `None` while it takes none.
+    offered: Mutex<Option<Vec<OutboxRow>>>,
 }
 
 /// The signals so far. The relay compares them with those that it has seen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) wakes: u64,
+    pub(crate) notifications: u64,
     pub(crate) silent_touches: u64,
 }
 
@@ -55,6 +64,48 @@ impl Signal {
         Leading(Arc::clone(self))
     }
 
+    /// Transactions of this process [offer](Self::offer) their rows until the result is dropped.
+    pub(crate) fn take_rows(self: &Arc<Self>) -> impl Drop + Send + use<> {
+        struct Taking(Arc<Signal>);
+        impl Drop for Taking {
+            fn drop(&mut self) {
+                *self.0.offered.lock() = None;
+            }
+        }
+        *self.offered.lock() = Some(Vec::new());
+        Taking(Arc::clone(self))
+    }
+
+    pub(crate) fn takes_rows(&self) -> bool {
+        self.offered.lock().is_some()
+    }
+
+    /// As [`committed`](Self::committed), for a row that the relay need not read.
+    #[must_use]
+    pub(crate) fn offer(&self, row: OutboxRow) -> bool {
+        let mut offered = self.offered.lock();
+        let Some(rows) = offered.as_mut().filter(|rows| rows.len() < OFFERED_ROWS) else {
+            return self.committed();
+        };
+        rows.push(row);
+        self.notify.notify_one();
+        false
+    }
+
+    pub(crate) fn take_offered(&self) -> Vec<OutboxRow> {
+        self.offered
+            .lock()
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+    }
+
+    /// Another process has told of a commit.
+    pub(crate) fn hear_notification(&self) {
+        self.notifications.fetch_add(1, Ordering::Release);
+        self.wake();
+    }
+
     /// Something was committed.
     pub(crate) fn wake(&self) {
         self.wakes.fetch_add(1, Ordering::Release);
@@ -76,6 +127,7 @@ impl Signal {
     pub(crate) fn seen(&self) -> Seen {
         Seen {
             wakes: self.wakes.load(Ordering::Acquire),
+            notifications: self.notifications.load(Ordering::Acquire),
             silent_touches: self.silent_touches.load(Ordering::Acquire),
         }
     }

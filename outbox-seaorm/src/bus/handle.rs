@@ -173,7 +173,7 @@ impl Bus {
     ///
     /// [`StoreError`] if the database cannot begin a transaction.
     pub async fn begin(&self) -> Result<Transaction, StoreError> {
-        self.0.begin().await
+        Transaction::start(&self.0).await
     }
 
     /// Runs `work` in a transaction. Commits if `work` returns `Ok`, rolls back if it returns an error or panics.
@@ -188,7 +188,19 @@ impl Bus {
         F: AsyncFnOnce(&Transaction) -> Result<T, E>,
         E: From<StoreError>,
     {
-        self.0.transaction(work).await
+        let tx = self.begin().await?;
+        match work(&tx).await {
+            Ok(value) => {
+                tx.commit().await?;
+                Ok(value)
+            }
+            Err(error) => {
+                if let Err(rollback) = tx.rollback().await {
+                    tracing::debug!(error = %rollback, "a failed transaction could not be rolled back; the database rolls it back when the connection closes");
+                }
+                Err(error)
+            }
+        }
     }
 
     /// Notifies the relays that events were committed.

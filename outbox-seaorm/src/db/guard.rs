@@ -13,7 +13,7 @@
 //! | a nested transaction is still alive | RELEASE takes its savepoint along, so SeaORM's `commit()`, which would release that one, fails |
 //!
 //! Begin and commit run to their end even if their caller is cancelled: a cancelled BEGIN leaves a
-//! pooled connection inside a transaction (sqlx 0.9.0), and a caller's time-out must not cut a COMMIT. Only the
+//! pooled connection of MySQL inside a transaction (sqlx 0.9.1), and a caller's time-out must not cut a COMMIT. Only the
 //! store's statement time-out ends the wait for them, and outbox's pools then close the connection.
 
 use std::sync::Arc;
@@ -38,6 +38,7 @@ use crate::db::{
 
 pub(crate) const BEGIN: &str = "begin a transaction";
 pub(crate) const COMMIT: &str = "commit a transaction";
+pub(crate) const SAVEPOINT: &str = "SAVEPOINT outbox_guard";
 pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
 
 /// A transaction, and its session if that serves no other client.
@@ -45,11 +46,13 @@ pub(crate) type Begun = (DatabaseTransaction, Option<Sessions>);
 
 pub(crate) async fn begin(
     db: DatabaseConnection,
-    guard: &'static str,
+    guard: Option<&'static str>,
 ) -> Result<DatabaseTransaction, StoreError> {
     let begun = persistent(async move {
         let tx = db.begin_with_options(options(&db, None)).await?;
-        tx.execute_unprepared(guard).await?;
+        if let Some(guard) = guard {
+            tx.execute_unprepared(guard).await?;
+        }
         Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
         Ok(tx)
     });
@@ -152,10 +155,22 @@ pub(crate) async fn commit(
     last: String,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
-    let work = async move {
+    let released = async move {
         let tx = release(tx, &last, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
-        finish(tx, reset).await?;
+        Ok(tx)
+    };
+    commit_after(pools, released, reset).await
+}
+
+/// Commits the transaction that `check` returns.
+pub(super) async fn commit_after(
+    pools: &Arc<Pools>,
+    check: impl Future<Output = Result<DatabaseTransaction, StoreError>> + Send + 'static,
+    reset: Option<&'static str>,
+) -> Result<(), StoreError> {
+    let work = async move {
+        finish(check.await?, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
         Ok(())
     };
@@ -177,16 +192,8 @@ async fn release(
     reset: Option<&str>,
 ) -> Result<DatabaseTransaction, StoreError> {
     if let Err(error) = tx.execute_unprepared(sql).await {
-        let error = match kind(&error) {
-            Some(StoreErrorKind::Unavailable) => failed(COMMIT, &error),
-            _ => StoreError::new(
-                StoreErrorKind::TransactionLost,
-                COMMIT,
-                DatabaseError::from(&error),
-            ),
-        };
         let _ = end(tx, reset).await;
-        return Err(error);
+        return Err(not_released(&error));
     }
     // With a `reset`, the COMMIT is not SeaORM's, and would also commit a nested transaction.
     if tx.get_database_backend() != DbBackend::Sqlite && reset.is_none() {
@@ -199,6 +206,18 @@ async fn release(
     };
     let _ = end(tx, reset).await;
     Err(error)
+}
+
+/// The error of a check before the COMMIT.
+pub(super) fn not_released(error: &DbErr) -> StoreError {
+    match kind(error) {
+        Some(StoreErrorKind::Unavailable) => failed(COMMIT, error),
+        _ => StoreError::new(
+            StoreErrorKind::TransactionLost,
+            COMMIT,
+            DatabaseError::from(error),
+        ),
+    }
 }
 
 /// Whether a nested transaction is alive: then the next one is not the first. On SQLite this is

@@ -6,7 +6,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
-use sea_orm::{DatabaseTransaction, DbBackend, IsolationLevel};
+use sea_orm::{DatabaseTransaction, DbBackend, DbErr, IsolationLevel};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
@@ -140,8 +140,16 @@ impl Db {
         &self,
         tx: DatabaseTransaction,
     ) -> Result<rollback::State, StoreError> {
+        self.roll_back_with(rollback::end(tx, self.handling_reset()))
+            .await
+    }
+
+    /// Runs `rollback` to its end, even if the caller is cancelled.
+    pub(crate) async fn roll_back_with<T: Send + 'static>(
+        &self,
+        rollback: impl Future<Output = Result<T, DbErr>> + Send + 'static,
+    ) -> Result<T, StoreError> {
         const ROLLBACK: &str = "roll a transaction back";
-        let rollback = rollback::end(tx, self.handling_reset());
         let state = self.uncancelled(ROLLBACK, rollback).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)

@@ -25,5 +25,6 @@ pub(crate) mod system_transaction;
 pub(crate) mod tables;
 pub(crate) mod text;
 mod uncancelled;
+pub(crate) mod unguarded;
 
 pub(crate) use handle::{Db, Upsert, step};

@@ -45,14 +45,40 @@ async fn replace_with_placeholder(tx: &DatabaseTransaction) -> Result<State, DbE
             Some(_) => {}
         }
     }
-    // SQLite refuses a ROLLBACK without a transaction.
-    refusal(tx, "ROLLBACK").await?;
-    refusal(tx, &placeholder).await?;
-    if !is_counted(tx).await? {
-        refusal(tx, "ROLLBACK").await?;
+    if !force_placeholder(tx).await? {
         state = State::Interrupted;
     }
     Ok(state)
+}
+
+/// The same for a transaction without a guard.
+pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+    skip_unread_answers(tx).await?;
+    for _ in 0..LATE_ERRORS {
+        if refusal(tx, "ROLLBACK; BEGIN").await?.is_none() {
+            break;
+        }
+    }
+    force_placeholder(tx).await.map(drop)
+}
+
+/// Begins the placeholder, whether a transaction is open or not. If the driver no longer counts `tx` as open, it would not end
+/// the placeholder. This then ends it, and returns `false`.
+async fn force_placeholder(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+    // SQLite refuses a ROLLBACK without a transaction.
+    refusal(tx, "ROLLBACK").await?;
+    refusal(tx, &placeholder(tx.get_database_backend())).await?;
+    let is_counted = is_counted(tx).await?;
+    if !is_counted {
+        refusal(tx, "ROLLBACK").await?;
+    }
+    Ok(is_counted)
+}
+
+/// Reads the error of a cancelled statement, which SeaORM's rollback would return. For a transaction without nested ones.
+pub(super) async fn read_late_error(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+    skip_unread_answers(tx).await?;
+    refusal(tx, "ROLLBACK; BEGIN").await.map(drop)
 }
 
 /// Brings a connection to MySQL back in step with its server. Returns the kind of the error that was read.

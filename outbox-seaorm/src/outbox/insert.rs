@@ -3,7 +3,7 @@
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
-    store::OutboxRecord,
+    store::{OutboxRecord, OutboxRow},
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, Statement};
 
@@ -14,12 +14,13 @@ use crate::{
         dialect::{Column, Items},
         error::{Code, code, failed, refused},
         packet::PacketLimit,
-        rows::Row,
+        rows::{Row, read_all},
     },
-    outbox::transaction::ENDED,
 };
 
 const INSERT: &str = "write to the outbox";
+pub(super) const ENDED: &str = "the database rolled this transaction back after an error, such as a deadlock, and the program \
+    ignored that error; begin a new transaction";
 
 /// An event grows on its way: a queue adds headers, and a dead letter adds two errors.
 const HEADROOM: usize = 16 << 10;
@@ -47,6 +48,56 @@ pub(crate) async fn insert(
     })
     .await?;
     Ok(())
+}
+
+/// Writes an event without a delay. Returns its row if the INSERT can tell the row's number.
+pub(super) async fn insert_returning(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    target: &str,
+    record: &OutboxRecord,
+) -> Result<Option<OutboxRow>, StoreError> {
+    let dialect = store.dialect();
+    let table = store.outbox(target, INSERT)?;
+    // Logical replication brings each row to the relay anyway.
+    let number = dialect
+        .inserted_number(table)
+        .filter(|_| !store.has_replication());
+    let Some(number) = number else {
+        insert(store, tx, target, std::slice::from_ref(record)).await?;
+        return Ok(None);
+    };
+    check_backend(store, tx)?;
+    check(record)?;
+    let mut statement = dialect.insert(table, &message(store, &[record]), 1);
+    let now = dialect.micros(&store.now());
+    statement.sql += &format!(" RETURNING {number} AS seq, {now} AS occurred_at");
+    let written = tx
+        .query_all_raw(store.connections.always_tagged(statement))
+        .await;
+    let rows = written.and_then(|rows| read_all(&rows, |row| with_position(record, row)));
+    let mut rows = rows.map_err(|error| failed(INSERT, &error))?;
+    Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
+    Ok(rows.pop().flatten())
+}
+
+/// The row that a read would return for `record`.
+fn with_position(record: &OutboxRecord, position: Row<'_>) -> Result<Option<OutboxRow>, DbErr> {
+    let Some(seq) = position.get("seq")? else {
+        return Ok(None);
+    };
+    Ok(Some(OutboxRow {
+        seq,
+        id: record.id,
+        event_type: record.event_type.clone(),
+        version: record.version.into(),
+        subject: record.subject.clone(),
+        key: record.key.clone().filter(|key| !key.is_empty()),
+        headers: record.headers.clone(),
+        payload: record.payload.clone(),
+        occurred_at: position.get("occurred_at")?,
+        attempts: 0,
+    }))
 }
 
 /// Writes one of the `copies` of a delayed event, and returns the id of its row in the held table.

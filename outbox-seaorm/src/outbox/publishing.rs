@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{Cancellation, OpenTx, OutboxRecord, Pool, Store, TimerRef},
+    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, Pool, Store, TimerRef},
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
 
-use super::{insert, timers::Timers, transaction::Transaction};
+use super::{insert, timers::Timers};
 use crate::{
     db::{
         error::{self, failed, overdue, refused},
@@ -24,7 +24,6 @@ use crate::{
 #[async_trait]
 impl Store for SeaOrm {
     type Tx = DatabaseTransaction;
-    type Transaction = Transaction;
 
     fn notify(&self) {
         self.send_notification(Notification::Events, &[]);
@@ -43,6 +42,18 @@ impl Store for SeaOrm {
         self.check_connection("write events")?;
         // On MySQL, the answer may never come after a statement that was cancelled.
         let insert = insert::insert(self, tx, target, records);
+        let done = self.connections.bounded(Duration::ZERO, insert).await;
+        done.unwrap_or_else(|| Err(overdue("write events")))
+    }
+
+    async fn insert_returning(
+        &self,
+        tx: &DatabaseTransaction,
+        target: &str,
+        record: &OutboxRecord,
+    ) -> Result<Option<OutboxRow>, StoreError> {
+        self.check_connection("write events")?;
+        let insert = insert::insert_returning(self, tx, target, record);
         let done = self.connections.bounded(Duration::ZERO, insert).await;
         done.unwrap_or_else(|| Err(overdue("write events")))
     }
@@ -77,7 +88,9 @@ impl Store for SeaOrm {
         self.check_connection(guard::BEGIN)?;
         if pool != Pool::Consumer {
             let (db, guard) = (self.connections.user().clone(), self.dialect().guard(false));
-            return self.in_turn(move || guard::begin(db.clone(), guard)).await;
+            return self
+                .in_turn(move || guard::begin(db.clone(), Some(guard)))
+                .await;
         }
         let (tx, _) = self.begin_handling(None).await?;
         let guarded = guard::set(tx, self.handling_guard());

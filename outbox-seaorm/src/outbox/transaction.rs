@@ -10,20 +10,23 @@ use std::{
 use async_trait::async_trait;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{OpenTx, UnitOfWork},
+    store::{BusTx, OpenTx, Store, UnitOfWork},
 };
 use sea_orm::{
     AccessMode, ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
     QueryResult, Statement, TransactionError, TransactionOptions, TransactionTrait,
 };
+use tokio::runtime::Handle;
 
+use super::{insert::ENDED, lazy_guard::LazyGuard};
 use crate::{
     SeaOrm,
-    db::error::{Code, code, refused},
+    db::{
+        error::{Code, code, refused},
+        guard::COMMIT,
+        unguarded::History,
+    },
 };
-
-pub(crate) const ENDED: &str = "the database rolled this transaction back after an error, such as a deadlock, and the program \
-    ignored that error; begin a new transaction";
 
 /// An open transaction, from `bus.begin()`.
 ///
@@ -57,13 +60,36 @@ pub(crate) const ENDED: &str = "the database rolled this transaction back after 
 /// In two cases SeaORM's own `commit()` reports success without committing: after a database error that the program
 /// ignored (PostgreSQL, MySQL), and while a nested transaction is still open. [`commit`](Self::commit) returns an error
 /// then.
+///
+/// # Round trips
+///
+/// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of SeaORM.
+/// Any other statement, or a nested transaction, adds two for a savepoint. So does each transaction after the first one that was
+/// used as a `&DatabaseTransaction`. Take `&impl InTransaction` or `&impl ConnectionTrait` in your functions to avoid that.
+///
+/// A transaction that began before that first use has a limit: if code sends `ROLLBACK` and then `BEGIN` through its
+/// `&DatabaseTransaction`, `commit` reports success.
 pub struct Transaction {
-    unit: UnitOfWork<SeaOrm>,
+    /// `None` only after `commit` or `rollback` has consumed this value.
+    open: Option<LazyGuard>,
+    unit: UnitOfWork,
     /// MySQL rolls a transaction back at a deadlock. Later statements on this connection would each commit separately.
     ended: AtomicBool,
+    /// Runs the rollback after a drop, which can happen on any thread.
+    runtime: Handle,
 }
 
 impl Transaction {
+    pub(crate) async fn start(bus: &outbox_core::Bus<SeaOrm>) -> Result<Self, StoreError> {
+        let (open, unit) = bus.begin(LazyGuard::begin(bus.store())).await?;
+        Ok(Self {
+            open: Some(open),
+            unit,
+            ended: AtomicBool::new(false),
+            runtime: Handle::current(),
+        })
+    }
+
     /// Commits, and notifies the relay.
     ///
     /// # Errors
@@ -74,8 +100,21 @@ impl Transaction {
     /// # Cancel safety
     ///
     /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
-    pub async fn commit(self) -> Result<(), StoreError> {
-        self.unit.commit().await
+    pub async fn commit(mut self) -> Result<(), StoreError> {
+        let Some(open) = self.open.take() else {
+            return Ok(());
+        };
+        let store = open.store().clone();
+        let coverage = open.coverage();
+        let commit = async {
+            if !self.ended.load(Ordering::Relaxed) {
+                return open.commit(self.history()).await;
+            }
+            // With `autocommit = 0`, a probe would find the session's next transaction open.
+            let _ = open.rollback(self.history()).await;
+            Err(refused(StoreErrorKind::TransactionLost, COMMIT, ENDED))
+        };
+        self.unit.commit(coverage, commit, || store.notify()).await
     }
 
     /// Rolls back, and waits until the rollback is complete.
@@ -83,18 +122,45 @@ impl Transaction {
     /// # Errors
     ///
     /// [`StoreError`] if the connection broke. The database then rolls back on its own.
-    pub async fn rollback(self) -> Result<(), StoreError> {
-        self.unit.rollback().await
+    pub async fn rollback(mut self) -> Result<(), StoreError> {
+        match self.open.take() {
+            Some(open) => open.rollback(self.history()).await,
+            None => Ok(()),
+        }
     }
 
-    fn check(&self) -> Result<&DatabaseTransaction, DbErr> {
+    fn history(&self) -> History {
+        match self.unit.has_succeeded() {
+            true => History::Intact,
+            false => History::Interrupted,
+        }
+    }
+
+    fn open(&self) -> &LazyGuard {
+        match &self.open {
+            Some(open) => open,
+            // Proof: only `commit`, `rollback` and `drop` take the transaction, and each consumes this value.
+            None => unreachable!("a transaction was used after its end"),
+        }
+    }
+
+    fn check(&self) -> Result<&LazyGuard, StoreError> {
+        if self.ended.load(Ordering::Relaxed) {
+            return Err(refused(
+                StoreErrorKind::TransactionLost,
+                "write an event",
+                ENDED,
+            ));
+        }
+        Ok(self.open())
+    }
+
+    /// Runs a statement of the application, and notes its failure.
+    async fn watch<T>(&self, work: impl Future<Output = Result<T, DbErr>>) -> Result<T, DbErr> {
         if self.ended.load(Ordering::Relaxed) {
             return Err(DbErr::Custom(ENDED.to_owned()));
         }
-        Ok(self.unit.tx())
-    }
-
-    fn watch<T>(&self, result: Result<T, DbErr>) -> Result<T, DbErr> {
+        let result = self.unit.watch(work).await;
         if let Err(error) = &result
             // Deadlock, changed since last read (MariaDB), too many locks.
             && matches!(code(error), Some(Code::MySql(1213 | 1020 | 1206)))
@@ -103,31 +169,36 @@ impl Transaction {
         }
         result
     }
-}
 
-impl OpenTx<SeaOrm> for Transaction {
-    fn open_tx(&self) -> Result<&DatabaseTransaction, StoreError> {
-        self.check()
-            .map_err(|_| refused(StoreErrorKind::TransactionLost, "write an event", ENDED))
-    }
-
-    fn notifies_relay(&self) -> bool {
-        true
+    /// The handle with which a nested transaction begins.
+    async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
+        self.watch(self.open().guarded()).await
     }
 }
 
-impl From<UnitOfWork<SeaOrm>> for Transaction {
-    fn from(unit: UnitOfWork<SeaOrm>) -> Self {
-        Self {
-            unit,
-            ended: AtomicBool::new(false),
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        if let Some(open) = self.open.take() {
+            let rollback = open.rollback(self.history());
+            self.runtime.spawn(async move {
+                if let Err(error) = rollback.await {
+                    tracing::debug!(%error, "a dropped transaction could not be rolled back; the database rolls it back when the connection closes");
+                }
+            });
         }
     }
 }
 
-impl From<Transaction> for UnitOfWork<SeaOrm> {
-    fn from(tx: Transaction) -> Self {
-        tx.unit
+impl OpenTx<SeaOrm> for Transaction {
+    fn open_tx(&self) -> Result<&DatabaseTransaction, StoreError> {
+        Ok(self.check()?.lend())
+    }
+
+    fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
+        Ok(BusTx {
+            tx: self.check()?.plain(),
+            unit: Some(&self.unit),
+        })
     }
 }
 
@@ -135,34 +206,50 @@ impl Deref for Transaction {
     type Target = DatabaseTransaction;
 
     fn deref(&self) -> &DatabaseTransaction {
-        self.unit.tx()
+        self.open().lend()
     }
 }
 
 #[async_trait]
 impl ConnectionTrait for Transaction {
     fn get_database_backend(&self) -> DbBackend {
-        self.unit.tx().get_database_backend()
+        self.open().plain().get_database_backend()
     }
 
     async fn execute_raw(&self, statement: Statement) -> Result<ExecResult, DbErr> {
-        self.watch(self.check()?.execute_raw(statement).await)
+        self.watch(async {
+            let tx = self.open().for_statement(&statement.sql).await?;
+            tx.execute_raw(statement).await
+        })
+        .await
     }
 
     async fn execute_unprepared(&self, sql: &str) -> Result<ExecResult, DbErr> {
-        self.watch(self.check()?.execute_unprepared(sql).await)
+        self.watch(async {
+            let tx = self.open().for_statement(sql).await?;
+            tx.execute_unprepared(sql).await
+        })
+        .await
     }
 
     async fn query_one_raw(&self, statement: Statement) -> Result<Option<QueryResult>, DbErr> {
-        self.watch(self.check()?.query_one_raw(statement).await)
+        self.watch(async {
+            let tx = self.open().for_statement(&statement.sql).await?;
+            tx.query_one_raw(statement).await
+        })
+        .await
     }
 
     async fn query_all_raw(&self, statement: Statement) -> Result<Vec<QueryResult>, DbErr> {
-        self.watch(self.check()?.query_all_raw(statement).await)
+        self.watch(async {
+            let tx = self.open().for_statement(&statement.sql).await?;
+            tx.query_all_raw(statement).await
+        })
+        .await
     }
 
     fn support_returning(&self) -> bool {
-        self.unit.tx().support_returning()
+        self.open().plain().support_returning()
     }
 }
 
@@ -172,7 +259,7 @@ impl TransactionTrait for Transaction {
     type Transaction = DatabaseTransaction;
 
     async fn begin(&self) -> Result<DatabaseTransaction, DbErr> {
-        self.check()?.begin().await
+        self.guarded().await?.begin().await
     }
 
     async fn begin_with_config(
@@ -180,7 +267,7 @@ impl TransactionTrait for Transaction {
         isolation_level: Option<IsolationLevel>,
         access_mode: Option<AccessMode>,
     ) -> Result<DatabaseTransaction, DbErr> {
-        let tx = self.check()?;
+        let tx = self.guarded().await?;
         tx.begin_with_config(isolation_level, access_mode).await
     }
 
@@ -188,7 +275,7 @@ impl TransactionTrait for Transaction {
         &self,
         options: TransactionOptions,
     ) -> Result<DatabaseTransaction, DbErr> {
-        self.check()?.begin_with_options(options).await
+        self.guarded().await?.begin_with_options(options).await
     }
 
     async fn transaction<F, T, E>(&self, callback: F) -> Result<T, TransactionError<E>>
@@ -200,7 +287,7 @@ impl TransactionTrait for Transaction {
         T: Send,
         E: fmt::Display + fmt::Debug + Send,
     {
-        let tx = self.check().map_err(TransactionError::Connection)?;
+        let tx = self.guarded().await.map_err(TransactionError::Connection)?;
         tx.transaction(callback).await
     }
 
@@ -218,7 +305,7 @@ impl TransactionTrait for Transaction {
         T: Send,
         E: fmt::Display + fmt::Debug + Send,
     {
-        let tx = self.check().map_err(TransactionError::Connection)?;
+        let tx = self.guarded().await.map_err(TransactionError::Connection)?;
         tx.transaction_with_config(callback, isolation_level, access_mode)
             .await
     }

@@ -100,6 +100,11 @@ pub(crate) trait Dialect: Sync {
         number.to_owned()
     }
 
+    /// The expression after `RETURNING` for the number that an INSERT of one row has taken. NULL if the role may not know it.
+    fn inserted_number(&self, _table: &Table) -> Option<String> {
+        None
+    }
+
     /// The clause of an INSERT that gives the numbers itself.
     fn with_number(&self) -> &'static str {
         ""

@@ -98,6 +98,14 @@ impl Dialect for Postgres {
         }
     }
 
+    /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such roles.
+    fn inserted_number(&self, table: &Table) -> Option<String> {
+        let table = super::literal::text(DbBackend::Postgres, &table.to_string());
+        Some(format!(
+            "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
+        ))
+    }
+
     fn with_number(&self) -> &'static str {
         "OVERRIDING SYSTEM VALUE"
     }
