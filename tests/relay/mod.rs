@@ -2,6 +2,7 @@
 
 mod debezium;
 mod key_order;
+mod queues;
 mod relaying;
 mod replication;
 mod resending;

@@ -14,7 +14,7 @@ mod migrate;
 mod packets;
 mod pages;
 mod pools;
-mod queues;
+pub(crate) mod queues;
 mod read;
 pub(crate) mod support;
 mod v1;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::support::*;
 
-fn spec(name: String) -> ConsumerSpec {
+pub(crate) fn spec(name: String) -> ConsumerSpec {
     ConsumerSpec {
         name,
         subjects: vec!["shop.>".to_owned()],

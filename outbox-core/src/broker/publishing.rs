@@ -1,6 +1,6 @@
 //! Publishing: a broker stores messages and confirms them.
 
-use std::{fmt, sync::Arc};
+use std::{any::Any, fmt, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -29,7 +29,7 @@ pub trait PublishingBroker: Send + Sync + 'static {
 
 /// The publishing side of a broker.
 #[async_trait]
-pub trait Publisher: fmt::Debug + Send + Sync + 'static {
+pub trait Publisher: Any + fmt::Debug + Send + Sync {
     /// Publishes one message; resolves when the broker has confirmed or refused it, or after a
     /// time-out. The message is handed over at the first poll.
     fn publish(

@@ -15,7 +15,8 @@
 //!
 //! The order of a key rests on three rules:
 //!
-//! * One row of a key is in flight at a time. The next one goes when that one is confirmed, or stored as dead.
+//! * One row of a key is in flight at a time. The next one goes when that one is confirmed, or stored as dead. If the broker is in
+//!   the outbox's database, the row can take its followers along, because they are stored in the same commit.
 //! * When a row moves to the held table, the rows of its key that wait in memory follow.
 //! * A row that is read moves as well while a lower row of its key is held, or is on its way there.
 
@@ -159,6 +160,11 @@ impl Scheduler {
         SeqRuns::of(self.numbers.iter().copied())
     }
 
+    /// Whether the row of this number is in memory.
+    pub(super) fn contains(&self, seq: i64) -> bool {
+        self.numbers.contains(&seq)
+    }
+
     pub(super) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
@@ -275,6 +281,37 @@ impl Scheduler {
             .or_else(|| self.probes.next())
     }
 
+    /// Takes up to `limit` rows that wait behind the row `first` for their key. An open circuit is tried with single rows.
+    pub(super) fn take_followers(&mut self, first: i64, limit: usize) -> Vec<i64> {
+        let is_closed = |seq: &i64| {
+            let row = self.rows.get(seq);
+            row.is_some_and(|row| !self.circuits.is_open(&row.data.subject))
+        };
+        let name = self.rows.get(&first).and_then(|row| row.key.as_ref());
+        match name.and_then(|name| self.keys.get_mut(name)) {
+            Some(key) if is_closed(&first) => {
+                let count = key
+                    .queue
+                    .iter()
+                    .take(limit)
+                    .take_while(|seq| is_closed(seq))
+                    .count();
+                key.queue.drain(..count).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// These followers were not stored, and wait for their key again.
+    pub(super) fn return_followers(&mut self, followers: &[i64]) {
+        for seq in followers.iter().rev() {
+            let name = self.rows.get(seq).and_then(|row| row.key.as_ref());
+            if let Some(key) = name.and_then(|name| self.keys.get_mut(name)) {
+                key.queue.push_front(*seq);
+            }
+        }
+    }
+
     /// A row that is to be published.
     pub(super) fn row(&self, seq: i64) -> Option<&OutboxRow> {
         self.rows.get(&seq).map(|row| &row.data)
@@ -301,15 +338,9 @@ impl Scheduler {
 
     /// The broker confirmed a row.
     pub(super) fn confirmed(&mut self, seq: i64, receipt: &PublishAck, now: Instant) {
-        self.end_probe(seq);
-        self.stream_answered(seq, now);
-        let Some(row) = self.remove(seq) else { return };
-        self.tally.published += 1;
-        let filter = row.data.subject_filter();
-        if !self.subjects.contains(filter) {
-            self.subjects.insert(filter.to_owned());
-        }
-        self.lost_connections.remove(&seq);
+        let Some(row) = self.published(seq, now) else {
+            return;
+        };
         self.confirmed.push(Settled {
             seq,
             id: row.data.id,
@@ -317,9 +348,37 @@ impl Scheduler {
             stream_seq: receipt.sequence,
         });
         if let Some(key) = row.key {
-            self.doubtful.remove(&key);
             self.advance(&key);
         }
+    }
+
+    /// A row and its followers are in the queues of the database, and no longer in the outbox.
+    pub(super) fn queued(&mut self, run: &[i64], now: Instant) {
+        let mut key = None;
+        for seq in run {
+            key = self.published(*seq, now).and_then(|row| row.key);
+            self.numbers.remove(seq);
+        }
+        if let Some(key) = key {
+            self.advance(&key);
+        }
+    }
+
+    /// Counts a row that the broker has stored, and returns it.
+    fn published(&mut self, seq: i64, now: Instant) -> Option<Row> {
+        self.end_probe(seq);
+        self.stream_answered(seq, now);
+        let row = self.remove(seq)?;
+        self.tally.published += 1;
+        let filter = row.data.subject_filter();
+        if !self.subjects.contains(filter) {
+            self.subjects.insert(filter.to_owned());
+        }
+        self.lost_connections.remove(&seq);
+        if let Some(key) = &row.key {
+            self.doubtful.remove(key);
+        }
+        Some(row)
     }
 
     /// The broker did not confirm a row.

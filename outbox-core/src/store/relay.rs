@@ -1,6 +1,6 @@
 //! The store's part of the relay: rows that leave the outbox, and rows that are held.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -9,8 +9,10 @@ use super::{
     Store,
     held::{HeldFrom, HeldHead, HoldMove},
     lease::Lease,
+    queue_writer::QueueWriter,
 };
 use crate::{
+    broker::Publisher,
     error::{StoreError, StoreErrorKind},
     message::row::{OutboxRow, Settled},
 };
@@ -112,6 +114,19 @@ pub trait RelayStore: Store {
     ) -> Result<Option<Vec<OutboxRow>>, StoreError> {
         let _ = (target, limit, max_bytes);
         Ok(None)
+    }
+
+    /// The time between two reads while another process commits events without a notification. The polls of a process share a rate.
+    fn poll_interval(&self, target: &str) -> Duration;
+
+    /// Replaces `publisher` and [`settle`](Self::settle), if `publisher` belongs to the broker in this store's database.
+    fn queue_writer(
+        &self,
+        target: &str,
+        publisher: &dyn Publisher,
+    ) -> Option<Arc<dyn QueueWriter>> {
+        let _ = (target, publisher);
+        None
     }
 
     /// Deletes acknowledged rows, by number and id. Not fenced: what the broker has acknowledged

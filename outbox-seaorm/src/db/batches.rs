@@ -5,11 +5,19 @@ use std::{future::Future, panic::AssertUnwindSafe, time::Duration};
 use futures_util::FutureExt;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 /// A request, and where its answer goes.
 type Request<T, R> = (T, oneshot::Sender<R>);
+
+/// The pause after an answer.
+#[derive(Clone, Copy)]
+enum Pause {
+    Fixed(Duration),
+    /// The rest of this interval, if the answer was for several requests.
+    WhileBusy(Duration),
+}
 
 /// Collects the requests that arrive while others are being answered.
 #[derive(Debug)]
@@ -27,6 +35,30 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
     pub(crate) fn new<F>(
         limit: usize,
         pause: Duration,
+        answer: impl FnMut(Vec<T>) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Vec<R>> + Send,
+    {
+        Self::start(limit, Pause::Fixed(pause), answer)
+    }
+
+    /// The same without a pause while requests come singly. If an answer is for several requests, `interval` lies between
+    /// its start and the start of the next one.
+    pub(crate) fn paced<F>(
+        limit: usize,
+        interval: Duration,
+        answer: impl FnMut(Vec<T>) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Vec<R>> + Send,
+    {
+        Self::start(limit, Pause::WhileBusy(interval), answer)
+    }
+
+    fn start<F>(
+        limit: usize,
+        pause: Pause,
         mut answer: impl FnMut(Vec<T>) -> F + Send + 'static,
     ) -> Self
     where
@@ -37,6 +69,8 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
             let mut batch = Vec::new();
             while requests.recv_many(&mut batch, limit).await > 0 {
                 let (items, answers): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
+                let began = Instant::now();
+                let count = items.len();
                 // After a panic of the driver nobody gets an answer, and the next requests are answered again.
                 let Ok(results) = AssertUnwindSafe(answer(items)).catch_unwind().await else {
                     continue;
@@ -44,6 +78,13 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
                 for (to, result) in answers.into_iter().zip(results) {
                     let _ = to.send(result);
                 }
+                let pause = match pause {
+                    Pause::Fixed(pause) => pause,
+                    Pause::WhileBusy(interval) if count > 1 => {
+                        interval.saturating_sub(began.elapsed())
+                    }
+                    Pause::WhileBusy(_) => Duration::ZERO,
+                };
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }

@@ -8,6 +8,7 @@ pub(crate) mod held;
 mod hold;
 pub(crate) mod in_transaction;
 mod insert;
+mod lazy_guard;
 pub(crate) mod lease;
 mod low_watermark;
 mod publishing;
@@ -23,19 +24,20 @@ mod timer_turns;
 mod timers;
 pub(crate) mod transaction;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use outbox_core::{
+    broker::Publisher,
     error::StoreError,
     store::{
-        HeldFrom, HeldHead, HoldMove, Lease, OutboxRow, ReadQuery, RelayStore, Settled,
-        WatermarkProbe,
+        HeldFrom, HeldHead, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery, RelayStore,
+        Settled, WatermarkProbe,
     },
 };
 use uuid::Uuid;
 
-use crate::SeaOrm;
+use crate::{SeaOrm, queue};
 
 pub(crate) use read::select;
 
@@ -56,6 +58,18 @@ impl RelayStore for SeaOrm {
         max_bytes: usize,
     ) -> Result<Option<Vec<OutboxRow>>, StoreError> {
         self.take_received(target, limit, max_bytes).await
+    }
+
+    fn poll_interval(&self, target: &str) -> Duration {
+        self.inner.poll_rate.relay_interval(target)
+    }
+
+    fn queue_writer(
+        &self,
+        target: &str,
+        publisher: &dyn Publisher,
+    ) -> Option<Arc<dyn QueueWriter>> {
+        queue::writer(self, target, publisher)
     }
 
     async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {

@@ -29,18 +29,18 @@ pub(crate) struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     /// A first delivery.
-    pub(crate) fn delivered(queue: &'a Queue, seq: i64) -> Self {
+    pub(crate) const fn delivered(queue: &'a str, seq: i64, ack_wait: Duration) -> Self {
         Self {
-            queue: &queue.name,
+            queue,
             seq,
-            due_in: Some(queue.ack_wait),
+            due_in: Some(ack_wait),
             chain: 0,
         }
     }
 
     /// A message of an ordered consumer, delivered or blocked.
     pub(crate) fn ordered(queue: &'a Queue, seq: i64, chain: Option<i64>, blocked: bool) -> Self {
-        let mut claim = Self::delivered(queue, seq);
+        let mut claim = Self::delivered(&queue.name, seq, queue.ack_wait);
         claim.chain = chain.unwrap_or_default();
         claim.due_in = claim.due_in.filter(|_| !blocked);
         claim

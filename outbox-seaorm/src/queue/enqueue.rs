@@ -1,178 +1,141 @@
-//! Publishing: messages are stored in the queues of all consumers that want them.
+//! Stores messages in the queues of all consumers that want them, with a transaction.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{sync::Arc, time::SystemTime};
 
-use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{FailureKind, PublishAck, PublishFailure, Publisher, StreamPosition, WireMessage},
+    broker::{StreamPosition, WireMessage},
     error::{StoreError, StoreErrorKind},
-    store::Lease,
-    subject,
+    store::{EncodedRow, Lease, WriteOutcome},
 };
 use sea_orm::Statement;
-use tokio::{sync::Mutex, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     claims::{Claim, claims},
     consumer_queue::Queue,
     head,
     message::{STREAM, content},
-    source_gate::SourceGate,
-    stream::counter,
+    stream::counter::{self, Stream},
 };
 use crate::{
     SeaOrm,
     db::{
-        batches::Batches,
         clock::moment,
         dialect::{Column, Items},
         error::refused,
         packet::PacketLimit,
         system_transaction::SystemTransaction,
+        tables::Table,
     },
-    state::stored::{Stored, Taken},
+    notify::Notification,
+    state::{
+        ready::Ready,
+        stored::{Stored, Taken},
+    },
 };
 
-const STORE: &str = "store messages in the queues";
-/// Messages of one transaction.
-const MESSAGES: usize = 500;
+pub(super) const STORE: &str = "store messages in the queues";
 
-/// The publishing side of a [`DatabaseBroker`](super::DatabaseBroker).
-#[derive(Debug)]
-pub(super) struct DatabasePublisher {
-    messages: Batches<WireMessage, Result<PublishAck, PublishFailure>>,
-    #[cfg(feature = "testing")]
-    store: SeaOrm,
+/// What the consumers learn after the commit of new messages.
+#[must_use]
+pub(super) struct Enqueued {
+    /// The messages that are claimed for subscriptions of this process, so that those need no fetch.
+    pub(super) handed: Vec<(Arc<Ready>, Vec<Taken>)>,
+    /// The queues that have messages without a claim.
+    pub(super) waiting: Vec<String>,
+    claimed_at: Instant,
 }
 
-impl DatabasePublisher {
-    pub(crate) fn new(store: SeaOrm) -> Self {
-        #[cfg(feature = "testing")]
-        let tested = store.clone();
-        let gate = Arc::<Mutex<SourceGate>>::default();
-        let messages = Batches::new(
-            MESSAGES,
-            Duration::ZERO,
-            move |messages: Vec<WireMessage>| {
-                let (store, gate) = (store.clone(), Arc::clone(&gate));
-                async move {
-                    let count = messages.len();
-                    let results = publish(&store, &mut *gate.lock().await, messages).await;
-                    results.unwrap_or_else(|error| vec![Err(failure(&error)); count])
-                }
-            },
-        );
+impl Enqueued {
+    /// `at` must not be later than the claims.
+    pub(super) const fn claimed_at(at: Instant) -> Self {
         Self {
-            messages,
-            #[cfg(feature = "testing")]
-            store: tested,
+            handed: Vec::new(),
+            waiting: Vec::new(),
+            claimed_at: at,
         }
     }
-}
 
-impl Publisher for DatabasePublisher {
-    fn publish(
-        &self,
-        message: WireMessage,
-    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
-        let messages = self.messages.clone();
-        #[cfg(feature = "testing")]
-        let disconnected = self.is_disconnected();
-        Box::pin(async move {
-            #[cfg(feature = "testing")]
-            if disconnected {
-                let message = "a test has disconnected the broker";
-                return Err(PublishFailure::new(FailureKind::Disconnected, message));
-            }
-            subject::validate(&message.subject)
-                .map_err(|error| PublishFailure::new(FailureKind::Rejected, error.to_string()))?;
-            let stored = messages.ask(message).await;
-            stored.unwrap_or_else(|| {
-                Err(PublishFailure::new(
-                    FailureKind::Disconnected,
-                    "the tokio runtime has ended, or the database driver panicked",
-                ))
-            })
-        })
-    }
-
-    fn connection(&self) -> Option<u64> {
-        #[cfg(feature = "testing")]
-        if self.is_disconnected() {
-            return None;
+    pub(super) fn announce(self, store: &SeaOrm) {
+        for (ready, messages) in self.handed {
+            let refused = ready.add(messages, self.claimed_at, false);
+            Queue::named(store, Arc::clone(&ready.queue)).return_soon(refused);
         }
-        Some(1)
-    }
-}
-
-#[cfg(feature = "testing")]
-impl DatabasePublisher {
-    fn is_disconnected(&self) -> bool {
-        let faults = &self.store.inner.faults;
-        faults
-            .disconnected
-            .load(std::sync::atomic::Ordering::Relaxed)
-    }
-}
-
-fn receipt(sequence: i64) -> PublishAck {
-    PublishAck {
-        stream: STREAM.into(),
-        sequence: sequence.try_into().unwrap_or_default(),
-        duplicate: false,
-    }
-}
-
-fn failure(error: &StoreError) -> PublishFailure {
-    let kind = match error.kind() {
-        StoreErrorKind::Unavailable | StoreErrorKind::Busy | StoreErrorKind::CommitUnknown => {
-            FailureKind::Disconnected
+        for tail in store.inner.subscriptions.tails() {
+            tail.read.notify_one();
         }
-        _ => FailureKind::Unavailable,
-    };
-    let cause = std::error::Error::source(error).map(ToString::to_string);
-    PublishFailure::new(kind, format!("{error}: {}", cause.unwrap_or_default()))
+        store.notify_queues(&Vec::from_iter(self.waiting.iter().map(String::as_str)));
+    }
 }
 
-/// Stores the messages that `gate` lets pass. Returns a result for each message.
-async fn publish(
+/// A new message as a subscription would read it. `seq` is its number in the queue, and `number` that in the stream.
+pub(super) fn taken(
     store: &SeaOrm,
-    gate: &mut SourceGate,
-    messages: Vec<WireMessage>,
-) -> Result<Vec<Result<PublishAck, PublishFailure>>, StoreError> {
-    gate.refresh(store).await?;
-    let passing: Vec<_> = messages
-        .iter()
-        .filter(|message| gate.holder_of(&message.subject).is_none())
-        .collect();
-    let mut sequence = match passing.is_empty() {
-        true => 0,
-        false => enqueue(store, &passing).await?,
+    seq: i64,
+    message: &WireMessage,
+    number: i64,
+    stored_at: SystemTime,
+) -> Taken {
+    let stored = Stored {
+        message: message.clone(),
+        replay: None,
+        origin: StreamPosition::new(
+            STREAM.to_owned(),
+            number.try_into().unwrap_or_default(),
+            stored_at,
+        ),
     };
-    let result = |message: &WireMessage| match gate.holder_of(&message.subject) {
-        Some(consumer) => {
-            let why = format!(
-                "the ordered consumer `{consumer}` first gets the earlier events from its other broker. If this lasts, check \
-                 that this broker is available and the consumer is not paused, or stop the runtimes that use this broker"
-            );
-            Err(PublishFailure::new(FailureKind::Unavailable, why))
-        }
-        None => {
-            sequence += 1;
-            Ok(receipt(sequence))
-        }
-    };
-    Ok(messages.iter().map(result).collect())
+    (seq, 1, stored, store.inner.in_flight.clone())
 }
 
-/// Stores messages, and hands them to subscriptions of this process that ask for some. Returns the number before the first one.
-async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, StoreError> {
+/// Stores messages. Returns the stream's number before the first one.
+pub(super) async fn store_messages(
+    store: &SeaOrm,
+    messages: &[&WireMessage],
+) -> Result<i64, StoreError> {
     let (tx, stream) = counter::lock(store, STORE).await?;
+    let enqueued = enqueue(store, &tx, stream, messages).await?;
+    tx.commit().await?;
+    enqueued.announce(store);
+    Ok(stream.last_seq)
+}
+
+/// Stores the messages of these rows, and deletes the rows.
+pub(super) async fn move_rows(
+    store: &SeaOrm,
+    outbox: &Table,
+    rows: &[&EncodedRow],
+) -> Result<WriteOutcome, StoreError> {
+    let (tx, stream) = counter::lock(store, STORE).await?;
+    let keys = Vec::from_iter(
+        rows.iter()
+            .map(|row| (row.seq, row.message.id.unwrap_or_default())),
+    );
+    for chunk in keys.chunks(store.dialect().pairs()) {
+        if tx.execute(store.dialect().delete(outbox, chunk)).await? < chunk.len() as u64 {
+            tx.rollback().await;
+            // If the answer to our last commit was lost, nobody was told of its messages.
+            store.inner.subscriptions.look();
+            store.send_notification(Notification::Messages, &[]);
+            return Ok(WriteOutcome::RowMissing);
+        }
+    }
+    let messages = Vec::from_iter(rows.iter().map(|row| &row.message));
+    let enqueued = enqueue(store, &tx, stream, &messages).await?;
+    tx.commit().await?;
+    enqueued.announce(store);
+    Ok(WriteOutcome::Moved)
+}
+
+/// Inserts messages into the locked stream and into the queues. Claims some for the subscriptions of this process that ask.
+async fn enqueue(
+    store: &SeaOrm,
+    tx: &SystemTransaction<'_>,
+    stream: Stream,
+    messages: &[&WireMessage],
+) -> Result<Enqueued, StoreError> {
     let subjects = messages.iter().map(|message| &*message.subject).collect();
-    let queues = head::lock_live(&tx, &subjects).await?;
+    let queues = head::lock_live(tx, &subjects).await?;
     let numbered = || (stream.last_seq + 1..).zip(messages.iter().copied());
     let copy = |queue, seq, (number, message)| Copy {
         queue,
@@ -182,71 +145,66 @@ async fn enqueue(store: &SeaOrm, messages: &[&WireMessage]) -> Result<i64, Store
         stored_at: moment(stream.read_at),
         message,
     };
-    let (mut copies, mut numbers, mut handed) = (Vec::new(), Vec::new(), Vec::new());
+
+    let asking = store.inner.subscriptions.asking_without_order();
+    let mut enqueued = Enqueued::claimed_at(Instant::now());
+    let mut copies = Vec::new();
+    let mut claimed = Vec::new();
+    let mut numbers = Vec::new();
     for queue in &queues {
         let wanted = numbered().filter(|(_, message)| queue.wants(&message.subject));
         let wanted = (queue.last_seq + 1..).zip(wanted);
-        let mine: Vec<_> = wanted
-            .map(|(seq, one)| copy(Some(&queue.name), seq, one))
-            .collect();
-        let Some(last) = mine.last().map(|copy| copy.seq) else {
+        let own = Vec::from_iter(wanted.map(|(seq, one)| copy(Some(&queue.name), seq, one)));
+        let Some(last_seq) = own.last().map(|copy| copy.seq) else {
             continue;
         };
-        let mut delivered = queue.delivered_seq;
-        // Not before messages that wait already.
-        if delivered == queue.last_seq
-            && let Some((ready, room)) = store.inner.subscriptions.asking(&queue.name)
-            && !ready.ordered
+        let mut delivered_seq = queue.delivered_seq;
+        // New messages do not overtake those that wait already.
+        if delivered_seq == queue.last_seq
+            && let Some(asking) = asking.iter().find(|it| *it.ready.queue == queue.name)
         {
-            let mine = mine.get(..room).unwrap_or(&mine);
-            delivered += i64::try_from(mine.len()).unwrap_or_default();
-            handed.push((
-                Queue {
-                    ack_wait: ready.ack_wait,
-                    ..Queue::named(store, Arc::clone(&ready.queue))
-                },
-                ready,
-                mine.iter()
-                    .map(|copy| copy.taken(store))
-                    .collect::<Vec<_>>(),
-            ));
+            let mut handed = Vec::new();
+            for copy in own.iter().take(asking.room) {
+                handed.push(taken(
+                    store,
+                    copy.seq,
+                    copy.message,
+                    copy.number,
+                    copy.stored_at,
+                ));
+                claimed.push(Claim::delivered(
+                    &queue.name,
+                    copy.seq,
+                    asking.ready.ack_wait,
+                ));
+                delivered_seq = copy.seq;
+            }
+            enqueued.handed.push((Arc::clone(&asking.ready), handed));
         }
-        copies.extend(mine);
-        numbers.push((queue.name.as_str(), last, delivered));
+        if delivered_seq < last_seq {
+            enqueued.waiting.push(queue.name.clone());
+        }
+        copies.extend(own);
+        numbers.push((queue.name.as_str(), last_seq, delivered_seq));
     }
+
     let in_stream: Vec<_> = numbered().map(|one| copy(None, one.0, one)).collect();
     let sql = format!(
         "UPDATE {} SET last_seq = last_seq + ? WHERE singleton = 1",
         store.tables().stream
     );
-    let mut statements = insert(&tx, &in_stream).await?;
+    let mut statements = insert(tx, &in_stream).await?;
     statements.push(store.sql(
         &sql,
         vec![i64::try_from(messages.len()).unwrap_or_default().into()],
     ));
-    statements.extend(insert(&tx, &copies).await?);
-    let claimed = handed.iter().flat_map(|(queue, _, messages)| {
-        let seqs = messages.iter().map(|(seq, ..)| *seq);
-        seqs.map(|seq| Claim::delivered(queue, seq))
-    });
-    statements.extend(claims(store, &claimed.collect::<Vec<_>>()));
+    statements.extend(insert(tx, &copies).await?);
+    statements.extend(claims(store, &claimed));
     if !numbers.is_empty() {
         statements.push(head::set_numbers(store, &numbers));
     }
-    let claimed = Instant::now();
     tx.execute_all(statements).await?;
-    tx.commit().await?;
-    for (queue, ready, messages) in handed {
-        queue.return_soon(ready.add(messages, claimed, false));
-    }
-    for tail in store.inner.subscriptions.tails() {
-        tail.read.notify_one();
-    }
-    let waiting = numbers
-        .iter()
-        .filter(|(_, last, delivered)| delivered < last);
-    store.notify_queues(&Vec::from_iter(waiting.map(|(name, ..)| *name)));
-    Ok(stream.last_seq)
+    Ok(enqueued)
 }
 
 /// Adds messages of another broker to the queue of one consumer, in this order. Renews the lease, and fails if it was lost.
@@ -296,22 +254,6 @@ pub(super) struct Copy<'a> {
     pub(super) number: i64,
     pub(super) stored_at: SystemTime,
     pub(super) message: &'a WireMessage,
-}
-
-impl Copy<'_> {
-    /// The message as a subscription would read it.
-    fn taken(&self, store: &SeaOrm) -> Taken {
-        let stored = Stored {
-            message: self.message.clone(),
-            replay: None,
-            origin: StreamPosition::new(
-                self.stream.to_owned(),
-                self.number.try_into().unwrap_or_default(),
-                self.stored_at,
-            ),
-        };
-        (self.seq, 1, stored, store.inner.in_flight.clone())
-    }
 }
 
 /// Inserts messages into their queues, or all into the stream. The last statement is returned, to be run together with others.

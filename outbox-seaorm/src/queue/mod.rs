@@ -24,6 +24,7 @@ pub(crate) mod head;
 mod level;
 pub(crate) mod message;
 pub(crate) mod progress;
+mod publisher;
 pub(crate) mod replays;
 mod source_gate;
 pub(crate) mod stream;
@@ -48,6 +49,7 @@ pub(crate) use self::{
     enqueue::{add, check_insert},
     error::broker_error,
     level::{Level, count_blocked, level},
+    publisher::writer,
     source_gate::{times_caught_up, transfer_lease},
     stream::retention::delete_old,
 };
@@ -101,9 +103,7 @@ pub(crate) async fn is_backfilling(store: &SeaOrm, queue: &str) -> Result<bool, 
 #[async_trait]
 impl PublishingBroker for DatabaseBroker {
     async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
-        Ok(Arc::new(enqueue::DatabasePublisher::new(
-            self.store.clone(),
-        )))
+        Ok(Arc::new(publisher::DatabasePublisher::new(&self.store)))
     }
 
     fn describe(&self) -> BrokerInfo {

@@ -42,6 +42,13 @@ pub(crate) struct Ready {
     pub(crate) wakes: watch::Sender<()>,
 }
 
+/// A subscription that asks for messages.
+pub(crate) struct Asking {
+    pub(crate) ready: Arc<Ready>,
+    /// How many messages it accepts.
+    pub(crate) room: usize,
+}
+
 #[derive(Debug)]
 struct State {
     /// With the times when they were claimed.
@@ -115,14 +122,29 @@ impl Subscriptions {
         ready
     }
 
-    /// A subscription that asks for messages of this queue, and how many it accepts.
-    pub(crate) fn asking(&self, queue: &str) -> Option<(Arc<Ready>, usize)> {
+    fn all_asking(&self) -> Vec<Asking> {
         let ready = self.ready();
-        let mut ready = ready.iter().filter_map(Weak::upgrade);
-        ready.find_map(|ready| {
-            let room = ready.room();
-            (*ready.queue == *queue && room > 0).then_some((ready, room))
-        })
+        let asking = ready.iter().filter_map(Weak::upgrade).map(|ready| Asking {
+            room: ready.room(),
+            ready,
+        });
+        asking.filter(|asking| asking.room > 0).collect()
+    }
+
+    /// A subscription that asks for messages of this queue.
+    pub(crate) fn asking(&self, queue: &str) -> Option<Asking> {
+        self.all_asking()
+            .into_iter()
+            .find(|asking| *asking.ready.queue == *queue)
+    }
+
+    /// The subscriptions that can get new messages without a fetch. There is at most one per queue.
+    pub(crate) fn asking_without_order(&self) -> Vec<Asking> {
+        let mut all = self.all_asking();
+        all.sort_by(|one, other| one.ready.queue.cmp(&other.ready.queue));
+        all.dedup_by(|one, other| one.ready.queue == other.ready.queue);
+        all.retain(|asking| !asking.ready.ordered);
+        all
     }
 }
 
@@ -151,11 +173,6 @@ impl Ready {
             _ => 2.0,
         };
         ((state.count as f64 * growth) as usize).min(AHEAD)
-    }
-
-    /// How long ago the last messages came.
-    pub(crate) fn idle(&self) -> Duration {
-        self.state().last.elapsed()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

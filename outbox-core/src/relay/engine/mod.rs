@@ -1,6 +1,7 @@
 //! The relay's engine: one task that reads, publishes and settles, overlapping all three.
 //!
-//! This file has the loop and the sending. `statements` starts statements, `results` takes their results.
+//! This file has the loop and the sending. `statements` starts statements, `results` takes their results. `queues` has the shortcuts
+//! for the broker in the database.
 //!
 //! Statements run in separate tasks; publishes are futures of this task, bounded by a window. No transaction is open
 //! and no row locked while the broker is called.
@@ -9,6 +10,7 @@
 //! the answer must still be true when its rows are taken.
 
 mod done;
+mod queues;
 mod results;
 mod statements;
 
@@ -43,7 +45,7 @@ use crate::{
     broker::{FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
     bus::Signal,
     message::wire,
-    store::{Lease, RelayStore},
+    store::{EncodedRow, Lease, OutboxRow, QueueWriter, RelayStore, WriteOutcome},
     telemetry::{self, OutageLog},
 };
 
@@ -88,7 +90,17 @@ pub(super) enum Mode {
     Once,
 }
 
-type Answer = (i64, Result<PublishAck, PublishFailure>);
+/// The broker's answer for rows in flight.
+enum Answer {
+    Published {
+        seq: i64,
+        result: Result<PublishAck, PublishFailure>,
+    },
+    Written {
+        run: Vec<i64>,
+        result: Result<WriteOutcome, PublishFailure>,
+    },
+}
 
 /// The statements that are running.
 #[derive(Debug, Default)]
@@ -103,6 +115,10 @@ struct Busy {
 
 pub(super) struct Engine<S: RelayStore> {
     parts: Parts<S>,
+    /// Set if the broker is in the outbox's database. It replaces the publisher's `publish`.
+    queue_writer: Option<Arc<dyn QueueWriter>>,
+    /// The rows that are sent and not answered.
+    in_flight: usize,
     lease: Lease,
     /// Until when the lease is certainly ours, by the local monotonic clock.
     lease_until: Instant,
@@ -147,7 +163,14 @@ impl<S: RelayStore> Engine<S> {
     pub(super) fn new(parts: Parts<S>, lease: Lease, acquired: Instant, mode: Mode) -> Self {
         let now = Instant::now();
         let options = &parts.options;
+        // A writer deletes the rows that `keep_confirmed` would keep.
+        let queue_writer = match options.keep_confirmed {
+            None => parts.store.queue_writer(&lease.target, &*parts.publisher),
+            Some(_) => None,
+        };
         Self {
+            queue_writer,
+            in_flight: 0,
             scheduler: Scheduler::new(options),
             returning: Returning::new(now),
             poll: Poll::new(options.idle_poll, parts.signal.seen(), now),
@@ -203,6 +226,8 @@ impl<S: RelayStore> Engine<S> {
         self.end_checks = stop.child_token();
         let _end_checks = self.end_checks.clone().drop_guard();
         let mut lost = pin!(self.loss_check.lost.clone().cancelled_owned());
+        let takes_rows = self.queue_writer.is_some() && self.mode == Mode::Run;
+        let _taking = takes_rows.then(|| self.parts.signal.take_rows());
         if self.keeps() {
             let returned = tokio::select! {
                 returned = self.return_lost() => returned,
@@ -224,23 +249,21 @@ impl<S: RelayStore> Engine<S> {
                 self.allowed = usize::MAX;
             }
             self.start_statements(now);
-            while window.len() < self.parts.options.window.min(self.allowed)
-                && let Some((seq, message)) = self.next_message(now)
+            while self.window_room() > 0
+                && let Some(row) = self.next_message(now)
             {
                 if self.allowed == 1 && window.is_empty() {
-                    self.alone = self.parts.publisher.connection().map(|link| (seq, link));
+                    self.alone = self
+                        .parts
+                        .publisher
+                        .connection()
+                        .map(|link| (row.seq, link));
                 }
-                let span = telemetry::sending(&message);
-                let publish = if self.keeps() {
-                    Arc::clone(&self.loss_check)
-                        .publish(message)
-                        .boxed()
-                        .left_future()
-                } else {
-                    self.parts.publisher.publish(message).right_future()
-                };
-                let publish = publish.instrument(span);
-                window.push(publish.map(move |answer| -> Answer { (seq, answer) }));
+                self.in_flight += 1;
+                window.push(match self.queue_writer.clone() {
+                    Some(writer) => self.send_run(&*writer, row).left_future(),
+                    None => self.publish(row).right_future(),
+                });
             }
             // Choosing the next message can hold rows.
             if self.scheduler.has_moves() && self.store_retry_at.is_none() {
@@ -256,13 +279,15 @@ impl<S: RelayStore> Engine<S> {
             tokio::select! {
                 biased;
                 () = lost.as_mut(), if self.keeps() => return End::EventsLost,
-                Some((seq, answer)) = window.next(), if !window.is_empty() => {
+                Some(answer) = window.next(), if !window.is_empty() => {
                     let now = Instant::now();
-                    self.answered(seq, answer, now);
-                    while let Some(Some((seq, answer))) = window.next().now_or_never() {
-                        self.answered(seq, answer, now);
-                    }
+                    let others = std::iter::from_fn(|| window.next().now_or_never().flatten());
+                    let mut answers = std::iter::once(answer).chain(others);
+                    let answered = answers.try_for_each(|answer| self.answered(answer, now));
                     self.report();
+                    if let Err(end) = answered {
+                        return end;
+                    }
                 }
                 Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     let Ok(done) = done else { return End::Rebuild };
@@ -361,55 +386,95 @@ impl<S: RelayStore> Engine<S> {
         self.mode == Mode::Once && self.reads > 0 && settled && !self.scheduler.has_ready()
     }
 
-    /// The next row to publish, encoded.
-    fn next_message(&mut self, now: Instant) -> Option<(i64, WireMessage)> {
+    /// How many more rows may be in flight.
+    fn window_room(&self) -> usize {
+        self.parts
+            .options
+            .window
+            .min(self.allowed)
+            .saturating_sub(self.in_flight)
+    }
+
+    /// The next row to publish.
+    fn next_message(&mut self, now: Instant) -> Option<EncodedRow> {
         if self.stopping || self.broker_down_since.is_some() {
             return None;
         }
         loop {
             let seq = self.scheduler.next(now)?;
-            let row = self.scheduler.row(seq)?;
-            // A row that was edited by hand may hold anything; it is held alone.
-            let encoded = catch_unwind(AssertUnwindSafe(|| {
-                wire::outgoing(row, &self.parts.source_name)
-            }));
-            let error = match encoded {
-                Ok(Ok(message)) => {
+            match self.encode(self.scheduler.row(seq)?) {
+                Ok(message) => {
                     self.scheduler.sent(seq);
-                    return Some((seq, message));
+                    return Some(EncodedRow { seq, message });
                 }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "the row's encoding panicked".to_owned(),
-            };
-            self.scheduler.unsendable(seq, error, now);
+                Err(error) => self.scheduler.unsendable(seq, error, now),
+            }
         }
     }
 
-    fn answered(&mut self, seq: i64, answer: Result<PublishAck, PublishFailure>, now: Instant) {
-        match answer {
-            Ok(receipt) => {
-                self.allowed = self.allowed.saturating_add(1);
-                if cfg!(feature = "metrics")
-                    && let Some(row) = self.scheduler.row(seq)
-                    && let Ok(lag) = SystemTime::now().duration_since(row.occurred_at)
-                {
-                    telemetry::publish_lag(&self.lease.target, lag);
-                }
-                self.scheduler.confirmed(seq, &receipt, now);
-            }
-            Err(failure) if failure.kind() == FailureKind::Disconnected => {
-                self.broker_down(now, Some(&failure));
-                let alone = self
-                    .alone
-                    .filter(|(alone, _)| self.allowed == 1 && *alone == seq);
-                if alone.is_some_and(|(_, link)| self.parts.publisher.connection() != Some(link)) {
-                    self.scheduler.ended_connection(seq, &failure, now);
-                } else {
-                    self.scheduler.failed(seq, &failure, now);
-                }
-            }
-            Err(failure) => self.scheduler.failed(seq, &failure, now),
+    /// A row that was edited by hand may hold anything, so even a panic only concerns that row.
+    fn encode(&self, row: &OutboxRow) -> Result<WireMessage, String> {
+        let encode = AssertUnwindSafe(|| wire::outgoing(row, &self.parts.source_name));
+        match catch_unwind(encode) {
+            Ok(encoded) => encoded.map_err(|error| error.to_string()),
+            Err(_) => Err("the row's encoding panicked".to_owned()),
         }
+    }
+
+    fn publish(&self, row: EncodedRow) -> impl Future<Output = Answer> + use<S> {
+        let EncodedRow { seq, message } = row;
+        let span = telemetry::sending(&message);
+        let publish = if self.keeps() {
+            Arc::clone(&self.loss_check).publish(message).boxed()
+        } else {
+            self.parts.publisher.publish(message)
+        };
+        publish
+            .instrument(span)
+            .map(move |result| Answer::Published { seq, result })
+    }
+
+    fn answered(&mut self, answer: Answer, now: Instant) -> Result<(), End> {
+        match answer {
+            Answer::Published { seq, result } => {
+                self.in_flight -= 1;
+                match result {
+                    Ok(receipt) => {
+                        self.count_confirmation(seq);
+                        self.scheduler.confirmed(seq, &receipt, now);
+                    }
+                    Err(failure) => self.publish_failed(seq, &failure, now),
+                }
+                Ok(())
+            }
+            Answer::Written { run, result } => {
+                self.in_flight -= run.len();
+                self.run_written(&run, result, now)
+            }
+        }
+    }
+
+    fn count_confirmation(&mut self, seq: i64) {
+        self.allowed = self.allowed.saturating_add(1);
+        if cfg!(feature = "metrics")
+            && let Some(row) = self.scheduler.row(seq)
+            && let Ok(lag) = SystemTime::now().duration_since(row.occurred_at)
+        {
+            telemetry::publish_lag(&self.lease.target, lag);
+        }
+    }
+
+    fn publish_failed(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
+        if failure.kind() == FailureKind::Disconnected {
+            self.broker_down(now, Some(failure));
+            let alone = self
+                .alone
+                .filter(|(alone, _)| self.allowed == 1 && *alone == seq);
+            if alone.is_some_and(|(_, link)| self.parts.publisher.connection() != Some(link)) {
+                return self.scheduler.ended_connection(seq, failure, now);
+            }
+        }
+        self.scheduler.failed(seq, failure, now);
     }
 
     fn report(&mut self) {

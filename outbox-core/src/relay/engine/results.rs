@@ -56,6 +56,8 @@ impl<S: RelayStore> Engine<S> {
                         self.poll.found(&rows, &self.parts.signal, now);
                     }
                     self.poll.read(full, began.at, now);
+                    let interval = || self.parts.store.poll_interval(&self.lease.target);
+                    self.poll.follow_silent_writer(interval, now);
                     self.scheduler.admit(rows, &lowest, &returned);
                 }
             }

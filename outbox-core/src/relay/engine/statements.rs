@@ -45,6 +45,7 @@ impl<S: RelayStore> Engine<S> {
         self.start_move(now);
         if !self.stopping {
             self.start_search(now);
+            self.admit_offered(now);
             self.start_read(now);
             self.start_probe(now);
             self.start_prune(now);
@@ -187,6 +188,9 @@ impl<S: RelayStore> Engine<S> {
         self.reads += 1;
         self.poll.reading(self.parts.signal.seen(), now);
         let heads = self.returning.take_chosen();
+        if self.reads == 1 || !heads.is_empty() {
+            self.poll.expect_rows();
+        }
         let returned: HashSet<i64> = heads.iter().filter_map(|head| head.seq).collect();
         self.skip.returned(returned.iter().copied());
         let look = self.skip.look(self.scheduler.numbers(), now);

@@ -72,8 +72,13 @@ impl DeletedRanges {
     }
 
     pub(super) fn contains(&self, seq: i64) -> bool {
-        let run = self.runs.range(..=seq).next_back();
-        run.is_some_and(|(_, &last)| seq <= last)
+        self.run_of(seq).is_some()
+    }
+
+    /// The first and the last number of the run that has `seq`.
+    pub(super) fn run_of(&self, seq: i64) -> Option<(i64, i64)> {
+        let (&first, &last) = self.runs.range(..=seq).next_back()?;
+        (seq <= last).then_some((first, last))
     }
 }
 

@@ -97,6 +97,12 @@ impl Skipped {
         }
         let mut low_watermark = self.low_watermark.get();
         let mut exclude = self.deleted.longest();
+        // Rows with keys are confirmed out of order, so short ranges of deleted numbers lie between the rows in memory.
+        // The read would look into each such gap, which is slow on MariaDB.
+        for (first, last) in in_memory.as_slice() {
+            exclude.extend(self.deleted.run_of(first.saturating_sub(1)));
+            exclude.extend(self.deleted.run_of(last.saturating_add(1)));
+        }
         if let Some(first) = self.returned.first() {
             // Of what lies below the low watermark, only these.
             let (mut low, high) = (first - 1, low_watermark);
@@ -139,11 +145,7 @@ impl Skipped {
 
     /// A read returned these rows, the lowest ones. If there are none, the outbox had none to read.
     pub(super) fn read(&mut self, began: Began, rows: &[OutboxRow], now: Instant) {
-        let is_skipped = |seq| {
-            let is_below = seq <= self.low_watermark.get() && !self.returned.contains(&seq);
-            is_below || self.deleted.contains(seq)
-        };
-        if rows.iter().any(|row| is_skipped(row.seq)) {
+        if rows.iter().any(|row| self.contains(row.seq)) {
             self.reset();
         }
         self.highest = rows.last().map_or(0, |row| row.seq).max(self.highest);
@@ -165,6 +167,30 @@ impl Skipped {
         self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
         self.returned.retain(|seq| *seq > complete_to);
         self.deleted.forget_to(self.low_watermark.get());
+    }
+
+    /// These rows, which ascend, were admitted without a read.
+    pub(super) fn admitted(&mut self, rows: &[OutboxRow]) {
+        self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
+    }
+
+    /// Whether reads skip this number.
+    pub(super) fn contains(&self, seq: i64) -> bool {
+        let is_below = seq <= self.low_watermark.get() && !self.returned.contains(&seq);
+        is_below || self.deleted.contains(seq)
+    }
+
+    /// Whether a number below `seq` is neither skipped nor known to the caller. The outbox can have a row with such a number.
+    pub(super) fn has_unknown_before(&self, seq: i64, is_known: impl Fn(i64) -> bool) -> bool {
+        let mut next = self.low_watermark.get().saturating_add(1);
+        while next < seq {
+            next = match self.deleted.run_of(next) {
+                Some((_, last)) => last.saturating_add(1),
+                None if is_known(next) => next + 1,
+                None => return true,
+            };
+        }
+        !self.returned.is_empty()
     }
 
     /// These rows were deleted, each of them.

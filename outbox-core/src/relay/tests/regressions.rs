@@ -33,8 +33,7 @@ use crate::{
     },
     store::{
         Cancellation, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease, OutboxRecord,
-        OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef, UnitOfWork,
-        WatermarkProbe,
+        OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef, WatermarkProbe,
     },
 };
 
@@ -158,7 +157,7 @@ impl Fake {
 #[async_trait]
 impl Store for Fake {
     type Tx = ();
-    type Transaction = UnitOfWork<Self>;
+
     async fn insert(&self, _: &(), _: &str, _: &[OutboxRecord]) -> Result<(), StoreError> {
         Ok(())
     }
@@ -189,6 +188,9 @@ impl Store for Fake {
 }
 #[async_trait]
 impl RelayStore for Fake {
+    fn poll_interval(&self, _: &str) -> Duration {
+        Duration::from_millis(60)
+    }
     async fn read(&self, _: &str, q: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError> {
         self.ask()?;
         self.0.all.lock().unwrap().push(q.all);
