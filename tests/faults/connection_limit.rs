@@ -404,7 +404,19 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         join_all([(); 2].map(|()| store.read(TARGET, &query))),
         release
     );
-    let _handler = store.begin(Pool::Consumer).await.unwrap();
+    let handler = store.begin(Pool::Consumer).await.unwrap();
+    if kind == Database::Postgres {
+        let changed = "SELECT FROM pg_settings WHERE name IN ('enable_seqscan', 'jit') AND setting <> reset_val";
+        let changed = handler
+            .execute_unprepared(changed)
+            .await
+            .unwrap()
+            .rows_affected();
+        assert_eq!(
+            changed, 0,
+            "the system's settings of the planner are undone"
+        );
+    }
     store
         .begin(Pool::Consumer)
         .await

@@ -4,15 +4,17 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use outbox_core::{DeadKeyPolicy, broker::Replayed, error::StoreError, foreign::KeyFunctions};
-use sea_orm::{Statement, Value};
+use sea_orm::Value;
 
 use crate::{
     SeaOrm,
     db::{
         dialect::{binds, padded},
-        tables::Table,
+        system_transaction::SystemTransaction,
     },
 };
+
+pub(super) const SETTLE: &str = "delete settled messages";
 
 /// The queue of a consumer.
 #[derive(Debug, Clone)]
@@ -52,10 +54,25 @@ impl Queue {
         self.store.notify_queues(&[&self.name]);
     }
 
-    pub(crate) fn delete(&self, table: &Table, seqs: &[i64]) -> Statement {
+    /// Deletes messages, and their claims.
+    pub(crate) async fn delete(
+        &self,
+        tx: &SystemTransaction<'_>,
+        seqs: &[i64],
+    ) -> Result<(), StoreError> {
+        let tables = self.store.tables();
         let (these, values) = self.these(seqs);
-        self.store
-            .sql(&format!("DELETE FROM {table} WHERE {these}"), values)
+        let delete = |table| {
+            self.store.sql(
+                &format!("DELETE FROM {table} WHERE {these}"),
+                values.clone(),
+            )
+        };
+        tx.execute_all(vec![
+            delete(&tables.queue_message),
+            delete(&tables.queue_claim),
+        ])
+        .await
     }
 
     /// The condition for the messages with these numbers, and its values.

@@ -107,7 +107,8 @@ async fn revive(
             "UPDATE {claims} SET state = 'active', deliveries = 0, due_at = {} WHERE {these}",
             store.now()
         );
-        let delete = queue.delete(&store.tables().queue_message, &dead);
+        let delete = format!("DELETE FROM {} WHERE {these}", store.tables().queue_message);
+        let delete = store.sql(&delete, values.clone());
         tx.execute_all(vec![delete, store.sql(&update, values)])
             .await?;
     }

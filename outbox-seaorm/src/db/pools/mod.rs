@@ -3,6 +3,7 @@
 mod demand;
 mod driver;
 mod monitor;
+mod planner;
 mod pool;
 pub(super) mod server_limits;
 mod session;
@@ -34,6 +35,7 @@ use uuid::Uuid;
 
 pub(crate) use self::{
     driver::is_scattered,
+    planner::SESSION_FITS,
     session::Sessions,
     settings::{Limits, Role},
 };

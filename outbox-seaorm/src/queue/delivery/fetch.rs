@@ -24,11 +24,21 @@ use crate::{
 };
 
 const LOOK: &str = "look into a queue";
-const FETCH: &str = "fetch the messages of a queue";
+pub(super) const FETCH: &str = "fetch the messages of a queue";
 /// A process fetches at most one sixteenth of the waiting messages ahead, so that others get some as well.
-const PART: i64 = 16;
+pub(super) const PART: i64 = 16;
 /// Larger messages are not fetched ahead.
-const SMALL: usize = 64 << 10;
+pub(super) const SMALL: usize = 64 << 10;
+
+/// The messages that a subscription wants.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Demand {
+    pub(super) asked: usize,
+    /// It takes up to so many if many wait.
+    pub(super) ahead: usize,
+    /// Redeliveries go first, unless this is set.
+    pub(super) new_only: bool,
+}
 
 /// The result of a fetch.
 #[derive(Debug)]
@@ -42,19 +52,17 @@ pub(crate) struct Fetched {
     pub(crate) starved: bool,
     /// How long until the first message that is not settled is delivered again.
     pub(crate) due_in: Option<Duration>,
-    /// See [`Head::is_drained`].
-    pub(crate) is_drained: bool,
+    /// The queue's last number, if no message waits and none will be delivered again.
+    pub(crate) settled_seq: Option<i64>,
 }
 
-/// Fetches up to `demand` messages, or up to `ahead` if many wait.
-///
-/// Redeliveries go first, unless `new_only` is set.
-pub(crate) async fn fetch(
-    queue: &Queue,
-    demand: usize,
-    ahead: usize,
-    new_only: bool,
-) -> Result<Fetched, StoreError> {
+/// Fetches with a transaction.
+pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, StoreError> {
+    let Demand {
+        asked,
+        ahead,
+        new_only,
+    } = demand;
     let (mut head, mut due_in) = look(queue).await?;
     if head.state == State::Rewinding
         || head.state == State::Backfilling && head.last_seq - head.delivered_seq < backfill::PAGE
@@ -66,21 +74,24 @@ pub(crate) async fn fetch(
     let is_backfilling = head.state != State::Live;
     let is_due = due_in.is_some_and(|due| due.is_zero());
     if waiting <= 0 && !is_due {
+        // An operator can release a blocked message of an ordered queue.
+        let is_settled = head.is_drained() || due_in.is_none() && queue.order.is_none();
         return Ok(Fetched {
             messages: Vec::new(),
             claimed: Instant::now(),
             more: is_backfilling,
             starved: false,
             due_in,
-            is_drained: head.is_drained(),
+            settled_seq: is_settled.then_some(head.last_seq),
         });
     }
     let number = |count| i64::try_from(count).unwrap_or(i64::MAX);
-    let (demand, ahead) = (number(demand), number(ahead).min(waiting / PART));
-    let limit = if ahead > demand && are_small(queue, delivered, ahead).await? {
+    let asked = number(asked);
+    let ahead = number(ahead).min(waiting / PART);
+    let limit = if ahead > asked && are_small(queue, delivered, ahead).await? {
         ahead
     } else {
-        demand
+        asked
     };
     let redeliveries = if is_due && !new_only { limit } else { 0 };
     let (messages, claimed) = take(queue, limit, redeliveries, waiting > 0).await?;
@@ -91,19 +102,8 @@ pub(crate) async fn fetch(
         claimed,
         more: waiting > limit || waiting > 0 && !has_new || is_backfilling,
         due_in,
-        is_drained: false,
+        settled_seq: None,
     })
-}
-
-/// A time after `after` at which the queue was drained. `None` if it needs a [`fetch`].
-pub(crate) async fn drained_at(
-    queue: &Queue,
-    after: Instant,
-) -> Result<Option<Instant>, StoreError> {
-    let (head, at) = head::shared(&queue.store, &queue.name, after, Head::read).await?;
-    Ok(head
-        .is_some_and(|head| head.is_drained() && head.has_all(&queue.subjects))
-        .then_some(at))
 }
 
 /// Reads the queue's row, and how long it is until a claim is due.
@@ -237,7 +237,9 @@ async fn advance(
     } else {
         let last = stored.min(delivered.saturating_add(room));
         let free: Vec<_> = (delivered + 1..=last).collect();
-        let claimed = free.iter().map(|seq| Claim::delivered(queue, *seq));
+        let claimed = free
+            .iter()
+            .map(|seq| Claim::delivered(&queue.name, *seq, queue.ack_wait));
         ordering::Advance {
             last,
             claims: claims(store, &claimed.collect::<Vec<_>>()),

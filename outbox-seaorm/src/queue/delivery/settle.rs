@@ -18,15 +18,19 @@ use outbox_core::{
 use sea_orm::{Statement, Value};
 use tokio::time::Instant;
 
-use super::{fetch::read, ordering};
+use super::{fetch::read, ordering, path};
 use crate::{
     SeaOrm,
     db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
-    queue::{consumer_queue::Queue, error::broker_error, head, message::LETTERS},
+    queue::{
+        consumer_queue::{Queue, SETTLE},
+        error::broker_error,
+        head,
+        message::LETTERS,
+    },
     state::in_flight::InFlight,
 };
 
-const SETTLE: &str = "delete settled messages";
 const BLOCK: &str = "let a dead message block its key";
 const POSTPONE: &str = "change when a message is delivered again";
 /// The beginning of a receipt. The queue's name and the message's number follow.
@@ -71,17 +75,22 @@ impl Queue {
         is_chained: &AtomicBool,
     ) -> Result<(), StoreError> {
         let _in_flight = self.store.inner.in_flight.clone();
+        if chains.is_empty() {
+            return path::settle(self, seqs).await;
+        }
         let (next, ready, claimed) = loop {
             // If a crash of the database loses this commit, the messages are redelivered, and the inbox finds the duplicates.
             let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
-            let locks = !chains.is_empty() && !is_chained.load(Ordering::Relaxed);
+            let locks = !is_chained.load(Ordering::Relaxed);
             if locks {
                 head::lock(&tx, &self.name).await?;
             }
             let next = self.remove(&tx, seqs, chains.to_vec()).await?;
             let asking = self.store.inner.subscriptions.asking(&self.name);
             let (ready, claimed) = (
-                asking.filter(|(_, room)| *room >= next.len()),
+                asking
+                    .filter(|asking| asking.room >= next.len())
+                    .map(|asking| asking.ready),
                 Instant::now(),
             );
             let released = match &ready {
@@ -90,7 +99,7 @@ impl Queue {
                 None => tx.execute(self.release(&next)).await?,
             };
             let all_continue = released == chains.len() as u64;
-            is_chained.store(all_continue && released > 0, Ordering::Relaxed);
+            is_chained.store(all_continue, Ordering::Relaxed);
             if locks || all_continue {
                 tx.commit().await?;
                 break (next, ready, claimed);
@@ -100,7 +109,7 @@ impl Queue {
         if next.is_empty() {
             return Ok(());
         }
-        let Some((ready, _)) = ready else {
+        let Some(ready) = ready else {
             self.notify();
             return Ok(());
         };
@@ -120,10 +129,7 @@ impl Queue {
         seqs: &[i64],
         chains: Vec<i64>,
     ) -> Result<Vec<i64>, StoreError> {
-        let tables = self.store.tables();
-        let both = [&tables.queue_message, &tables.queue_claim];
-        tx.execute_all(both.map(|table| self.delete(table, seqs)).into())
-            .await?;
+        self.delete(tx, seqs).await?;
         ordering::blocked(self, tx, chains).await
     }
 

@@ -1,6 +1,7 @@
 //! The row that numbers the messages of the stream.
 
 use outbox_core::error::{StoreError, StoreErrorKind};
+use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
@@ -26,12 +27,22 @@ pub(crate) async fn lock<'a>(
     store: &'a SeaOrm,
     operation: &'static str,
 ) -> Result<(SystemTransaction<'a>, Stream), StoreError> {
-    let sql = format!(
-        "SELECT last_seq, pruned_seq, {} AS read_at FROM {} WHERE singleton = 1{}",
-        store.dialect().micros(&store.now()),
-        store.tables().stream,
-        store.dialect().for_update()
+    let dialect = store.dialect();
+    let table = &store.tables().stream;
+    let columns = format!(
+        "last_seq, pruned_seq, {} AS read_at",
+        dialect.micros(&store.now())
     );
+    let sql = match dialect.backend() {
+        // The new version of the row tells the short path that its snapshot is too old.
+        DbBackend::Postgres => format!(
+            "UPDATE {table} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}"
+        ),
+        _ => format!(
+            "SELECT {columns} FROM {table} WHERE singleton = 1{}",
+            dialect.for_update()
+        ),
+    };
     for _ in 0..2 {
         let tx = SystemTransaction::begin(store, operation).await?;
         let found = tx.fetch(store.sql(&sql, vec![]), |row| {

@@ -16,7 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Connection, Pool, SPARE, TICK, TIMED_OUT};
 use crate::db::pools::{
-    Role, Sessions, driver, monitor::POOLER_WAIT, server_limits::is_server_full, watchdog::PAUSE,
+    Role, Sessions, driver, monitor::POOLER_WAIT, planner, server_limits::is_server_full,
+    watchdog::PAUSE,
 };
 
 /// The pause before the next attempt to connect, after one that has failed or has not ended.
@@ -88,7 +89,7 @@ impl Pool {
                 }
             }
         });
-        let opened = answer(&db, Sessions::of_connection(&db), give_up).await;
+        let opened = answer(&db, self.prepare(&db), give_up).await;
         self.state.lock().is_refused = opened.is_err();
         if opened.as_ref().is_err_and(is_server_full) {
             taken = self.take_from_other().await;
@@ -132,6 +133,18 @@ impl Pool {
         }
     }
 
+    /// Finds the session of a new connection, and gives it the settings of this pool.
+    async fn prepare(&self, db: &DatabaseConnection) -> Result<Option<Sessions>, DbErr> {
+        let session = Sessions::of_connection(db).await?;
+        if session.is_some()
+            && self.role == Role::System
+            && db.get_database_backend() == DbBackend::Postgres
+        {
+            db.execute_unprepared(planner::SET).await?;
+        }
+        Ok(session)
+    }
+
     /// A connection of the other pool. Handlers leave the system its last one, for the relay. The system takes only its first one.
     async fn take_from_other(&self) -> Option<Connection> {
         let other = self.other.get()?.upgrade()?;
@@ -160,11 +173,17 @@ impl Pool {
         match (self.user.get_database_backend(), &connection.session) {
             (DbBackend::MySql, _) => "SET autocommit = 1".to_owned(),
             (_, None) => "SELECT 1".to_owned(),
-            (_, Some(_)) => format!(
-                "SELECT set_config('application_name', \
-                   regexp_replace(current_setting('application_name'), '^outbox [a-z]+', 'outbox {}'), false)",
-                self.role.name()
-            ),
+            (_, Some(_)) => {
+                let planner = match self.role {
+                    Role::System => planner::SET,
+                    Role::Handlers => planner::RESTORE,
+                };
+                format!(
+                    "{planner}; SELECT set_config('application_name', \
+                     regexp_replace(current_setting('application_name'), '^outbox [a-z]+', 'outbox {}'), false)",
+                    self.role.name()
+                )
+            }
         }
     }
 

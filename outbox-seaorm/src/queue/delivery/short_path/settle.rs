@@ -1,0 +1,37 @@
+//! Deletes settled messages and their claims.
+
+use outbox_core::error::StoreError;
+
+use super::session::{NO_FLUSH, may_fit, statement};
+use crate::{
+    db::{dialect::Items, pools::SESSION_FITS},
+    queue::consumer_queue::{Queue, SETTLE},
+};
+
+/// `None` if the session does not fit.
+pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, StoreError> {
+    let store = &queue.store;
+    if !may_fit(store) {
+        return Ok(None);
+    }
+    let (numbers, mut values) = store.dialect().rows(&[Items::Numbers(seqs.to_vec())]);
+    values.insert(0, queue.name.as_ref().into());
+    // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
+    let is_settled = "queue = (SELECT queue FROM settled) AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \
+        AND seq BETWEEN (SELECT first_seq FROM settled) AND (SELECT last_seq FROM settled)";
+    let sql = format!(
+        "WITH settled AS MATERIALIZED (
+            SELECT ? AS queue, array_agg(a) AS seqs, min(a) AS first_seq, max(a) AS last_seq FROM {numbers} HAVING {SESSION_FITS}
+        ), messages AS (
+            DELETE FROM {messages} WHERE {is_settled} RETURNING seq
+        ), claims AS (
+            DELETE FROM {claims} WHERE {is_settled}
+        )
+        SELECT {NO_FLUSH}, (SELECT count(*) FROM messages) FROM settled",
+        messages = store.tables().queue_message,
+        claims = store.tables().queue_claim,
+    );
+    store
+        .fetch_one(SETTLE, statement(store, &sql, values), |_| Ok(()))
+        .await
+}
