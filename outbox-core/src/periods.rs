@@ -31,6 +31,8 @@ pub struct Periods {
     pub dead_letter_count: Duration,
     /// How often a runtime looks for pauses.
     pub operator_requests: Duration,
+    /// Without notifications, polls are frequent for so long after a message of another process.
+    pub flow: Duration,
     /// How often a consumer looks for replayed dead letters.
     pub replay_poll: Duration,
     /// How often a runtime checks the database's settings.
@@ -80,6 +82,7 @@ impl Periods {
         consumer_backlog: Duration::from_secs(10),
         dead_letter_count: Duration::from_secs(10),
         operator_requests: Duration::from_secs(5),
+        flow: Duration::from_secs(30),
         replay_poll: Duration::from_secs(5),
         settings_check: Duration::from_secs(55),
         queue_repair: Duration::from_secs(55),

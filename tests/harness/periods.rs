@@ -21,6 +21,7 @@ const SHORT: Periods = Periods {
     consumer_backlog: Duration::from_secs(1),
     dead_letter_count: Duration::from_secs(1),
     operator_requests: Duration::from_secs(1),
+    flow: Duration::from_secs(5),
     replay_poll: Duration::from_secs(1),
     settings_check: Duration::from_secs(5),
     queue_repair: Duration::from_secs(5),

@@ -341,7 +341,7 @@ async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &Cancellation
         let span = tracing::info_span!("relay", target_name = %lease.target);
         let end = tokio::select! {
             end = engine.run(stop).instrument(span) => end,
-            never = store.listen(|| signal.wake()) => match never {},
+            never = store.listen(|| signal.hear_notification()) => match never {},
         };
         let undeleted = engine.into_undeleted();
         if matches!(end, End::LeaseLost | End::BrokerUnavailable) {

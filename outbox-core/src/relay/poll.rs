@@ -1,5 +1,10 @@
 //! When to read next: at once after a notification, often while commits without a notification are likely, and at least
 //! once per idle interval.
+//!
+//! | a commit without a notification is likely | the gap between two reads |
+//! |---|---|
+//! | in this process, which has written an event and may commit it at any moment | 2 ms, doubled after each read |
+//! | in another process, which has done so a short time ago | the store's poll interval |
 
 use std::time::Duration;
 
@@ -7,13 +12,14 @@ use tokio::time::Instant;
 
 use crate::{
     bus::{Seen, Signal},
+    periods::Periods,
     store::OutboxRow,
 };
 
 /// The first gap of dense polling; it doubles up to the idle interval.
 const DENSE: Duration = Duration::from_millis(2);
-/// Another process that has committed without a notification is expected to do so again for this long.
-const SILENT_WRITER: Duration = Duration::from_secs(10);
+/// A read can find an event so long before its notification arrives.
+const NOTIFICATION_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Poll {
@@ -21,10 +27,27 @@ pub(super) struct Poll {
     gap: Duration,
     next: Instant,
     seen: Seen,
-    /// The count of notifications when the last read began, and whether it had changed since the read before.
-    wakes_at_read: u64,
-    was_woken: bool,
-    silent_writer_until: Instant,
+    /// The signals when the last read began.
+    seen_at_read: Seen,
+    cause: Cause,
+    silent_writer: Option<SilentWriter>,
+}
+
+/// Why the last read began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Timer,
+    /// A commit of this process.
+    Commit,
+    /// A notification of another process, the relay's start, or the return of held rows.
+    OtherRows,
+}
+
+/// Another process that commits events without a notification.
+#[derive(Debug)]
+struct SilentWriter {
+    first_seen: Instant,
+    expected_until: Instant,
 }
 
 impl Poll {
@@ -34,9 +57,9 @@ impl Poll {
             gap: idle,
             next: now,
             seen,
-            wakes_at_read: seen.wakes,
-            was_woken: false,
-            silent_writer_until: now,
+            seen_at_read: seen,
+            cause: Cause::Timer,
+            silent_writer: None,
         }
     }
 
@@ -48,10 +71,18 @@ impl Poll {
         self.next
     }
 
+    pub(super) const fn read_at_once(&mut self, now: Instant) {
+        self.next = now;
+    }
+
     /// Something was signalled.
     pub(super) fn signalled(&mut self, seen: Seen, now: Instant) {
         if seen.wakes != self.seen.wakes {
             self.next = now;
+        }
+        if seen.notifications != self.seen.notifications {
+            self.silent_writer
+                .take_if(|writer| now < writer.first_seen + NOTIFICATION_DELAY);
         }
         if seen.silent_touches != self.seen.silent_touches {
             self.gap = DENSE;
@@ -63,18 +94,42 @@ impl Poll {
     /// A read begins: what was signalled before it, it will see.
     pub(super) fn reading(&mut self, seen: Seen, now: Instant) {
         self.signalled(seen, now);
-        self.was_woken = std::mem::replace(&mut self.wakes_at_read, seen.wakes) != seen.wakes;
+        let before = std::mem::replace(&mut self.seen_at_read, seen);
+        self.cause = if seen.notifications != before.notifications {
+            Cause::OtherRows
+        } else if seen.wakes != before.wakes {
+            Cause::Commit
+        } else {
+            Cause::Timer
+        };
+    }
+
+    /// The read that has begun is the first one, or gets held rows. So its rows are no sign of a silent writer.
+    pub(super) const fn expect_rows(&mut self) {
+        self.cause = Cause::OtherRows;
     }
 
     /// Chooses the gap after a read that has found rows.
     pub(super) fn found(&mut self, rows: &[OutboxRow], signal: &Signal, now: Instant) {
         let mut unread = signal.unread.lock();
         let own = unread.remove(rows.iter().map(|row| row.id), now);
-        // A notification explains the events of other processes only if the read has none of this process.
-        if own < rows.len() && (own > 0 || !self.was_woken) {
-            self.silent_writer_until = now + SILENT_WRITER;
+        let is_explained = match self.cause {
+            Cause::Timer => own == rows.len(),
+            // The application also calls `notify_relay` for rows that it has inserted in another way.
+            Cause::Commit => own == rows.len() || own == 0,
+            Cause::OtherRows => true,
+        };
+        if !is_explained {
+            let known = self
+                .silent_writer
+                .take()
+                .filter(|writer| now < writer.expected_until);
+            self.silent_writer = Some(SilentWriter {
+                first_seen: known.map_or(now, |writer| writer.first_seen),
+                expected_until: now + Periods::current().flow,
+            });
         }
-        self.gap = match unread.needs_polling() || now < self.silent_writer_until {
+        self.gap = match unread.needs_polling() {
             true => DENSE.min(self.idle),
             false => self.idle,
         };
@@ -91,6 +146,21 @@ impl Poll {
             self.gap = (self.gap * 2).min(self.idle);
         }
     }
+
+    /// While a silent writer is expected, the next read begins after `interval` at the latest.
+    pub(super) fn follow_silent_writer(
+        &mut self,
+        interval: impl FnOnce() -> Duration,
+        now: Instant,
+    ) {
+        if self
+            .silent_writer
+            .as_ref()
+            .is_some_and(|writer| now < writer.expected_until)
+        {
+            self.next = self.next.min(now + interval());
+        }
+    }
 }
 
 #[cfg(test)]
@@ -102,6 +172,7 @@ mod tests {
     use super::*;
 
     const IDLE: Duration = Duration::from_secs(1);
+    const FLOWING: Duration = Duration::from_millis(60);
 
     /// The pause after a read that finds the events `found`. This process has `written` some, with or without a notification.
     fn pause(written: &[(u128, bool)], is_woken: bool, found: &[u128]) -> Duration {
@@ -128,6 +199,7 @@ mod tests {
         poll.reading(signal.seen(), now);
         poll.found(&Vec::from_iter(found.iter().map(row)), &signal, now);
         poll.read(false, now, now);
+        poll.follow_silent_writer(|| FLOWING, now);
         poll.next() - now
     }
 
@@ -137,7 +209,7 @@ mod tests {
         assert_eq!(pause(&[(1, false)], false, &[1]), IDLE);
         assert_eq!(pause(&[], true, &[9]), IDLE);
         assert_eq!(pause(&[(1, false)], true, &[9]), DENSE);
-        assert_eq!(pause(&[], false, &[9]), DENSE);
-        assert_eq!(pause(&[(1, true)], true, &[1, 9]), DENSE);
+        assert_eq!(pause(&[], false, &[9]), FLOWING);
+        assert_eq!(pause(&[(1, true)], true, &[1, 9]), FLOWING);
     }
 }

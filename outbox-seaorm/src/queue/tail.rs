@@ -5,7 +5,7 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use outbox_core::{
     broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, Instance, Subscription},
     error::StoreError,
@@ -21,7 +21,7 @@ use super::message;
 use crate::{
     SeaOrm,
     db::clock::duration_micros,
-    state::{stored::Stored, tail::Tail},
+    state::{poll_rate::Poller, stored::Stored, tail::Tail},
 };
 
 const READ: &str = "read the stream for this instance";
@@ -31,6 +31,8 @@ const PAGE: usize = 200;
 const PAGE_BYTES: i64 = 4 << 20;
 /// The shortest and the longest time between two looks for messages that other processes have stored.
 const POLL: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
+/// Without notifications, the process's other polls need a part of the rate. This is the time between two looks while no messages flow.
+const IDLE_POLL: Duration = Duration::from_millis(500);
 const AFTER_ERROR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -102,6 +104,7 @@ impl Subscription for TailSubscription {
 /// Reads the stream, whenever the consumer has room. After an error, it continues at the same message.
 async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
     let (mut moved_at, mut read_at) = (Instant::now(), Instant::now());
+    let mut is_poll = false;
     loop {
         let read = read(&store, &spec, &tail, &mut read_at).await;
         let error = read.as_ref().err().map(|error| match error.source() {
@@ -117,12 +120,26 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
             );
         }
         match read {
-            Ok(true) => moved_at = Instant::now(),
-            Ok(false) => {
-                let pause = (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1);
+            Ok(Some(messages)) => {
+                moved_at = Instant::now();
+                // The relay of this process wakes the reader, also for a message that a poll has just found.
+                if messages > 0 && is_poll && tail.read.notified().now_or_never().is_none() {
+                    store.inner.poll_rate.found(Poller::Stream);
+                }
+            }
+            Ok(None) => {
+                let pause = match store.inner.notifier.arrive() {
+                    true => (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1),
+                    false => store
+                        .inner
+                        .poll_rate
+                        .interval(&Poller::Stream)
+                        .unwrap_or(IDLE_POLL),
+                };
                 // If the query took longer than the pause, the shortest pause still follows.
                 let next = (read_at + pause).max(Instant::now() + POLL.0);
-                if timeout_at(next, tail.read.notified()).await.is_ok() {
+                is_poll = timeout_at(next, tail.read.notified()).await.is_err();
+                if !is_poll {
                     read_at = Instant::now();
                 }
             }
@@ -131,13 +148,13 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
     }
 }
 
-/// Reads the next page, if there is one and the consumer has room. Returns whether it did.
+/// Reads the next page, if there is one and the consumer has room. Returns how many of its messages are for the consumer.
 async fn read(
     store: &SeaOrm,
     spec: &ConsumerSpec,
     tail: &Tail,
     read_at: &mut Instant,
-) -> Result<bool, StoreError> {
+) -> Result<Option<usize>, StoreError> {
     let (pruned_seq, last_seq) = numbers(store, read_at).await?;
     let after = {
         let mut state = tail.state.lock();
@@ -150,16 +167,17 @@ async fn read(
         }
         (state.read_seq, state.last_seq) = (possible, last_seq);
         if possible == last_seq || !state.has_room() {
-            return Ok(false);
+            return Ok(None);
         }
         possible
     };
     let (messages, read_seq) = page(store, &spec.subjects, after, last_seq).await?;
     let mut state = tail.state.lock();
+    let count = messages.len();
     state.unread.extend(messages);
     state.read_seq = read_seq;
     tail.added.notify_one();
-    Ok(true)
+    Ok(Some(count))
 }
 
 /// The next messages of these subjects, and the number that they reach.

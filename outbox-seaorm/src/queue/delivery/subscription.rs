@@ -16,22 +16,18 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    fetch,
+    fetch::{Demand, Fetched},
+    idle::{Idle, poll_interval},
     ordering::chain,
-    repair,
+    path, repair,
     settle::{QueueDelivery, Settling},
 };
 use crate::{
     notify::Listener,
     queue::{consumer_queue::Queue, error::broker_error, progress},
-    state::{ready::Ready, stored::Taken},
+    state::{poll_rate::Poller, ready::Ready, stored::Taken},
 };
 
-/// How often a queue is looked into, in case a notification was lost.
-const POLL_WITH_HINTS: Duration = Duration::from_secs(15);
-/// The longest and the shortest time between two looks without notifications.
-const POLL: Duration = Duration::from_secs(1);
-const POLL_SOON: Duration = Duration::from_millis(100);
 /// How often messages that are not pulled are looked for.
 const RETURN: Duration = Duration::from_secs(1);
 /// The pause after another process was quicker.
@@ -57,8 +53,8 @@ pub(crate) struct QueueSubscription {
     changes: watch::Receiver<Option<Instant>>,
     /// Changes when a notification names this queue.
     wakes: watch::Receiver<()>,
-    /// When the queue was last seen drained. While this is set, it shares its polls with the other queues.
-    drained_at: Option<Instant>,
+    /// While this is set, the queue shares its polls with the other queues.
+    idle: Option<Idle>,
     /// Gives messages back that are not pulled, for example since all handlers are busy.
     _returning: AbortOnDropHandle<()>,
     _repairing: AbortOnDropHandle<()>,
@@ -72,16 +68,16 @@ pub(crate) struct QueueSubscription {
 struct Looked {
     more: bool,
     starved: bool,
-    drained_at: Option<Instant>,
+    idle: Option<Idle>,
     next_look: Instant,
 }
 
 impl Looked {
-    const fn nothing(drained_at: Option<Instant>, next_look: Instant) -> Self {
+    const fn nothing(idle: Option<Idle>, next_look: Instant) -> Self {
         Self {
             more: false,
             starved: false,
-            drained_at,
+            idle,
             next_look,
         }
     }
@@ -108,7 +104,7 @@ impl QueueSubscription {
             })),
             _repairing: AbortOnDropHandle::new(tokio::spawn(repair::run(queue.clone()))),
             wakes: ready.wakes.subscribe(),
-            drained_at: None,
+            idle: None,
             ready,
             queue,
             more: false,
@@ -151,7 +147,10 @@ impl QueueSubscription {
                 looked = finished(&mut self.fetching) => self.looked(looked).map_err(broker_error)?,
                 () = self.ready.changed() => {}
                 _ = self.changes.changed(), if !fetching => self.next_look = Instant::now(),
-                _ = self.wakes.changed(), if !fetching => (self.next_look, self.drained_at) = (Instant::now(), None),
+                _ = self.wakes.changed(), if !fetching => {
+                    self.next_look = Instant::now();
+                    self.idle = None;
+                }
                 () = sleep_until(until), if !fetching => {
                     if end.is_some_and(|end| Instant::now() >= end) {
                         return Ok(self.deliver(self.ready.close()));
@@ -215,38 +214,36 @@ impl QueueSubscription {
         // First this, then the look: a change in between is not missed.
         let changed_at = *self.changes.borrow_and_update();
         let is_named = self.wakes.borrow_and_update().has_changed();
-        let drained_at = self.drained_at.filter(|_| !is_named);
-        let (queue, ready) = (self.queue.clone(), Arc::clone(&self.ready));
-        let (began, ahead) = (Instant::now(), ready.ahead());
-        self.ahead = ahead > 0;
-        let poll = if queue.store.inner.notifier.arrive() {
-            POLL_WITH_HINTS.min(queue.ack_wait)
-        } else {
-            // More often after messages have come, since more may follow.
-            POLL.min((ready.idle() / 4).max(POLL_SOON))
+        let idle = self.idle.filter(|_| !is_named);
+        let demand = Demand {
+            asked: demand,
+            ahead: self.ready.ahead(),
+            new_only: self.starved >= MAX_STARVED,
         };
-        let new_only = self.starved >= MAX_STARVED;
+        self.ahead = demand.ahead > 0;
+        let queue = self.queue.clone();
+        let wakes = self.wakes.clone();
+        let ready = Arc::clone(&self.ready);
         self.fetching = Some(tokio::spawn(async move {
-            if let Some(at) = drained_at
-                && let Some(at) =
-                    fetch::drained_at(&queue, changed_at.unwrap_or(at).max(at)).await?
+            if let Some(idle) = idle
+                && let Some(idle) = idle.poll(&queue, changed_at).await?
             {
-                return Ok(Looked::nothing(Some(at), at + poll));
+                return Ok(Looked::nothing(
+                    Some(idle),
+                    idle.seen_at + poll_interval(&queue),
+                ));
             }
-            let fetched = fetch::fetch(&queue, demand, ahead, new_only).await?;
-            let pause = match fetched {
-                _ if !fetched.messages.is_empty() => Duration::ZERO,
-                // Another process was quicker, or a page of the backfill had no message for this queue.
-                _ if fetched.more => PAUSE,
-                _ => fetched.due_in.map_or(poll, |due| due.min(poll)).max(PAUSE),
-            };
-            queue.return_soon(ready.add(fetched.messages, fetched.claimed, ahead > 0));
-            Ok(Looked {
-                more: fetched.more,
-                starved: fetched.starved && !new_only,
-                drained_at: fetched.is_drained.then_some(began),
-                next_look: began + pause,
-            })
+            let began = Instant::now();
+            let fetched = path::fetch(&queue, demand).await?;
+            // A poll can also find a message of this process, just before the wake for it.
+            let has_new = fetched
+                .messages
+                .iter()
+                .any(|(_, deliveries, ..)| *deliveries == 1);
+            if has_new && idle.is_some() && wakes.has_changed().is_ok_and(|changed| !changed) {
+                queue.store.inner.poll_rate.found(Poller::Queues);
+            }
+            Ok(hand_over(fetched, &ready, &queue, demand, began))
         }));
     }
 
@@ -254,7 +251,7 @@ impl QueueSubscription {
         let failed = Looked::nothing(None, Instant::now() + PAUSE);
         let looked = looked.transpose()?.unwrap_or(failed);
         (self.more, self.next_look) = (looked.more, looked.next_look);
-        self.drained_at = looked.drained_at;
+        self.idle = looked.idle;
         self.starved = if looked.starved {
             self.starved.saturating_add(1)
         } else {
@@ -262,6 +259,41 @@ impl QueueSubscription {
         };
         Ok(())
     }
+}
+
+/// Passes the messages of a fetch to the subscription, and plans the next look.
+fn hand_over(
+    fetched: Fetched,
+    ready: &Ready,
+    queue: &Queue,
+    demand: Demand,
+    began: Instant,
+) -> Looked {
+    let (pause, idle) = match pause_while_busy(queue, &fetched) {
+        Some(pause) => (pause, None),
+        None => {
+            let interval = poll_interval(queue);
+            let pause = fetched.due_in.map_or(interval, |due| due.min(interval));
+            (pause.max(PAUSE), Idle::after(queue, &fetched, began))
+        }
+    };
+    queue.return_soon(ready.add(fetched.messages, fetched.claimed, demand.ahead > 0));
+    Looked {
+        more: fetched.more,
+        starved: fetched.starved && !demand.new_only,
+        idle,
+        next_look: began + pause,
+    }
+}
+
+/// The pause until the next fetch, if the queue may have more messages now.
+fn pause_while_busy(queue: &Queue, fetched: &Fetched) -> Option<Duration> {
+    if fetched.messages.is_empty() {
+        // Another process was quicker, or a page of the backfill had no message for this queue.
+        return fetched.more.then_some(PAUSE);
+    }
+    let had_redeliveries = fetched.due_in == Some(Duration::ZERO);
+    (fetched.more || had_redeliveries || queue.order.is_some()).then_some(Duration::ZERO)
 }
 
 /// The result of a running fetch. Never returns if none runs; `None` if the driver panicked, or the runtime ends.
@@ -293,7 +325,7 @@ impl Subscription for QueueSubscription {
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         if self.fetching.is_none() && self.ready.is_empty() {
             self.ready.ask(demand);
-            self.drained_at = None;
+            self.idle = None;
             self.start_fetching(demand);
         }
         self.next(demand, Some(Instant::now())).await

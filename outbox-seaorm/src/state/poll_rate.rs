@@ -1,0 +1,72 @@
+//! How often a process polls if it gets no notifications.
+//!
+//! An idle poller waits for a second. While messages of other processes flow, the pollers that wait for them share a faster rate.
+
+use std::{collections::HashMap, time::Duration};
+
+use outbox_core::periods::Periods;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The time between two fast polls of a process. Together with the idle pollers, that is less than 20 polls per second.
+const FAST: Duration = Duration::from_millis(60);
+pub(crate) const IDLE: Duration = Duration::from_secs(1);
+
+/// A statement that a process repeats to find messages.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Poller {
+    /// The leading relay of a target.
+    Relay(String),
+    /// All subscriptions to queues.
+    Queues,
+    /// All consumers that run on every instance.
+    Stream,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PollRate {
+    /// Until when each poller is fast.
+    fast_until: Mutex<HashMap<Poller, Instant>>,
+}
+
+impl PollRate {
+    /// A poll for consumers has found messages that another process has stored.
+    pub(crate) fn found(&self, poller: Poller) {
+        self.fast_until
+            .lock()
+            .insert(poller, Instant::now() + Periods::current().flow);
+    }
+
+    /// The time until the next poll. `None` if no messages flow.
+    pub(crate) fn interval(&self, poller: &Poller) -> Option<Duration> {
+        let now = Instant::now();
+        let mut fast_until = self.fast_until.lock();
+        fast_until.retain(|_, until| now < *until);
+        let sharing = u32::try_from(fast_until.len()).unwrap_or(u32::MAX);
+        fast_until.contains_key(poller).then(|| FAST * sharing)
+    }
+
+    /// The time until the next read of a relay that expects events. The relay has its part of the rate while it keeps asking.
+    pub(crate) fn relay_interval(&self, target: &str) -> Duration {
+        let poller = Poller::Relay(target.to_owned());
+        self.fast_until
+            .lock()
+            .insert(poller.clone(), Instant::now() + IDLE);
+        self.interval(&poller).unwrap_or(IDLE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pollers_that_expect_messages_share_one_rate() {
+        let rate = PollRate::default();
+        assert_eq!(rate.interval(&Poller::Queues), None);
+        rate.found(Poller::Queues);
+        assert_eq!(rate.interval(&Poller::Queues), Some(FAST));
+        assert_eq!(rate.relay_interval("default"), 2 * FAST);
+        assert_eq!(rate.interval(&Poller::Stream), None);
+    }
+}
