@@ -13,6 +13,7 @@
 //! | a reverse proxy with TLS | [`Nginx::start`] |
 //! | a whole shop under random faults | [`history`] |
 //! | a broken network | [`Proxy::start`] |
+//! | the round trips to PostgreSQL | [`PostgresTap::start`] |
 //! | what is logged | [`Log::of_this_thread`] |
 //! | a process to kill | [`Child::spawn`] |
 //! | other periods of the library than the short ones | [`set_periods`], [`shorten_periods`] |
@@ -60,34 +61,38 @@ mod upgrade;
 mod user;
 mod workdir;
 
-pub use self::backend::{Database, TestDatabase, block_on};
 #[cfg(feature = "all")]
 pub use self::browser::{Browser, keys};
-pub use self::child::Child;
-pub use self::eventually::{Probe, eventually};
-pub use self::log::{Log, chain};
-pub use self::nats_raw::publish_raw;
-pub use self::periods::{PERIODS, Periods, set_periods, shorten_periods, use_test_periods};
-pub use self::ports::free_port;
-pub use self::process::{Recipe, ServerProcess};
-pub use self::proxy::{Direction, Proxy};
-pub use self::rotation::rotation;
-pub use self::rustc::Rustc;
-pub use self::servers::database_server::{DatabaseServer, connect};
 #[cfg(feature = "kafka")]
 pub use self::servers::kafka::{KAFKA_SERVERS, KafkaCluster};
-pub use self::servers::mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql};
-pub use self::servers::nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique};
-pub use self::servers::nats_cluster::nats_cluster;
-pub use self::servers::nats_config::NatsConfig;
-pub use self::servers::nginx::Nginx;
-pub use self::servers::pgbouncer::PgBouncer;
-pub use self::servers::postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres};
-pub use self::servers::rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq};
-pub use self::servers::sqlite::SqliteFile;
-pub use self::stream::{StoredMessage, count_messages, create_stream, read_stream};
-pub use self::template::{TEMPLATES, templates};
-pub use self::tools::{is_enabled, program};
-pub use self::upgrade::version_2;
-pub use self::workdir::{DATA_DIR, WorkDir};
+pub use self::{
+    backend::{Database, TestDatabase, block_on},
+    child::Child,
+    eventually::{Probe, eventually},
+    log::{Log, chain},
+    nats_raw::publish_raw,
+    periods::{PERIODS, Periods, set_periods, shorten_periods, use_test_periods},
+    ports::free_port,
+    process::{Recipe, ServerProcess},
+    proxy::{Direction, Proxy, tap::PostgresTap},
+    rotation::rotation,
+    rustc::Rustc,
+    servers::{
+        database_server::{DatabaseServer, connect},
+        mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql},
+        nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique},
+        nats_cluster::nats_cluster,
+        nats_config::NatsConfig,
+        nginx::Nginx,
+        pgbouncer::PgBouncer,
+        postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres},
+        rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq},
+        sqlite::SqliteFile,
+    },
+    stream::{StoredMessage, count_messages, create_stream, read_stream},
+    template::{TEMPLATES, templates},
+    tools::{is_enabled, program},
+    upgrade::version_2,
+    workdir::{DATA_DIR, WorkDir},
+};
 pub use operate::{Operate, sentences};

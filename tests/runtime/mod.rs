@@ -2,6 +2,7 @@
 
 mod formats;
 mod observing;
+mod round_trips;
 mod settings;
 mod starting;
 #[cfg(feature = "all")]

@@ -1,12 +1,11 @@
 //! A TCP proxy that breaks the network between a client and a server.
 
 mod relay;
+pub(crate) mod tap;
 
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::{sync::watch, task::JoinHandle};
 
 use self::relay::{accept, bind};
 use crate::free_port;

@@ -1,0 +1,222 @@
+//! The round trips of one message on PostgreSQL, from the application's `BEGIN` to the handler's `COMMIT`. A proxy counts them.
+
+use std::time::Duration;
+
+use outbox::{Bus, HandlerError, IntegrationEvent, Running, Runtime, handler, handlers};
+use outbox_tests::{Database, Periods, PostgresTap, connect, eventually, set_periods};
+use sea_orm::{ConnectionTrait, DatabaseTransaction};
+use serde::{Deserialize, Serialize};
+
+use crate::support::shop::{DEADLINE, Shop};
+
+/// Background statements and preparations fall between those of some messages. The shortest trace has none.
+const MESSAGES: i64 = 40;
+const ORDER: &str = "INSERT INTO orders (number) VALUES (1)";
+const EFFECT: &str = "INSERT INTO effects (number) VALUES (1)";
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.notes.written", key = author)]
+struct NoteWritten {
+    author: Option<String>,
+    text: String,
+}
+
+const NOTE: NoteWritten = NoteWritten {
+    author: None,
+    text: String::new(),
+};
+
+#[handler(consumer = "notes")]
+async fn file_note(_: NoteWritten, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    tx.execute_unprepared(EFFECT).await?;
+    Ok(())
+}
+
+struct Scene {
+    shop: Shop,
+    tap: PostgresTap,
+}
+
+impl Scene {
+    async fn open() -> Self {
+        set_periods(|periods| *periods = Periods::DEFAULT);
+        let shop = Shop::open(Database::Postgres.fresh().await).await;
+        let tap = PostgresTap::start(&shop.db.url).await;
+        Self { shop, tap }
+    }
+
+    /// A bus with separate connections, as in a separate process.
+    async fn process(&self) -> Bus {
+        Bus::new("shop", connect(self.tap.url(), 5).await.unwrap())
+    }
+
+    /// The shortest trace of a message. It leaves out what no message waits for: pings, and the relay's deletion of rows.
+    async fn trace(&self, bus: &Bus, note: &NoteWritten) -> Vec<String> {
+        let mut traces = Vec::new();
+        for count in 1..=MESSAGES {
+            let _ = self.tap.take();
+            let tx = bus.begin().await.unwrap();
+            tx.execute_unprepared(ORDER).await.unwrap();
+            bus.publish(&tx, note).await.unwrap();
+            tx.commit().await.unwrap();
+            eventually("the effect", DEADLINE, async || {
+                self.shop.count("effects").await == count
+            })
+            .await;
+            self.shop.await_empty("outbox_queue_message").await;
+            let mut trace = self.tap.take();
+            trace.retain(|sql| !sql.is_empty() && !sql.starts_with("DELETE FROM \"outbox_event\""));
+            let begin = trace.iter().position(|sql| sql == "BEGIN").unwrap();
+            let effect = trace.iter().position(|sql| sql == EFFECT).unwrap();
+            let commit = trace[effect..]
+                .iter()
+                .position(|sql| sql == "COMMIT")
+                .unwrap();
+            traces.push(trace[begin..=effect + commit].to_vec());
+        }
+        self.shop
+            .db
+            .connection
+            .execute_unprepared("DELETE FROM effects")
+            .await
+            .unwrap();
+        traces.into_iter().min_by_key(Vec::len).unwrap()
+    }
+}
+
+async fn with_consumer(runtime: Runtime) -> Running {
+    runtime
+        .consumer(handlers![file_note])
+        .start()
+        .await
+        .unwrap()
+}
+
+/// The application has 4, the store has 1, and the handler has 5.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_process_takes_ten() {
+    let scene = Scene::open().await;
+    let bus = scene.process().await;
+    let _running = with_consumer(bus.runtime()).await;
+    let trace = scene.trace(&bus, &NOTE).await;
+    assert_eq!(trace.len(), 10, "{trace:#?}");
+
+    let with_key = NoteWritten {
+        author: Some("ada".to_owned()),
+        ..NOTE
+    };
+    let trace = scene.trace(&bus, &with_key).await;
+    assert_eq!(trace.len(), 10, "{trace:#?}");
+}
+
+/// Two notifications, the relay's read and the fetch are added.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_is_not_the_leader_takes_fourteen() {
+    let scene = Scene::open().await;
+    let _leader = scene.process().await.runtime().start().await.unwrap();
+    let bus = scene.process().await;
+    let _worker = with_consumer(bus.runtime().without_relay()).await;
+    let trace = scene.trace(&bus, &NOTE).await;
+    assert_eq!(trace.len(), 14, "{trace:#?}");
+
+    // A frozen client could stall a large result, so that is read without the queue's lock.
+    let large = NoteWritten {
+        text: "x".repeat(100_000),
+        ..NOTE
+    };
+    let trace = scene.trace(&bus, &large).await;
+    assert_eq!(trace.len(), 15, "{trace:#?}");
+}
+
+/// The relay's read replaces the store.
+#[tokio::test(flavor = "multi_thread")]
+async fn jetstream_takes_ten() {
+    let scene = Scene::open().await;
+    let bus = scene.process().await;
+    let _running = with_consumer(bus.runtime().broker(scene.shop.broker.clone())).await;
+    let trace = scene.trace(&bus, &NOTE).await;
+    assert_eq!(trace.len(), 10, "{trace:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settling_takes_one() {
+    let scene = Scene::open().await;
+    let bus = scene.process().await;
+    let _running = with_consumer(bus.runtime()).await;
+    bus.transaction(async |tx| Ok::<_, outbox::BoxError>(bus.publish(tx, &NOTE).await?))
+        .await
+        .unwrap();
+    eventually("the effect", DEADLINE, async || {
+        scene.shop.count("effects").await == 1
+    })
+    .await;
+    scene.shop.await_empty("outbox_queue_message").await;
+    let trace = scene.tap.take();
+    let is_settling = |sql: &&String| {
+        !sql.starts_with("PREPARE") && sql.contains("DELETE FROM \"outbox_queue_message\"")
+    };
+    assert_eq!(trace.iter().filter(is_settling).count(), 1, "{trace:#?}");
+    let effect = trace.iter().position(|sql| sql == EFFECT).unwrap();
+    assert!(
+        !trace[effect..].iter().any(|sql| sql == "BEGIN"),
+        "{trace:#?}"
+    );
+}
+
+/// A shared pool gets no notifications, as on MySQL and behind a pooler. The publisher, the leader and the worker are three processes.
+#[tokio::test(flavor = "multi_thread")]
+async fn without_notifications_polls_follow_the_traffic() {
+    let scene = Scene::open().await;
+    set_periods(|periods| periods.flow = Duration::from_secs(6));
+    let polling = async || {
+        let store = outbox::SeaOrm::builder(connect(scene.tap.url(), 10).await.unwrap());
+        Bus::new("shop", store.share_connections().build().unwrap())
+    };
+    let _leader = polling().await.runtime().start().await.unwrap();
+    let consumers = (0..10).map(|number| handlers![file_note].named(format!("notes-{number}")));
+    let worker = consumers.fold(polling().await.runtime().without_relay(), Runtime::consumer);
+    let _worker = worker.start().await.unwrap();
+
+    // The polls per second of the leader and of the worker.
+    let rates = async || {
+        let began = std::time::Instant::now();
+        let _ = scene.tap.take();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let trace = scene.tap.take();
+        let rate = |words: &str| {
+            let polls = trace
+                .iter()
+                .filter(|sql| !sql.starts_with("PREPARE") && sql.contains(words));
+            polls.count() as f64 / began.elapsed().as_secs_f64()
+        };
+        [
+            rate("AS occurred_micros, attempts FROM"),
+            rate("AS read_at FROM \"outbox_queue\" WHERE"),
+        ]
+    };
+    let bus = &scene.shop.bus;
+    for _ in 0..2 {
+        eventually("frequent polls", DEADLINE, async || {
+            bus.transaction(async |tx| Ok::<_, outbox::BoxError>(bus.publish(tx, &NOTE).await?))
+                .await
+                .unwrap();
+            let rates = rates().await;
+            assert!(rates.iter().all(|rate| *rate <= 20.0), "{rates:?}");
+            rates
+                .iter()
+                .all(|rate| *rate > 8.0)
+                .then_some(())
+                .ok_or(format!("{rates:?}"))
+        })
+        .await;
+        eventually("idle polls", DEADLINE, async || {
+            let rates = rates().await;
+            rates
+                .iter()
+                .all(|rate| *rate <= 1.5)
+                .then_some(())
+                .ok_or(format!("{rates:?}"))
+        })
+        .await;
+    }
+}
