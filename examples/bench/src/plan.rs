@@ -1,6 +1,6 @@
 //! The options of a run.
 
-use std::{path::PathBuf, time::Duration};
+use std::{num::NonZero, path::PathBuf, time::Duration};
 
 use lexopt::{Arg, ValueExt};
 
@@ -17,8 +17,8 @@ On request:
 --peers    the program that examples/bench/peers builds. Without it, only outbox is measured
 --only     measures only the cases whose names contain all these words, such as 'outbox nearby' or 'JetStream ordered'
 --workers  the workers of each library (default: its best of 16, 100 and 500)
---seconds  the length of steady traffic (default: 30). The lengths of `processes`, `costs` and `hour` change with it
---rounds   how often a speed is measured (default: 2)
+--seconds  the length of steady traffic (default: 30), which its rounds share. The lengths of `processes`, `costs` and `hour` change with it
+  --rounds   how often a speed is measured (default: 5 for `steady` and `drain`, otherwise 2)
 --write    writes the tables and the plot into the docs, after a complete run or `hour`";
 
 const SCENARIOS: [&str; 9] = [
@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) workers: Option<u32>,
     pub(crate) length: Duration,
     pub(crate) rounds: usize,
+    /// The rounds of the scenarios whose ratios lie close to 1.
+    pub(crate) close_rounds: usize,
     pub(crate) write: bool,
 }
 
@@ -54,6 +56,7 @@ impl Plan {
             workers: None,
             length: Duration::from_secs(30),
             rounds: 2,
+            close_rounds: 5,
             write: false,
         };
         let (mut plan, mut arguments) = (default.clone(), lexopt::Parser::from_env());
@@ -67,7 +70,10 @@ impl Plan {
                 Arg::Long("seconds") => {
                     plan.length = Duration::from_secs(arguments.value()?.parse()?)
                 }
-                Arg::Long("rounds") => plan.rounds = arguments.value()?.parse()?,
+                Arg::Long("rounds") => {
+                    plan.rounds = arguments.value()?.parse::<NonZero<usize>>()?.get();
+                    plan.close_rounds = plan.rounds;
+                }
                 Arg::Long("write") => write = true,
                 Arg::Value(name) => scenarios.push(name.string()?),
                 other => return Err(format!("{}: see `--help`", other.unexpected()).into()),

@@ -1,4 +1,4 @@
-//! `apalis`, with notifications and the settings of its example `basic.rs`. The effect and the acknowledgement are separate commits.
+//! `apalis`, with notifications, a poll, and the settings of its example `basic.rs`. The effect and the acknowledgement are separate commits.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use crate::{
 };
 
 const QUEUE: &str = "effects";
+/// Without a poll, some tasks wait for the next heartbeat.
+const POLL: Duration = Duration::from_millis(50);
 
 async fn insert((planned, _): (u64, String), pool: Data<PgPool>) -> Result<(), BoxDynError> {
     sqlx::query(EFFECT).execute(&*pool).await?;
@@ -54,7 +56,8 @@ impl Library for Apalis {
             .missed_heartbeats(10);
         let backend = PostgresStorage::new(&pool)
             .with_config(config)
-            .with_pubsub();
+            .with_pubsub()
+            .poll_with_interval(POLL);
         let worker = WorkerBuilder::new(QUEUE)
             .backend(backend)
             .data(pool)

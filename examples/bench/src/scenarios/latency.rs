@@ -1,6 +1,6 @@
-//! The time from a commit in one process to the start of its handler in another one, through JetStream.
+//! The time from a commit in one process to the start of its handler in another one.
 //!
-//! Two buses with separate pools stand for the processes, so that both have one clock.
+//! Buses with separate pools stand for the processes, so that all have one clock.
 
 use std::time::{Duration, Instant};
 
@@ -29,12 +29,24 @@ enum Wake {
     Notification,
     Poll,
     Replication,
+    /// On MariaDB, with the broker in the database. The handler runs in a third process, which polls as well.
+    TwoPolls,
 }
 
-const CASES: [(&str, Wake); 3] = [
-    ("a notification (default)", Wake::Notification),
-    ("polling", Wake::Poll),
-    ("logical replication", Wake::Replication),
+const CASES: [(&str, Wake); 4] = [
+    (
+        "PostgreSQL, JetStream: a notification (default)",
+        Wake::Notification,
+    ),
+    ("PostgreSQL, JetStream: polling", Wake::Poll),
+    (
+        "PostgreSQL, JetStream: logical replication",
+        Wake::Replication,
+    ),
+    (
+        "MariaDB, broker in the database: the relay polls, and so does a third process",
+        Wake::TwoPolls,
+    ),
 ];
 
 #[handler(consumer = "latency")]
@@ -52,7 +64,7 @@ pub(crate) async fn measure(report: &mut Report) -> Outcome {
         report.row(
             "latency",
             &[
-                ("the relay finds the event by", name.to_owned()),
+                ("how the event is found", name.to_owned()),
                 ("milliseconds", spread(&latencies)),
             ],
         );
@@ -61,17 +73,26 @@ pub(crate) async fn measure(report: &mut Report) -> Outcome {
 }
 
 async fn latencies(wake: Wake) -> Outcome<Vec<f64>> {
-    let world = World::start(Database::Postgres).await?;
+    let database = if wake == Wake::TwoPolls {
+        Database::MariaDb
+    } else {
+        Database::Postgres
+    };
+    let world = World::start(database).await?;
     let store = SeaOrm::builder(connect(&world.url, 20).await?);
     let store = match wake {
-        Wake::Notification => store,
+        Wake::Notification | Wake::TwoPolls => store,
         Wake::Poll => store.share_connections(),
         Wake::Replication => store.replication(&world.url),
     };
     let (times, mut handled) = unbounded_channel::<Instant>();
-    let runtime = Bus::new("shop", store.build()?)
-        .runtime()
-        .broker(world.broker.clone());
+    let runtime = Bus::new("shop", store.build()?).runtime();
+    let (runtime, _leader) = if wake == Wake::TwoPolls {
+        let leader = Bus::new("shop", connect(&world.url, 5).await?).runtime();
+        (runtime.without_relay(), Some(leader.start().await?))
+    } else {
+        (runtime.broker(world.broker.clone()), None)
+    };
     let running = runtime
         .state(times)
         .consumer(handlers![started])
@@ -97,6 +118,6 @@ async fn latencies(wake: Wake) -> Outcome<Vec<f64>> {
         latencies.push(latency.as_secs_f64() * 1000.0);
     }
     running.stop().await?;
-    // The first event opens connections.
+    // The first event opens connections, and makes the polls frequent.
     Ok(latencies.split_off(1))
 }

@@ -98,7 +98,7 @@ pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
         let all = compare(plan, network, Load::Highest, report).await?;
         for contender in &all {
             let latency = contender
-                .run(plan, Load::Fixed(FIXED_RATE), plan.length)
+                .run(plan, Load::Fixed(FIXED_RATE), plan.length / 3)
                 .await?;
             let mut cells = contender.cells(&all, &table, report);
             cells.extend([
@@ -130,6 +130,13 @@ async fn compare(
     load: Load,
     report: &mut Report,
 ) -> Outcome<Vec<Contender>> {
+    let (rounds, period) = match load {
+        Load::Highest => (
+            plan.close_rounds,
+            plan.length / u32::try_from(plan.close_rounds)?,
+        ),
+        _ => (plan.rounds, plan.length),
+    };
     let mut all = Vec::new();
     for (promise, libraries) in PROMISES {
         let mut group = Vec::new();
@@ -153,9 +160,9 @@ async fn compare(
             }
         }
         let mut order = Vec::from_iter(&mut group);
-        for _ in 0..plan.rounds {
+        for _ in 0..rounds {
             for contender in &mut order {
-                let sample = contender.run(plan, load, plan.length).await?;
+                let sample = contender.run(plan, load, period).await?;
                 contender.rates.push(sample.rate);
             }
             // A drift in the machine's speed must not favour one library.
