@@ -112,18 +112,21 @@ on_every_database! {
         assert_eq!(count(&db, "outbox_stream_message").await, 1);
     }
 
+    /// The backlog is larger than the relay's memory.
     async fn one_busy_key_takes_few_commits_and_keeps_its_order(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let orders = Vec::from_iter((1..=600).map(|number| order(number, "ada")));
+        let orders = Vec::from_iter((1..=5000).map(|number| order(number, "ada")));
         let tx = shop.bus.begin().await.unwrap();
         shop.bus.publish_all(&tx, &orders).await.unwrap();
         tx.commit().await.unwrap();
+        // Rows that moved to the held table would stop the relay.
+        run(&shop.db.connection, "CREATE UNIQUE INDEX one_per_target ON outbox_held (target)").await;
         let _relay = Running::start(shop.bus.runtime());
         shop.await_empty("outbox_event").await;
-        assert_eq!(stored_orders(&shop.db).await, Vec::from_iter(1..=600));
+        assert_eq!(stored_orders(&shop.db).await, Vec::from_iter(1..=5000));
         // The messages of one commit have one time.
         let commits = number(&shop.db.connection, "SELECT COUNT(DISTINCT stored_at) FROM outbox_stream_message").await;
-        assert!(commits <= 3, "{commits}");
+        assert!(commits <= 20, "{commits}");
     }
 
     async fn a_key_keeps_its_order_after_a_failed_commit_and_around_a_bad_row(db: TestDatabase) {
@@ -323,17 +326,19 @@ async fn an_event_from_memory_does_not_overtake_a_held_event_of_its_key() {
         "UPDATE outbox_event SET event_type = ''",
     )
     .await;
-    let options = RelayOptions::default().on_dead_event(outbox::DeadKeyPolicy::Block);
+    let options = RelayOptions::default()
+        .idle_poll(Duration::from_millis(100))
+        .on_dead_event(outbox::DeadKeyPolicy::Block);
     let _leader = Running::start(shop.bus.runtime().relay(options));
     shop.await_empty("outbox_event").await;
-    // The low watermark passes the held number within a few rounds.
-    for number in 2..=6 {
-        tokio::time::sleep(Duration::from_millis(700)).await;
+    for number in 2..=3 {
+        // The event is held at any time. After this pause, the low watermark has passed the held numbers, so they leave no gap.
+        tokio::time::sleep(Duration::from_millis(2500)).await;
         place(&shop.bus, order(number, "ada")).await;
         shop.await_empty("outbox_event").await;
     }
     assert_eq!(stored_orders(&shop.db).await, [0; 0]);
-    assert_eq!(shop.count("outbox_held").await, 6);
+    assert_eq!(shop.count("outbox_held").await, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,8 +87,12 @@ async fn into_database(world: &World, keys: usize) -> Outcome<f64> {
     }
     let rate = ROWS as f64 / began.elapsed().as_secs_f64();
     running.stop().await?;
+    let stored = world.count("outbox_stream_message").await?;
     world.empty("outbox_stream_message").await?;
-    Ok(rate)
+    match usize::try_from(stored)? {
+        ROWS => Ok(rate),
+        _ => Err(format!("{ROWS} rows were drained, and the stream has {stored} messages").into()),
+    }
 }
 
 /// Events per second, from the relay's start to the deletion of the last row.

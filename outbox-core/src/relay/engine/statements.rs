@@ -103,7 +103,10 @@ impl<S: RelayStore> Engine<S> {
         if self.busy.read_or_move {
             return;
         }
-        if !self.has_room() && !self.scheduler.has_ready() && self.broker_down_since.is_none() {
+        // The queue of a busy key empties as fast as any other rows, if its rows go together.
+        let is_draining =
+            self.scheduler.has_ready() || self.queue_writer.is_some() && self.in_flight > 0;
+        if !self.has_room() && !is_draining && self.broker_down_since.is_none() {
             self.scheduler.make_room(now);
         }
         let moves = self.scheduler.take_moves(FENCED_ROWS);
