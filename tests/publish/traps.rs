@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     store::support::{key, run, store, until_waiting},
-    support::shop::{OrderShipped, numbers},
+    support::shop::{DEADLINE, OrderShipped, numbers},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -260,7 +260,8 @@ on_every_database! {
                 };
                 tx.rollback().await.unwrap_or_else(|error| panic!("{trap:?}, {way:?}: {error}"));
                 // The locks are free although a nested transaction lives.
-                run(&db.connection, "INSERT INTO things VALUES (1)").await;
+                let insert = run(&db.connection, "INSERT INTO things VALUES (1)");
+                tokio::time::timeout(DEADLINE, insert).await.expect("a free lock");
                 drop(nested);
                 run(&only_connection, "INSERT INTO things VALUES (9)").await;
                 assert_eq!(things(&db).await, [1, 9], "{trap:?}, {way:?}");

@@ -12,6 +12,8 @@
 //! | the handler committed, rolled back, or ran DDL on MySQL | RELEASE |
 //! | a nested transaction is still alive | RELEASE takes its savepoint along, so SeaORM's `commit()`, which would release that one, fails |
 //!
+//! Most transactions of `bus.begin()` need no savepoint: see [`unguarded`](super::unguarded).
+//!
 //! Begin and commit run to their end even if their caller is cancelled: a cancelled BEGIN leaves a
 //! pooled connection of MySQL inside a transaction (sqlx 0.9.1), and a caller's time-out must not cut a COMMIT. Only the
 //! store's statement time-out ends the wait for them, and outbox's pools then close the connection.
