@@ -15,8 +15,8 @@ type Request<T, R> = (T, oneshot::Sender<R>);
 #[derive(Clone, Copy)]
 enum Pause {
     Fixed(Duration),
-    /// The rest of this interval, if the answer was for several requests.
-    WhileBusy(Duration),
+    /// The rest of the interval that this function gives for the answer's number of requests.
+    Paced(fn(usize) -> Duration),
 }
 
 /// Collects the requests that arrive while others are being answered.
@@ -43,17 +43,16 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
         Self::start(limit, Pause::Fixed(pause), answer)
     }
 
-    /// The same without a pause while requests come singly. If an answer is for several requests, `interval` lies between
-    /// its start and the start of the next one.
+    /// The same, with `interval` between the start of an answer and the start of the next one. It gets the answer's number of requests.
     pub(crate) fn paced<F>(
         limit: usize,
-        interval: Duration,
+        interval: fn(usize) -> Duration,
         answer: impl FnMut(Vec<T>) -> F + Send + 'static,
     ) -> Self
     where
         F: Future<Output = Vec<R>> + Send,
     {
-        Self::start(limit, Pause::WhileBusy(interval), answer)
+        Self::start(limit, Pause::Paced(interval), answer)
     }
 
     fn start<F>(
@@ -80,10 +79,7 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
                 }
                 let pause = match pause {
                     Pause::Fixed(pause) => pause,
-                    Pause::WhileBusy(interval) if count > 1 => {
-                        interval.saturating_sub(began.elapsed())
-                    }
-                    Pause::WhileBusy(_) => Duration::ZERO,
+                    Pause::Paced(interval) => interval(count).saturating_sub(began.elapsed()),
                 };
                 if !pause.is_zero() {
                     sleep(pause).await;

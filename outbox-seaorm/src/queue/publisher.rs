@@ -19,8 +19,18 @@ use crate::{
 
 /// The most requests of one commit.
 const REQUESTS: usize = 1000;
-/// While requests arrive faster than they are answered, commits begin at this interval. Each costs a flush of the log.
-const BUSY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The time from the start of a commit with so many requests to the start of the next one.
+///
+/// A commit costs the server as much as dozens of messages. Above 500 requests per second, the interval grows to 20 ms. Below that
+/// rate, it shrinks to nothing. A backlog fills its commits without a pause.
+const fn interval(requests: usize) -> Duration {
+    Duration::from_millis(match requests {
+        0..2 | 256.. => 0,
+        2..10 => 2 * requests as u64,
+        10..256 => 20,
+    })
+}
 
 type Answer<T> = Result<T, PublishFailure>;
 
@@ -36,7 +46,7 @@ impl DatabasePublisher {
     pub(super) fn new(store: &SeaOrm) -> Self {
         let gate = Arc::<Mutex<SourceGate>>::default();
         let shared = (store.clone(), Arc::clone(&gate));
-        let messages = Batches::paced(REQUESTS, BUSY_INTERVAL, move |messages| {
+        let messages = Batches::paced(REQUESTS, interval, move |messages| {
             let (store, gate) = shared.clone();
             async move { publish(&store, &mut *gate.lock().await, messages).await }
         });
@@ -83,7 +93,7 @@ pub(crate) fn writer(
     }
     let outbox = store.tables().outbox(target)?;
     let shared = (store.clone(), Arc::clone(&publisher.gate), outbox.clone());
-    let runs = Batches::paced(REQUESTS, BUSY_INTERVAL, move |runs| {
+    let runs = Batches::paced(REQUESTS, interval, move |runs| {
         let (store, gate, outbox) = shared.clone();
         async move { write(&store, &mut *gate.lock().await, &outbox, runs).await }
     });
