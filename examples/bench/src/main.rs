@@ -58,12 +58,16 @@ async fn main() -> Outcome {
         usage::machine()?,
         Vec::from_iter(report.servers.iter().map(String::as_str)).join(", ")
     );
-    let name = if plan.scenarios == ["hour"] {
-        "run of the hour"
-    } else {
-        "run"
-    };
-    report.blocks.insert(name.to_owned(), origin);
+    // Each page has a line for the run that has measured its figures.
+    for (scenario, name) in [
+        ("publish", "run"),
+        ("steady", "run of the comparison"),
+        ("hour", "run of the hour"),
+    ] {
+        if plan.scenarios.iter().any(|it| it == scenario) {
+            report.blocks.insert(name.to_owned(), origin.clone());
+        }
+    }
     page::write(&report)
 }
 

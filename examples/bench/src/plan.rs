@@ -19,7 +19,7 @@ On request:
 --workers  the workers of each library (default: its best of 16, 100 and 500)
 --seconds  the length of steady traffic (default: 30), which its rounds share. The lengths of `processes`, `costs` and `hour` change with it
   --rounds   how often a speed is measured (default: 5 for `steady` and `drain`, otherwise 2)
---write    writes the tables and the plot into the docs, after a complete run or `hour`";
+--write    writes the tables and the plot into the docs, after a complete run, `steady backlog` or `hour`";
 
 const SCENARIOS: [&str; 9] = [
     "publish",
@@ -79,9 +79,18 @@ impl Plan {
                 other => return Err(format!("{}: see `--help`", other.unexpected()).into()),
             }
         }
-        let is_complete = scenarios.is_empty() && peers.is_some() && cfg!(feature = "rabbitmq");
-        if write && (plan != default || !is_complete && scenarios != ["hour"]) {
-            return Err("`--write` needs the default options, and either `hour`, or `--peers` and `--features rabbitmq`".into());
+        let is_publishable = match Vec::from_iter(scenarios.iter().map(String::as_str))[..] {
+            [] => peers.is_some() && cfg!(feature = "rabbitmq"),
+            ["steady", "backlog"] => peers.is_some(),
+            ["hour"] => true,
+            _ => false,
+        };
+        let default = Self {
+            workers: plan.workers,
+            ..default
+        };
+        if write && (plan != default || !is_publishable) {
+            return Err("`--write` needs the default lengths and rounds, and `--peers` unless it follows `hour`. A complete run needs `--features rabbitmq`".into());
         }
         if scenarios.is_empty() {
             scenarios = SCENARIOS.map(String::from).into();
