@@ -86,11 +86,13 @@ struct Contender {
 }
 
 pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
+    let world = World::start(Database::Postgres).await?;
+    report.servers.extend(world.versions().await?);
     report.blocks.insert(
         "delay".to_owned(),
         format!(
             "Behind the delay, a round trip to the database takes {:.1?}.\n",
-            round_trip().await?
+            round_trip(world).await?
         ),
     );
     for network in NETWORKS {
@@ -281,9 +283,8 @@ async fn delaying(world: &World) -> Proxy {
     proxy
 }
 
-async fn round_trip() -> Outcome<Duration> {
+async fn round_trip(world: World) -> Outcome<Duration> {
     const STATEMENTS: u32 = 50;
-    let world = World::start(Database::Postgres).await?;
     let proxy = delaying(&world).await;
     let tx = connect(&proxy.through(&world.url), 1)
         .await?
