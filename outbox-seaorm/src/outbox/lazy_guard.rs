@@ -3,7 +3,7 @@
 //! | the guard is set | because |
 //! |---|---|
 //! | before a nested transaction, or a statement that is not [plain](is_plain) | it can end the transaction without an error |
-//! | at the beginning, once any transaction of the store has lent SeaORM's handle | nobody sees the statements on that handle |
+//! | at the beginning, once any transaction of the store has lent SeaORM's handle | outbox cannot see the statements on that handle |
 //! | at the beginning, on SQLite | a savepoint outside a transaction would begin a new one |
 //!
 //! A transaction that lends its handle before it has a guard never gets one, because a nested transaction could lie below the

@@ -114,7 +114,7 @@ pub(super) async fn move_rows(
     for chunk in keys.chunks(store.dialect().pairs()) {
         if tx.execute(store.dialect().delete(outbox, chunk)).await? < chunk.len() as u64 {
             tx.rollback().await;
-            // If the answer to our last commit was lost, nobody was told of its messages.
+            // If the answer to our last commit was lost, the consumers were not notified of its messages.
             store.inner.subscriptions.look();
             store.send_notification(Notification::Messages, &[]);
             return Ok(WriteOutcome::RowMissing);
