@@ -72,7 +72,7 @@ impl UnitOfWork {
 
     /// Whether the row of this event can go to the relay without a read.
     pub(crate) fn can_keep(&self, signal: &Signal, record: &OutboxRecord) -> bool {
-        signal.takes_rows()
+        signal.wants_row()
             && record.payload.len() <= KEPT_PAYLOAD
             && self.inserts.lock().len() < KEPT_ROWS
     }

@@ -9,10 +9,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 use uuid::Uuid;
 
-use super::unread::Unread;
+use super::{publish_rate::PublishRate, unread::Unread};
 use crate::message::row::OutboxRow;
 
 /// The most rows that wait for the relay to take them.
@@ -33,6 +33,7 @@ pub(crate) struct Signal {
     is_leader: AtomicBool,
     /// Committed rows that the relay can take without a read. `None` while it takes none.
     offered: Mutex<Option<Vec<OutboxRow>>>,
+    publish_rate: Mutex<PublishRate>,
 }
 
 /// The signals so far. The relay compares them with those that it has seen.
@@ -76,8 +77,10 @@ impl Signal {
         Taking(Arc::clone(self))
     }
 
-    pub(crate) fn takes_rows(&self) -> bool {
-        self.offered.lock().is_some()
+    /// Counts an event that is about to be inserted, and returns whether the relay wants its row.
+    pub(crate) fn wants_row(&self) -> bool {
+        let is_taking = self.offered.lock().is_some();
+        is_taking && self.publish_rate.lock().is_low_after_event(Instant::now())
     }
 
     /// As [`committed`](Self::committed), for a row that the relay need not read.
