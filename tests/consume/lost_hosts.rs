@@ -124,6 +124,22 @@ async fn the_idle_limit_of_a_handler_follows_the_default_time_out(database: Data
 }
 test_on!(the_idle_limit_of_a_handler_follows_the_default_time_out: postgres, mariadb, mysql);
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_keeps_a_shorter_idle_limit_of_the_server() {
+    let world = World::open(Cell::of(Mode::Plain, Database::Postgres)).await;
+    let shorten = "DO $$ BEGIN EXECUTE format(\
+        'ALTER DATABASE %I SET idle_in_transaction_session_timeout = ''41s''', current_database()); END $$";
+    let db = world.db.connect(1).await;
+    db.execute_unprepared(shorten).await.unwrap();
+    let record = "INSERT INTO effects (number) \
+        SELECT setting::bigint / 1000 FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
+    let running = world.start().await;
+    world.publish(&jobs(1, |_| vec![sql(record)])).await;
+    world.await_effects(2).await;
+    running.stop().await.unwrap();
+    assert_eq!(world.effects().await, [1, 41]);
+}
+
 async fn no_idle_limit_stays_on_a_shared_connection(database: Database) {
     const CONNECTIONS: u32 = 4;
 

@@ -28,9 +28,10 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     // The writer's previous transaction may have failed.
     writer.take_unfinished();
+    let session_limit = store.connections.session_idle_limit();
     let limit = writer
         .idle_limit()
-        .and_then(|idle| store.dialect().limit_idle(idle));
+        .and_then(|idle| store.dialect().limit_idle(idle, session_limit));
     let statements = [
         limit.as_deref(),
         is_prevented(store).then_some(PREVENT_COMMIT),

@@ -228,8 +228,8 @@ pub(crate) trait Dialect: Sync {
     fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
 
     /// The statement after which the server ends a handler's transaction if its client sends nothing for as long as `idle`.
-    /// A shorter limit of the server stays.
-    fn limit_idle(&self, _idle: Duration) -> Option<String> {
+    /// A shorter limit of the session stays. The statement is cheaper if the caller knows that limit.
+    fn limit_idle(&self, _idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
         None
     }
 

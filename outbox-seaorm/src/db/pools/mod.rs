@@ -2,6 +2,7 @@
 
 mod demand;
 mod driver;
+mod idle_limit;
 mod monitor;
 mod planner;
 mod pool;
@@ -157,6 +158,14 @@ impl Pools {
     /// Whether outbox's sessions on the server also serve other clients.
     pub(crate) fn shares_sessions(&self) -> bool {
         self.writer.is_none() && (self.limits.shared || self.is_pooled())
+    }
+
+    /// The [limit for idle transactions](idle_limit) of the handlers' sessions. `None` if it is unknown.
+    pub(crate) fn session_idle_limit(&self) -> Option<Duration> {
+        if self.shares_sessions() {
+            return None;
+        }
+        self.pools.get()?[Role::Handlers as usize].session_idle_limit()
     }
 
     /// The first statement of a transaction on a shared session of PostgreSQL. It returns no row, and keeps a time-out of the role.

@@ -268,7 +268,7 @@ impl Dialect for MySql {
     }
 
     /// MySQL has no limit for idle transactions, only one for idle sessions.
-    fn limit_idle(&self, idle: Duration) -> Option<String> {
+    fn limit_idle(&self, idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
         /// The largest `wait_timeout` on every system.
         const LONGEST: u64 = 2_147_483;
 
@@ -281,7 +281,7 @@ impl Dialect for MySql {
     }
 
     fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
-        self.limit_idle(idle)
+        self.limit_idle(idle, None)
     }
 
     fn reset_settings(&self) -> Option<&'static str> {

@@ -263,8 +263,14 @@ impl Dialect for Postgres {
         ]
     }
 
-    fn limit_idle(&self, idle: Duration) -> Option<String> {
+    fn limit_idle(&self, idle: Duration, session_limit: Option<Duration>) -> Option<String> {
         let millis = idle.as_millis().min(i32::MAX as u128);
+        if let Some(session_limit) = session_limit {
+            let millis = millis.min(session_limit.as_millis());
+            return Some(format!(
+                "SET LOCAL idle_in_transaction_session_timeout = {millis}"
+            ));
+        }
         // The statement returns no row, because the rows of its text show whether the inbox row is new.
         Some(format!(
             "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN '1 ms' AND '{millis} ms' \

@@ -16,8 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Connection, Pool, SPARE, TICK, TIMED_OUT};
 use crate::db::pools::{
-    Role, Sessions, driver, monitor::POOLER_WAIT, planner, server_limits::is_server_full,
-    watchdog::PAUSE,
+    Role, Sessions, driver, idle_limit, monitor::POOLER_WAIT, planner,
+    server_limits::is_server_full, watchdog::PAUSE,
 };
 
 /// The pause before the next attempt to connect, after one that has failed or has not ended.
@@ -136,11 +136,17 @@ impl Pool {
     /// Finds the session of a new connection, and gives it the settings of this pool.
     async fn prepare(&self, db: &DatabaseConnection) -> Result<Option<Sessions>, DbErr> {
         let session = Sessions::of_connection(db).await?;
-        if session.is_some()
-            && self.role == Role::System
-            && db.get_database_backend() == DbBackend::Postgres
-        {
-            db.execute_unprepared(planner::SET).await?;
+        if session.is_none() || db.get_database_backend() != DbBackend::Postgres {
+            return Ok(session);
+        }
+        match self.role {
+            Role::System => {
+                db.execute_unprepared(planner::SET).await?;
+            }
+            Role::Handlers => {
+                let limit = idle_limit::read(db).await?;
+                self.state.lock().session_idle_limit = limit;
+            }
         }
         Ok(session)
     }

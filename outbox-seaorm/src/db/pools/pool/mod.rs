@@ -78,6 +78,8 @@ struct State {
     renewed_at: Option<Instant>,
     /// The start of the latest work that has timed out. A connection that was taken earlier can be inside its transaction.
     timed_out: Option<Instant>,
+    /// The limit for idle transactions that the newest session had when it was opened.
+    session_idle_limit: Option<Duration>,
 }
 
 struct Connection {
@@ -155,6 +157,10 @@ impl Pool {
     pub(super) fn size(&self) -> usize {
         let reserved = self.role == Role::System && self.watchdog.monitor.is_pooled();
         (self.limits.size(self.role) as usize - usize::from(reserved)).max(1)
+    }
+
+    pub(super) fn session_idle_limit(&self) -> Option<Duration> {
+        self.state.lock().session_idle_limit
     }
 
     /// Lets later callers get new connections.
