@@ -16,8 +16,8 @@ use crate::{
         dialect::{self, Dialect},
         error::refused,
         pools::{Limits, Pools, is_scattered},
-        service::Service,
-        tables::{Names, Tables},
+        service::ServiceScope,
+        tables::{TableNaming, Tables},
     },
     state::{notifier::Notifier, ready::Subscriptions},
     store::{Inner, SeaOrm},
@@ -67,7 +67,7 @@ impl SeaOrm {
 #[must_use]
 pub struct SeaOrmBuilder {
     db: DatabaseConnection,
-    names: Names,
+    names: TableNaming,
     clock: Clock,
     limits: Limits,
     max_connections: Option<u32>,
@@ -80,7 +80,7 @@ impl SeaOrmBuilder {
     pub(crate) fn new(db: DatabaseConnection) -> Self {
         Self {
             db,
-            names: Names::default(),
+            names: TableNaming::default(),
             clock: Clock::Database,
             limits: Limits::default(),
             max_connections: None,
@@ -175,7 +175,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    pub(crate) const fn names(&self) -> &Names {
+    pub(crate) const fn names(&self) -> &TableNaming {
         &self.names
     }
 
@@ -211,7 +211,7 @@ impl SeaOrmBuilder {
 
     /// Builds a store whose tables have their default names. That its connection can be used is checked later.
     pub(crate) fn build_default(self) -> SeaOrm {
-        match Tables::new(&Names::default(), self.dialect().backend()) {
+        match Tables::new(&TableNaming::default(), self.dialect().backend()) {
             Ok(tables) => self.build_with(tables),
             // Proof: the default names are constants of this crate, and each database accepts them.
             Err(error) => unreachable!("{error}"),
@@ -264,7 +264,7 @@ impl SeaOrmBuilder {
                 dialect: self.dialect(),
                 tables: Arc::new(tables),
                 clock: self.clock,
-                service: Service::default(),
+                service: ServiceScope::default(),
                 connections: Arc::new(Pools::new(self.db, self.limits)),
                 single_flight: Arc::default(),
                 problem,

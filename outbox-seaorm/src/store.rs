@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::{
-    db::{Db, batches::Batches, error::refused, guard, service::Service},
+    db::{Db, batches::Batches, error::refused, guard, service::ServiceScope},
     state::{
         handled_counts::HandledCounts, in_flight::InFlight, notifier::Notifier,
         poll_rate::PollRate, ready::Subscriptions,
@@ -140,7 +140,7 @@ impl SeaOrm {
         Self {
             inner: self.inner.clone(),
             db: Arc::new(Db {
-                service: Service::new(service),
+                service: ServiceScope::new(service),
                 ..Db::clone(self)
             }),
         }

@@ -248,7 +248,7 @@ impl SeaOrm {
         let (log, messages) = (&self.tables().audit_log, &self.tables().audit_message);
         let sql = format!(
             "SELECT id FROM {log} WHERE at < {} AND {} AND id NOT IN (SELECT entry FROM {}) ORDER BY at LIMIT ?",
-            self.dialect().later(&self.statement_time(), "?"),
+            self.dialect().add_micros(&self.statement_time(), "?"),
             self.service.owns("service"),
             self.tables().pause
         );

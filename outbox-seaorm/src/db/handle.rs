@@ -22,7 +22,7 @@ use super::{
     pools::Pools,
     retry::retried,
     rows::{Row, read_all},
-    service::Service,
+    service::ServiceScope,
     single_flight::SingleFlight,
     tables::{Table, Tables},
     text::ascii,
@@ -34,7 +34,7 @@ pub struct Db {
     pub(crate) dialect: &'static dyn Dialect,
     pub(crate) tables: Arc<Tables>,
     pub(crate) clock: Clock,
-    pub(crate) service: Service,
+    pub(crate) service: ServiceScope,
     pub(crate) connections: Arc<Pools>,
     pub(crate) single_flight: Arc<SingleFlight>,
     /// Why the connection cannot be used.
@@ -69,13 +69,13 @@ impl Db {
 
     /// The expression for the moment that lies as far ahead as a parameter says, in microseconds.
     pub(crate) fn later(&self) -> String {
-        self.dialect().later(&self.now(), "?")
+        self.dialect().add_micros(&self.now(), "?")
     }
 
     /// The expression for the time that a parameter gives in microseconds since 1970.
     pub(crate) fn time_parameter(&self) -> String {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
-        self.dialect().later(&self.dialect().now(&epoch), "?")
+        self.dialect().add_micros(&self.dialect().now(&epoch), "?")
     }
 
     /// The expression for `time` in microseconds since 1970. NULL if `time` is.

@@ -19,7 +19,7 @@ impl PacketLimit {
         if bytes <= SMALL {
             return Ok(Self(None));
         }
-        db.dialect().packet(connection).await.map(Self)
+        db.dialect().packet_limit(connection).await.map(Self)
     }
 
     pub(crate) fn per_statement(self) -> usize {

@@ -14,7 +14,7 @@ pub(crate) struct Row<'a>(pub(crate) &'a QueryResult);
 
 impl Row<'_> {
     /// Reads a column. NULL is an error, unless `T` is an `Option`.
-    pub(crate) fn get<T: Decode>(self, column: &str) -> Result<T, DbErr> {
+    pub(crate) fn get<T: FromColumn>(self, column: &str) -> Result<T, DbErr> {
         T::decode(self.0, column)?.ok_or_else(|| DbErr::Type(format!("`{column}` is NULL")))
     }
 }
@@ -28,7 +28,7 @@ pub(crate) fn read_all<T>(
 }
 
 /// A value of a column, whose SQL type differs by database.
-pub(crate) trait Decode: Sized {
+pub(crate) trait FromColumn: Sized {
     /// `None` for NULL.
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr>;
 }
@@ -42,20 +42,20 @@ fn nullable<T: sea_orm::TryGetable>(row: &QueryResult, column: &str) -> Result<O
     }
 }
 
-impl<T: Decode> Decode for Option<T> {
+impl<T: FromColumn> FromColumn for Option<T> {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         T::decode(row, column).map(Some)
     }
 }
 
-impl Decode for i64 {
+impl FromColumn for i64 {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         nullable(row, column).or_else(|_| Ok(nullable::<i32>(row, column)?.map(Self::from)))
     }
 }
 
 /// A count. The narrow type is tried first, because a failed attempt builds an error.
-impl Decode for u32 {
+impl FromColumn for u32 {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         let narrow = nullable::<i32>(row, column).map(|count| count.map(i64::from));
         let count = narrow.or_else(|_| nullable::<i64>(row, column))?;
@@ -63,21 +63,21 @@ impl Decode for u32 {
     }
 }
 
-impl Decode for u64 {
+impl FromColumn for u64 {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(|count| count.max(0).cast_unsigned()))
     }
 }
 
 /// From 0 or 1.
-impl Decode for bool {
+impl FromColumn for bool {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(u32::decode(row, column)?.map(|flag| flag > 0))
     }
 }
 
 /// Also from a binary column, as MySQL has for keys, and from text that is not UTF-8, which SQLite allows.
-impl Decode for String {
+impl FromColumn for String {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         nullable(row, column).or_else(|_| {
             let bytes = nullable::<Vec<u8>>(row, column)?;
@@ -86,27 +86,27 @@ impl Decode for String {
     }
 }
 
-impl Decode for Bytes {
+impl FromColumn for Bytes {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(nullable::<Vec<u8>>(row, column)?.map(Self::from))
     }
 }
 
-impl Decode for Uuid {
+impl FromColumn for Uuid {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         nullable(row, column)
     }
 }
 
 /// From microseconds since 1970.
-impl Decode for SystemTime {
+impl FromColumn for SystemTime {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(moment))
     }
 }
 
 /// From microseconds. Zero if they are negative.
-impl Decode for Duration {
+impl FromColumn for Duration {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(to_duration))
     }

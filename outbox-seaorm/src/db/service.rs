@@ -6,9 +6,9 @@ use std::sync::Arc;
 ///
 /// A store outside a bus has no service. It uses plain names, and sees all rows.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Service(Option<Arc<str>>);
+pub(crate) struct ServiceScope(Option<Arc<str>>);
 
-impl Service {
+impl ServiceScope {
     /// The name is written into statements. So `~` replaces the characters that a bus refuses anyway.
     pub(crate) fn new(name: &str) -> Self {
         let safe = |c: char| match c {

@@ -58,8 +58,11 @@ impl<'a> SystemTransaction<'a> {
         let pools = Arc::clone(connections);
         let dialect = db.dialect();
         let begin = async move {
-            let tx =
-                guard::begin_plain(Arc::clone(&pools), dialect.settings(idle, durable)).await?;
+            let tx = guard::begin_plain(
+                Arc::clone(&pools),
+                dialect.transaction_settings(idle, durable),
+            )
+            .await?;
             Ok(Session {
                 tx: Some(tx),
                 pools,

@@ -68,7 +68,7 @@ impl fmt::Display for Table {
 
 /// The names of the tables.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Names {
+pub(crate) struct TableNaming {
     pub(crate) schema: Option<String>,
     pub(crate) prefix: String,
     pub(crate) targets: Vec<String>,
@@ -103,7 +103,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(names: &Names, backend: DbBackend) -> Result<Self, NameError> {
+    pub(crate) fn new(names: &TableNaming, backend: DbBackend) -> Result<Self, NameError> {
         if let Some(schema) = &names.schema {
             check(schema)?;
             if backend == DbBackend::Sqlite {
@@ -237,10 +237,10 @@ mod tests {
 
     #[test]
     fn names_are_checked_and_quoted() {
-        let names = Names {
+        let names = TableNaming {
             schema: Some("MySchema".into()),
             prefix: "Msg".into(),
-            ..Names::default()
+            ..TableNaming::default()
         };
         let tables = Tables::new(&names, DbBackend::Postgres).unwrap();
         assert_eq!(tables.held.to_string(), r#""MySchema"."Msgoutbox_held""#);
@@ -265,9 +265,9 @@ mod tests {
 
     #[test]
     fn two_tables_of_one_name_are_refused() {
-        let names = Names {
+        let names = TableNaming {
             targets: vec!["partner".into(), "Partner".into()],
-            ..Names::default()
+            ..TableNaming::default()
         };
         assert!(Tables::new(&names, DbBackend::Postgres).is_err());
     }

@@ -56,7 +56,7 @@ pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
 
 /// The expression for the time before which a discarded message has expired.
 pub(crate) fn expired_before(store: &SeaOrm) -> String {
-    store.dialect().later(
+    store.dialect().add_micros(
         &store.statement_time(),
         &format!("(-{})", duration_micros(RESTORABLE_FOR)),
     )

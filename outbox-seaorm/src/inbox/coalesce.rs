@@ -101,7 +101,7 @@ async fn run(
     while !rows.is_empty() {
         let size = match step {
             Step::Start(_) | Step::Record if rows.len() > UNSPLIT => {
-                store.dialect().chunk(rows.len())
+                store.dialect().insert_chunk_size(rows.len())
             }
             _ => rows.len(),
         };
@@ -175,7 +175,7 @@ fn statement(store: &SeaOrm, step: Step, consumer: &str, rows: &[(Uuid, Uuid)]) 
     let (table, mut columns) = match step {
         Step::IsNew => {
             // A subquery per row uses the index, even in a plan that was made for an empty inbox.
-            let (ids, mut values) = dialect.rows(&[Items::Ids(ids)]);
+            let (ids, mut values) = dialect.parameter_rows(&[Items::Ids(ids)]);
             let row = format!(
                 "SELECT 1 FROM {} WHERE message_id = r.a AND consumer = ?",
                 tables.inbox

@@ -11,7 +11,7 @@ pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [St
     let (inbox, now, dual) = (
         &store.tables().inbox,
         store.now(),
-        store.dialect().no_table(),
+        store.dialect().dummy_table(),
     );
     let sql = format!(
         "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) SELECT ?, ?, ?, 1, {now}{dual} \

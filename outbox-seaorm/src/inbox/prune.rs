@@ -71,7 +71,7 @@ async fn old_rows(
 ) -> Result<Vec<Place>, StoreError> {
     let (from, until) = (
         store.time_parameter(),
-        store.dialect().later(&store.statement_time(), "?"),
+        store.dialect().add_micros(&store.statement_time(), "?"),
     );
     let Tables {
         inbox, dead_letter, ..

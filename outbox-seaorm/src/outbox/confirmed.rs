@@ -36,11 +36,13 @@ pub(super) async fn keep(
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
     let mut moved = 0;
-    for chunk in rows.chunks(store.dialect().pairs()) {
+    for chunk in rows.chunks(store.dialect().max_rows_per_move()) {
         let tx = SystemTransaction::begin(store, KEEP).await?;
         let copied = tx.execute(copy(store, table, target, chunk)).await?;
         let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
-        let deleted = tx.execute(store.dialect().delete(table, &pairs)).await?;
+        let deleted = tx
+            .execute(store.dialect().delete_outbox_rows(table, &pairs))
+            .await?;
         // Some may be gone before: another relay has deleted them.
         tx.all_moved(copied, copied, deleted)
             .await?
@@ -53,7 +55,7 @@ pub(super) async fn keep(
 
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
     let dialect = store.dialect();
-    let (rows, values) = dialect.rows(&[
+    let (rows, values) = dialect.parameter_rows(&[
         Items::Numbers(rows.iter().map(|row| row.seq).collect()),
         Items::Ids(rows.iter().map(|row| row.id).collect()),
         Items::Texts(rows.iter().map(|row| row.stream.to_string()).collect()),
@@ -66,7 +68,7 @@ fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> State
         confirmed = store.tables().confirmed,
         now = store.now(),
         message = MESSAGE.replace(", ", ", t."),
-        join = dialect.join(),
+        join = dialect.rows_first_join(),
     );
     let target = std::iter::once(Value::from(target));
     store.sql(&sql, target.chain(values).collect())

@@ -89,7 +89,7 @@ pub(crate) async fn first(
     let sql = format!(
         "SELECT id, reason FROM {} WHERE target = ? AND blocks_key = 1 AND ordering_key = {} ORDER BY seq LIMIT 1",
         store.tables().held,
-        store.dialect().key("?")
+        store.dialect().ordering_key("?")
     );
     let statement = store.sql(&sql, vec![target.into(), key.into()]);
     store

@@ -35,7 +35,9 @@ pub(super) async fn hold(
             .execute(copy(store, table, &lease.target, chunk, dead_blocks))
             .await?;
         let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
-        let deleted = tx.execute(store.dialect().delete(table, &pairs)).await?;
+        let deleted = tx
+            .execute(store.dialect().delete_outbox_rows(table, &pairs))
+            .await?;
         tx = tx.all_moved(chunk.len() as u64, copied, deleted).await?;
     }
     tx.commit().await?;
@@ -50,7 +52,7 @@ fn at_once(store: &SeaOrm, with_errors: bool) -> usize {
     if with_errors {
         64
     } else {
-        store.dialect().pairs()
+        store.dialect().max_rows_per_move()
     }
 }
 
@@ -64,7 +66,7 @@ fn copy(
     let (dialect, held, now) = (store.dialect(), &store.tables().held, store.now());
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
     let text = |text: fn(&HoldMove) -> String| Items::Texts(moves.iter().map(text).collect());
-    let (rows, values) = dialect.rows(&[
+    let (rows, values) = dialect.parameter_rows(&[
         number(|row| row.seq),
         Items::Ids(moves.iter().map(|row| row.id).collect()),
         text(|row| row.reason.as_str().to_owned()),
@@ -85,8 +87,8 @@ fn copy(
          COALESCE(t.first_error, NULLIF(r.f, '')), COALESCE(NULLIF(r.f, ''), t.first_error), {now}, {now} \
          FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b ORDER BY r.a",
         message = MESSAGE.replace(", ", ", t."),
-        due_at = dialect.later(&now, "r.d"),
-        join = dialect.join(),
+        due_at = dialect.add_micros(&now, "r.d"),
+        join = dialect.rows_first_join(),
     );
     let target = std::iter::once(Value::from(target));
     store.sql(&sql, target.chain(values).collect())

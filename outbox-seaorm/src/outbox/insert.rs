@@ -61,7 +61,7 @@ pub(super) async fn insert_returning(
     let table = store.outbox(target, INSERT)?;
     // Logical replication brings each row to the relay anyway.
     let number = dialect
-        .inserted_number(table)
+        .inserted_seq(table)
         .filter(|_| !store.has_replication());
     let Some(number) = number else {
         insert(store, tx, target, std::slice::from_ref(record)).await?;
@@ -147,7 +147,7 @@ fn insert_scheduled(
 ) -> Statement {
     let (dialect, mut columns) = (store.dialect(), message(store, rows));
     let names = rows.iter().map(|row| row.name.clone().unwrap_or_default());
-    let name = format!("NULLIF({}, '')", dialect.key("?"));
+    let name = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     columns.extend(schedule(store, target, rows));
     columns.push(Column::with(
         "timer_name",
@@ -164,14 +164,18 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
         Items::Texts(rows.iter().map(|row| text(row).to_owned()).collect())
     };
     let versions = Items::Numbers(rows.iter().map(|row| row.version.into()).collect());
-    let key = format!("NULLIF({}, '')", dialect.key("?"));
+    let key = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     vec![
         Column::new(
             "message_id",
             Items::Ids(rows.iter().map(|row| row.id).collect()),
         ),
         Column::new("event_type", text(|row| &row.event_type)),
-        Column::with("event_version", dialect.in_transaction("?"), versions),
+        Column::with(
+            "event_version",
+            dialect.fail_outside_transaction("?"),
+            versions,
+        ),
         Column::new("subject", text(|row| &row.subject)),
         Column::with(
             "ordering_key",
@@ -254,7 +258,7 @@ async fn write(
             bytes += size(row);
             bytes <= most
         });
-        let (chunk, rest) = rows.split_at(store.dialect().chunk(fit.count().max(1)));
+        let (chunk, rest) = rows.split_at(store.dialect().insert_chunk_size(fit.count().max(1)));
         let statement = statement(chunk);
         // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
         let open = is_open(store, tx).await;

@@ -27,7 +27,7 @@ const RELEASE: &str = "release a lease";
 /// The condition that a lease can be taken.
 fn free(store: &SeaOrm) -> String {
     let now = store.now();
-    let far = store.dialect().later(&now, "(2000 * lease_ms)");
+    let far = store.dialect().add_micros(&now, "(2000 * lease_ms)");
     format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
 }
 
@@ -175,7 +175,9 @@ async fn renew_all(leases: Vec<(SeaOrm, Lease)>) -> Vec<bool> {
         "UPDATE {}{} SET leased_until = {}, times_caught_up = times_caught_up + 1 WHERE name IN ({list}) AND owner IN ({list})",
         store.tables().lease,
         store.dialect().by_primary_key(),
-        store.dialect().later(&store.now(), "(1000 * lease_ms)")
+        store
+            .dialect()
+            .add_micros(&store.now(), "(1000 * lease_ms)")
     );
     let done = store.execute(RENEW, store.sql(&sql, values)).await;
     vec![done.is_ok_and(|done| done.rows_affected() == leases.len() as u64); leases.len()]

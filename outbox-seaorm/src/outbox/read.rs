@@ -20,7 +20,9 @@ pub(crate) async fn select(
     if query.limit == 0 {
         return Ok(Vec::new());
     }
-    let statement = store.dialect().read(store.outbox(target, READ)?, query);
+    let statement = store
+        .dialect()
+        .read_outbox(store.outbox(target, READ)?, query);
     let rows = store.query(READ, statement).await?;
     let mut rows: Vec<_> = rows.iter().map(Row).map(rows::outbox).collect();
     // They mostly are; where the database would have to sort them, payloads would go through the sort.
@@ -36,9 +38,9 @@ pub(super) async fn settle(
     let table = store.outbox(target, SETTLE)?;
     let rows: Vec<_> = settled.iter().map(|row| (row.seq, row.id)).collect();
     let mut deleted = 0;
-    for chunk in rows.chunks(store.dialect().pairs()) {
+    for chunk in rows.chunks(store.dialect().max_rows_per_move()) {
         deleted += store
-            .execute(SETTLE, store.dialect().delete(table, chunk))
+            .execute(SETTLE, store.dialect().delete_outbox_rows(table, chunk))
             .await?
             .rows_affected();
     }

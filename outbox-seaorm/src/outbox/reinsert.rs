@@ -67,7 +67,7 @@ pub(super) async fn reinsert(
             let (list, ids) = ids(&numbered);
             let sql = format!(
                 "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY seq",
-                store.dialect().with_number(),
+                store.dialect().explicit_seq_clause(),
             );
             copied += tx.execute(store.sql(&sql, ids)).await?;
         }

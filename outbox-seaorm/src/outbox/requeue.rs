@@ -33,7 +33,7 @@ fn columns(store: &SeaOrm) -> String {
     format!(
         "id, seq, blocks_key, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
          CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
-        store.dialect().integer()
+        store.dialect().bigint_type()
     )
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn from(
             Value::from(*seq),
         ),
         HeldFrom::Key(key) => (
-            format!("ordering_key >= {}", store.dialect().key("?")),
+            format!("ordering_key >= {}", store.dialect().ordering_key("?")),
             "ordering_key, seq",
             key.as_str().into(),
         ),
@@ -134,12 +134,12 @@ pub(super) async fn lowest(
     keys: &[&str],
 ) -> Result<Vec<(String, i64)>, StoreError> {
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
-    let (keys, values) = store.dialect().rows(&[keys]);
+    let (keys, values) = store.dialect().parameter_rows(&[keys]);
     let sql = format!(
         "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
          ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
         store.tables().held,
-        store.dialect().key("r.a"),
+        store.dialect().ordering_key("r.a"),
         store.plan_hint()
     );
     let target = std::iter::once(Value::from(target));

@@ -127,7 +127,10 @@ impl<'a> Timers<'a> {
     async fn lock_name(&self, name: &str) -> Result<Vec<Slot<'a>>, StoreError> {
         let (store, dialect) = (self.store, self.store.dialect());
         let table = &store.tables().timer;
-        let values = format!("?, {}", dialect.in_transaction(&NO_ROW.to_string()));
+        let values = format!(
+            "?, {}",
+            dialect.fail_outside_transaction(&NO_ROW.to_string())
+        );
         let lock = dialect.insert_or_lock(table, "held_id", &values);
         let lock_clause = dialect.for_update();
         let read = format!("SELECT held_id FROM {table} WHERE id = ?{lock_clause}");
@@ -164,7 +167,7 @@ impl<'a> Timers<'a> {
             store.tables().held,
             store.service.owns("service")
         );
-        let is_open = store.dialect().in_transaction("1");
+        let is_open = store.dialect().fail_outside_transaction("1");
         let sql = format!("SELECT id, timer_name, {is_open} AS is_open {from}");
         self.check_open().await?;
         let statement = store.sql(&sql, vec![message_id.into()]);

@@ -50,12 +50,12 @@ impl<'a> Claim<'a> {
 /// Statements that store claims.
 pub(crate) fn claims(store: &Db, messages: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
-    let due_at = dialect.later(&store.now(), "NULLIF(?, -1)");
+    let due_at = dialect.add_micros(&store.now(), "NULLIF(?, -1)");
     let chained = messages.iter().any(|claim| claim.chain != 0);
     let mut rest = messages;
     let mut statements = Vec::new();
     while !rest.is_empty() {
-        let (chunk, later) = rest.split_at(dialect.chunk(rest.len()));
+        let (chunk, later) = rest.split_at(dialect.insert_chunk_size(rest.len()));
         let names = chunk.iter().map(|claim| claim.queue.to_owned());
         let numbers =
             |number: fn(&Claim<'_>) -> i64| Items::Numbers(chunk.iter().map(number).collect());

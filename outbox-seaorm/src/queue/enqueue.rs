@@ -111,8 +111,12 @@ pub(super) async fn move_rows(
         rows.iter()
             .map(|row| (row.seq, row.message.id.unwrap_or_default())),
     );
-    for chunk in keys.chunks(store.dialect().pairs()) {
-        if tx.execute(store.dialect().delete(outbox, chunk)).await? < chunk.len() as u64 {
+    for chunk in keys.chunks(store.dialect().max_rows_per_move()) {
+        if tx
+            .execute(store.dialect().delete_outbox_rows(outbox, chunk))
+            .await?
+            < chunk.len() as u64
+        {
             tx.rollback().await;
             // If the answer to our last commit was lost, the consumers were not notified of its messages.
             store.inner.subscriptions.look();
@@ -281,7 +285,7 @@ pub(super) async fn insert(
             bytes += size(copy);
             bytes <= limit
         });
-        let count = store.dialect().chunk(fit.count().max(1));
+        let count = store.dialect().insert_chunk_size(fit.count().max(1));
         let (chunk, rest) = copies.split_at(count);
         let messages: Vec<_> = chunk
             .iter()

@@ -191,7 +191,7 @@ async fn page(
     let sql = format!(
         "SELECT seq, subject, CAST({} AS {}) AS size FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",
         dialect.payload_size(),
-        dialect.integer(),
+        dialect.bigint_type(),
     );
     let page = store.fetch(
         READ,

@@ -31,7 +31,9 @@ pub(super) async fn pending<'a>(
     tables: &'a Tables,
     upgrades: &[Upgrade],
 ) -> Result<Result<Vec<Step<'a>>, String>, DbErr> {
-    let found = connection.query_all_raw(dialect.columns(tables)).await?;
+    let found = connection
+        .query_all_raw(dialect.list_columns(tables))
+        .await?;
     let columns = read_all(&found, |row| {
         Ok(Column {
             table: row.get("table_name")?,

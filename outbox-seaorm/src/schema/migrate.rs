@@ -115,7 +115,7 @@ impl SeaOrm {
     async fn run_locked(&self, work: Work<'_>) -> Result<(), StoreError> {
         let (dialect, tables) = (self.dialect(), self.tables());
         let pools = &self.connections;
-        if let Some(prepare) = dialect.prepare() {
+        if let Some(prepare) = dialect.migration_setup() {
             async {
                 pools
                     .acquire(Role::System)
@@ -127,12 +127,12 @@ impl SeaOrm {
             .map_err(|error| failed(MIGRATE, &error))?;
         }
         // A frozen process loses the migration's lock while the others still wait for it.
-        let settings = dialect.settings(TIMEOUT / 2, true);
+        let settings = dialect.transaction_settings(TIMEOUT / 2, true);
         let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
         let migrated = async {
-            dialect.lock(&tx, tables).await?;
+            dialect.lock_migrations(&tx, tables).await?;
             let done = match work {
                 Work::Create(steps, upgrades) => {
                     let is_new = |table: &Table| steps.iter().any(|step| step.table == table);
@@ -140,7 +140,7 @@ impl SeaOrm {
                 }
                 Work::Change(sql) => self.change(&tx, sql).await,
             };
-            dialect.unlock(&tx, tables).await?;
+            dialect.unlock_migrations(&tx, tables).await?;
             done
         };
         let mut migrated = migrated.await;
@@ -319,7 +319,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     let system = store.connections.acquire(Role::System).await;
     let system = system.map_err(|error| failed(CHECK, &error))?;
     match dialect
-        .requirements(&system, tables)
+        .check_requirements(&system, tables)
         .await
         .map_err(|error| failed(CHECK, &error))?
     {

@@ -9,7 +9,7 @@ use super::{
 use crate::db::{
     clock::Clock,
     dialect::{self, Dialect},
-    tables::{Names, Table, Tables, quote},
+    tables::{Table, TableNaming, Tables, quote},
 };
 
 pub(super) struct Step<'a> {
@@ -81,7 +81,7 @@ fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -
 }
 
 fn insert_missing(dialect: &dyn Dialect, table: &Table, row: &str, condition: &str) -> String {
-    let dual = dialect.no_table();
+    let dual = dialect.dummy_table();
     format!(
         "INSERT INTO {table} {row}{dual} WHERE NOT EXISTS (SELECT 1 FROM {table} WHERE {condition})"
     )
@@ -101,7 +101,7 @@ fn create_schema(dialect: &dyn Dialect, tables: &Tables) -> Option<String> {
 /// All statements for an empty database.
 pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade]) -> String {
     let steps = all(dialect, tables, upgrades).into_iter();
-    let prepare = dialect.prepare().map(str::to_owned).into_iter();
+    let prepare = dialect.migration_setup().map(str::to_owned).into_iter();
     let statements = prepare.chain(steps.flat_map(|step| step.sql.statements));
     let statements: Vec<_> = statements.map(|statement| statement + ";\n").collect();
     statements.join("\n")
@@ -115,7 +115,7 @@ pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade
 #[must_use]
 pub fn migration_sql(backend: DbBackend) -> Option<String> {
     let dialect = dialect::of(backend)?;
-    let tables = Tables::new(&Names::default(), backend).ok()?;
+    let tables = Tables::new(&TableNaming::default(), backend).ok()?;
     Some(script(dialect, &tables, UPGRADES))
 }
 
@@ -146,7 +146,7 @@ mod tests {
                 "1dfe2c1c-cb0e-500f-9aa5-2fa1f4ff028e",
             ),
         ] {
-            let tables = Tables::new(&Names::default(), backend).unwrap();
+            let tables = Tables::new(&TableNaming::default(), backend).unwrap();
             let script = script(dialect::of(backend).unwrap(), &tables, &[]);
             assert!(script == frozen, "{backend:?}: {ADVICE}");
             assert_eq!(

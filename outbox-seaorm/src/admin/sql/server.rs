@@ -23,7 +23,7 @@ const SERVER: &str = "read the database's settings";
 const CLOCKS_DIFFER: Duration = Duration::from_secs(5);
 
 pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
-    let version = store.sql(store.dialect().version(), vec![]);
+    let version = store.sql(store.dialect().version_query(), vec![]);
     let version = store
         .fetch_one(SERVER, version, |row| row.get("value"))
         .await?;
@@ -36,7 +36,7 @@ pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
 /// Settings with which a crash of the server loses commits.
 async fn settings(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     let mut warnings = Vec::new();
-    for (question, safe, advice) in store.dialect().durability() {
+    for (question, safe, advice) in store.dialect().durability_checks() {
         let value = store
             .fetch_one(SERVER, store.sql(question, vec![]), |row| {
                 row.get::<String>("value")

@@ -122,7 +122,7 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
 pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMessage>, StoreError> {
     let targets = store.tables().outboxes();
     let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
-    let has_key = format!("ordering_key = {}", store.dialect().key("?"));
+    let has_key = format!("ordering_key = {}", store.dialect().ordering_key("?"));
     let held = format!(
         "WHERE target IN ({}) AND blocks_key IN (0, 1) AND reason NOT IN ('discarded', 'superseded') AND {has_key}",
         binds(values.len())

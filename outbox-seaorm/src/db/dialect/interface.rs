@@ -40,13 +40,13 @@ pub(crate) trait Dialect: Sync {
     }
 
     /// `time` and `micros` microseconds more.
-    fn later(&self, time: &str, micros: &str) -> String;
+    fn add_micros(&self, time: &str, micros: &str) -> String;
 
     /// `time` as microseconds since 1970, as a 64-bit integer and never NULL.
     fn micros(&self, time: &str) -> String;
 
     /// `text` as an ordering key, which is compared by bytes.
-    fn key(&self, text: &str) -> String {
+    fn ordering_key(&self, text: &str) -> String {
         text.to_owned()
     }
 
@@ -56,7 +56,7 @@ pub(crate) trait Dialect: Sync {
     }
 
     /// The clause after the columns of a SELECT that has a condition and no table.
-    fn no_table(&self) -> &'static str {
+    fn dummy_table(&self) -> &'static str {
         ""
     }
 
@@ -91,28 +91,28 @@ pub(crate) trait Dialect: Sync {
     fn database_name(&self, tables: &Tables) -> String;
 
     /// The type of a 64-bit integer in a CAST.
-    fn integer(&self) -> &'static str {
+    fn bigint_type(&self) -> &'static str {
         "BIGINT"
     }
 
     /// `number`, or an error outside a transaction, on databases that can end a transaction unnoticed.
-    fn in_transaction(&self, number: &str) -> String {
+    fn fail_outside_transaction(&self, number: &str) -> String {
         number.to_owned()
     }
 
     /// The expression after `RETURNING` for the number that an INSERT of one row has taken. NULL if the role may not know it.
-    fn inserted_number(&self, _table: &Table) -> Option<String> {
+    fn inserted_seq(&self, _table: &Table) -> Option<String> {
         None
     }
 
     /// The clause of an INSERT that gives the numbers itself.
-    fn with_number(&self) -> &'static str {
+    fn explicit_seq_clause(&self) -> &'static str {
         ""
     }
 
     /// Rows of parameters as a table `r` with the columns `a`, `b`, `c` and so on. The text is the same for any number of
     /// rows, since drivers keep a prepared statement for each text.
-    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>);
+    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>);
 
     /// The hint after a table that is read by a range of its primary key.
     fn by_primary_key(&self) -> &'static str {
@@ -135,7 +135,7 @@ pub(crate) trait Dialect: Sync {
     }
 
     /// Joins such rows with a table: first the rows, then the table by its primary key.
-    fn join(&self) -> &'static str;
+    fn rows_first_join(&self) -> &'static str;
 
     // ===== Whole statements =====
 
@@ -143,10 +143,10 @@ pub(crate) trait Dialect: Sync {
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
 
     /// Reads the outbox.
-    fn read(&self, table: &Table, query: &ReadQuery) -> Statement;
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement;
 
     /// Deletes rows of an outbox by number and id.
-    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
 
     /// Deletes the `found` rows of `table`, given by message id and consumer, if their `column` is still older than
     /// `age`: another process may have pruned one since, and it was written again.
@@ -162,22 +162,22 @@ pub(crate) trait Dialect: Sync {
     // ===== Limits =====
 
     /// How many rows go into one statement that moves or deletes them.
-    fn pairs(&self) -> usize {
+    fn max_rows_per_move(&self) -> usize {
         512
     }
 
     /// How many of `rows` the next INSERT takes.
-    fn chunk(&self, rows: usize) -> usize;
+    fn insert_chunk_size(&self, rows: usize) -> usize;
 
     /// How many bytes the server accepts in one statement; `None` if that is far more than is ever written.
-    fn packet<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Option<usize>> {
+    fn packet_limit<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Option<usize>> {
         Box::pin(async { Ok(None) })
     }
 
     // ===== The schema =====
 
     /// The preparation that runs once, outside a transaction.
-    fn prepare(&self) -> Option<&'static str> {
+    fn migration_setup(&self) -> Option<&'static str> {
         None
     }
 
@@ -186,13 +186,17 @@ pub(crate) trait Dialect: Sync {
 
     /// Lists the columns of the existing tables that have our names, as `table_name` and `column_name`. `other_schema` is
     /// the table's schema if that is not the connection's default one.
-    fn columns(&self, tables: &Tables) -> Statement;
+    fn list_columns(&self, tables: &Tables) -> Statement;
 
     /// Takes the lock that keeps migrations apart, on the transaction's connection. Also limits the wait for other locks.
-    fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()>;
+    fn lock_migrations<'a>(
+        &'a self,
+        connection: &'a DatabaseTransaction,
+        tables: &'a Tables,
+    ) -> Task<'a, ()>;
 
-    /// Undoes [`lock`](Self::lock), if that does not happen with the end of the transaction.
-    fn unlock<'a>(
+    /// Undoes [`lock_migrations`](Self::lock_migrations), if that does not happen with the end of the transaction.
+    fn unlock_migrations<'a>(
         &'a self,
         _connection: &'a DatabaseTransaction,
         _tables: &'a Tables,
@@ -201,17 +205,18 @@ pub(crate) trait Dialect: Sync {
     }
 
     /// Looks for what the server lacks. The answer is what to do about it.
-    fn requirements<'a>(
+    fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,
         tables: &'a Tables,
     ) -> Task<'a, Result<(), String>>;
 
     /// Reads the product and its version.
-    fn version(&self) -> &'static str;
+    fn version_query(&self) -> &'static str;
 
     /// Queries for settings of the server, each with the values that are safe, and what to do about another one.
-    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)];
+    fn durability_checks(&self)
+    -> &'static [(&'static str, &'static [&'static str], &'static str)];
 
     // ===== Transactions =====
 
@@ -225,7 +230,7 @@ pub(crate) trait Dialect: Sync {
     /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
     ///
     /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
-    fn settings(&self, idle: Duration, durable: bool) -> Option<String>;
+    fn transaction_settings(&self, idle: Duration, durable: bool) -> Option<String>;
 
     /// The statement after which the server ends a handler's transaction if its client sends nothing for as long as `idle`.
     /// A shorter limit of the session stays. The statement is cheaper if the caller knows that limit.

@@ -94,7 +94,7 @@ impl Items {
     }
 }
 
-/// The names of the columns of [`Dialect::rows`](super::Dialect::rows).
+/// The names of the columns of [`Dialect::parameter_rows`](super::Dialect::parameter_rows).
 pub(crate) fn names() -> impl Iterator<Item = char> {
     'a'..='z'
 }

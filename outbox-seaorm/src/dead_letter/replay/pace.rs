@@ -89,12 +89,12 @@ async fn step(
 async fn reserve(store: &SeaOrm, entry: i64, time: Duration) -> Result<bool, StoreError> {
     let dialect = store.dialect();
     let now = dialect.now(&Clock::Database);
-    let earliest = dialect.later(&now, &format!("(-{})", duration_micros(STEP)));
+    let earliest = dialect.add_micros(&now, &format!("(-{})", duration_micros(STEP)));
     let start = format!("(CASE WHEN release_at > {earliest} THEN release_at ELSE {earliest} END)");
     let sql = format!(
         "UPDATE {} SET release_at = {} WHERE id = ? AND release_at <= {now}",
         store.tables().audit_log,
-        dialect.later(&start, "?")
+        dialect.add_micros(&start, "?")
     );
     let statement = store.sql(&sql, vec![duration_micros(time).into(), entry.into()]);
     Ok(store.execute(RELEASE, statement).await?.rows_affected() > 0)

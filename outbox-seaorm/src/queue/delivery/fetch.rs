@@ -197,7 +197,7 @@ async fn claim_due(
             tables.queue_claim,
             store
                 .dialect()
-                .later(&store.now(), &duration_micros(queue.ack_wait).to_string())
+                .add_micros(&store.now(), &duration_micros(queue.ack_wait).to_string())
         );
         tx.execute(store.sql(&sql, values)).await?;
     }

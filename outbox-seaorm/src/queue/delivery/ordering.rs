@@ -134,7 +134,10 @@ async fn not_empty(
     if chains.is_empty() {
         return Ok(chains);
     }
-    let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    let (these, mut values) = queue
+        .store
+        .dialect()
+        .parameter_rows(&[Items::Numbers(chains)]);
     values.push(queue.name.as_ref().into());
     let first = of_first_claim(queue, "f.seq");
     let sql = format!("SELECT r.a AS chain FROM {these} WHERE {first} IS NOT NULL");
@@ -151,7 +154,10 @@ pub(crate) async fn blocked(
     if chains.is_empty() {
         return Ok(chains);
     }
-    let (these, mut values) = queue.store.dialect().rows(&[Items::Numbers(chains)]);
+    let (these, mut values) = queue
+        .store
+        .dialect()
+        .parameter_rows(&[Items::Numbers(chains)]);
     values.insert(0, queue.name.as_ref().into());
     let first = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
     let sql = format!("SELECT {first} AS seq FROM {these}");

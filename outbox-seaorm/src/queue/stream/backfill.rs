@@ -55,7 +55,7 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
     let sql = format!(
         "SELECT seq, subject, CAST({} AS {}) AS size FROM {} WHERE seq > ? ORDER BY seq LIMIT {PAGE}",
         dialect.payload_size(),
-        dialect.integer(),
+        dialect.bigint_type(),
         tables.stream_message
     );
     let page = tx.fetch(store.sql(&sql, vec![after.into()]), |row| {
@@ -86,13 +86,14 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
     }
     let mut statements = vec![head.update(store)];
     if !from.is_empty() {
-        let (these, mut values) = dialect.rows(&[Items::Numbers(from), Items::Numbers(to)]);
+        let (these, mut values) =
+            dialect.parameter_rows(&[Items::Numbers(from), Items::Numbers(to)]);
         // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
         let sql = format!(
             "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
              SELECT ?, r.b, '{STREAM}', m.seq, {CONTENT} FROM {these} {} {} AS m ON m.seq = r.a AND m.seq > ? AND m.seq <= ?",
             tables.queue_message,
-            dialect.join(),
+            dialect.rows_first_join(),
             tables.stream_message
         );
         values.insert(0, head.name.as_str().into());

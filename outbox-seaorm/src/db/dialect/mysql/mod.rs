@@ -67,7 +67,7 @@ impl Dialect for MySql {
         }
     }
 
-    fn later(&self, time: &str, micros: &str) -> String {
+    fn add_micros(&self, time: &str, micros: &str) -> String {
         format!("({time} + INTERVAL {micros} MICROSECOND)")
     }
 
@@ -75,7 +75,7 @@ impl Dialect for MySql {
         format!("COALESCE(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {time}), 0)")
     }
 
-    fn key(&self, text: &str) -> String {
+    fn ordering_key(&self, text: &str) -> String {
         format!("CAST({text} AS BINARY)")
     }
 
@@ -83,7 +83,7 @@ impl Dialect for MySql {
         "payload_size"
     }
 
-    fn no_table(&self) -> &'static str {
+    fn dummy_table(&self) -> &'static str {
         " FROM DUAL"
     }
 
@@ -118,18 +118,18 @@ impl Dialect for MySql {
         format!(" FORCE INDEX (`{}_{suffix}`)", table.name)
     }
 
-    fn integer(&self) -> &'static str {
+    fn bigint_type(&self) -> &'static str {
         "SIGNED"
     }
 
     /// MariaDB ends a transaction at a deadlock, and then commits each statement separately: an event would be published
     /// although its transaction was rolled back. So outside a transaction the number is out of range (error 1690). For
     /// MySQL, which does not have this variable, it is a comment.
-    fn in_transaction(&self, number: &str) -> String {
+    fn fail_outside_transaction(&self, number: &str) -> String {
         format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
 
-    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
         let (mut selected, mut defined) = (Vec::new(), Vec::new());
         for ((place, items), name) in columns.iter().enumerate().zip(names()) {
             let (expression, kind) = match items {
@@ -148,7 +148,7 @@ impl Dialect for MySql {
         (table, vec![json(columns).into()])
     }
 
-    fn join(&self) -> &'static str {
+    fn rows_first_join(&self) -> &'static str {
         "STRAIGHT_JOIN"
     }
 
@@ -158,13 +158,13 @@ impl Dialect for MySql {
         statement(sql, values)
     }
 
-    fn read(&self, table: &Table, query: &ReadQuery) -> Statement {
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
         read::read(table, query, &self.micros("o.occurred_at"))
     }
 
     /// Point by point through the primary key: a scan would wait for rows that others are inserting.
     /// The form with a join's syntax is the one in which an index can be forced.
-    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
         let count = padded(rows).count();
         let sql = format!(
             "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq IN ({}) AND (t.seq, t.message_id) IN ({})",
@@ -197,11 +197,11 @@ impl Dialect for MySql {
         statement(sql, values)
     }
 
-    fn chunk(&self, rows: usize) -> usize {
+    fn insert_chunk_size(&self, rows: usize) -> usize {
         parameters::chunk(rows)
     }
 
-    fn packet<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Option<usize>> {
+    fn packet_limit<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Option<usize>> {
         Box::pin(async {
             let sql = "SELECT CAST(@@max_allowed_packet AS SIGNED) AS bytes";
             let row = connection.row(statement(sql, vec![])).await?;
@@ -214,7 +214,7 @@ impl Dialect for MySql {
         &TYPES
     }
 
-    fn columns(&self, tables: &Tables) -> Statement {
+    fn list_columns(&self, tables: &Tables) -> Statement {
         let sql = format!(
             "SELECT table_name AS table_name, column_name AS column_name, NULL AS other_schema \
              FROM information_schema.columns WHERE table_schema = {} AND table_name IN ({})",
@@ -224,11 +224,15 @@ impl Dialect for MySql {
         statement(sql, vec![])
     }
 
-    fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()> {
+    fn lock_migrations<'a>(
+        &'a self,
+        connection: &'a DatabaseTransaction,
+        tables: &'a Tables,
+    ) -> Task<'a, ()> {
         Box::pin(server::lock(connection, tables))
     }
 
-    fn unlock<'a>(
+    fn unlock_migrations<'a>(
         &'a self,
         connection: &'a DatabaseTransaction,
         tables: &'a Tables,
@@ -236,7 +240,7 @@ impl Dialect for MySql {
         Box::pin(server::unlock(connection, tables))
     }
 
-    fn requirements<'a>(
+    fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,
         _tables: &'a Tables,
@@ -254,11 +258,13 @@ impl Dialect for MySql {
         }
     }
 
-    fn version(&self) -> &'static str {
+    fn version_query(&self) -> &'static str {
         "SELECT CAST(CASE WHEN VERSION() LIKE '%Maria%' THEN VERSION() ELSE CONCAT('MySQL ', VERSION()) END AS CHAR) AS value"
     }
 
-    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
+    fn durability_checks(
+        &self,
+    ) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
         &[(
             "SELECT CAST(@@innodb_flush_log_at_trx_commit AS SIGNED) AS value",
             &["1"],
@@ -280,7 +286,7 @@ impl Dialect for MySql {
         ))
     }
 
-    fn settings(&self, idle: Duration, _durable: bool) -> Option<String> {
+    fn transaction_settings(&self, idle: Duration, _durable: bool) -> Option<String> {
         self.limit_idle(idle, None)
     }
 

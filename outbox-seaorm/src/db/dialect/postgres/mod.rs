@@ -76,7 +76,7 @@ impl Dialect for Postgres {
         }
     }
 
-    fn later(&self, time: &str, micros: &str) -> String {
+    fn add_micros(&self, time: &str, micros: &str) -> String {
         format!("({time} + {micros} * INTERVAL '1 microsecond')")
     }
 
@@ -99,18 +99,18 @@ impl Dialect for Postgres {
     }
 
     /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such roles.
-    fn inserted_number(&self, table: &Table) -> Option<String> {
+    fn inserted_seq(&self, table: &Table) -> Option<String> {
         let table = super::literal::text(DbBackend::Postgres, &table.to_string());
         Some(format!(
             "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
         ))
     }
 
-    fn with_number(&self) -> &'static str {
+    fn explicit_seq_clause(&self) -> &'static str {
         "OVERRIDING SYSTEM VALUE"
     }
 
-    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
         let (arrays, values): (Vec<_>, Vec<_>) = columns.iter().map(array_of).unzip();
         let names: Vec<_> = names().take(columns.len()).map(String::from).collect();
         let table = format!("unnest({}) AS r({})", arrays.join(", "), names.join(", "));
@@ -128,7 +128,7 @@ impl Dialect for Postgres {
         format!("queue || ' ' || state = ? || ' {state}'")
     }
 
-    fn join(&self) -> &'static str {
+    fn rows_first_join(&self) -> &'static str {
         "JOIN"
     }
 
@@ -169,16 +169,16 @@ impl Dialect for Postgres {
         portable(DbBackend::Postgres, &sql, values)
     }
 
-    fn read(&self, table: &Table, query: &ReadQuery) -> Statement {
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
         read::read(table, query, &self.micros("occurred_at"))
     }
 
-    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
         let (numbers, ids): (Vec<i64>, Vec<Uuid>) = rows.iter().copied().unzip();
         // Without the range, PostgreSQL reads all deleted rows if its statistics say that the table is empty.
         let range =
             [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
-        let (rows, mut values) = self.rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        let (rows, mut values) = self.parameter_rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
         values.extend(range);
         let sql = format!(
             "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b AND t.seq BETWEEN ? AND ?"
@@ -196,7 +196,7 @@ impl Dialect for Postgres {
         found: &[(Uuid, String)],
     ) -> Statement {
         let (ids, consumers): (Vec<Uuid>, Vec<String>) = found.iter().cloned().unzip();
-        let (rows, mut values) = self.rows(&[Items::Ids(ids), Items::Texts(consumers)]);
+        let (rows, mut values) = self.parameter_rows(&[Items::Ids(ids), Items::Texts(consumers)]);
         let sql = format!(
             "DELETE FROM {table} WHERE ctid = ANY(ARRAY(\
                SELECT t.ctid FROM {table} AS t JOIN {rows} ON t.message_id = r.a AND t.consumer = r.b \
@@ -207,11 +207,11 @@ impl Dialect for Postgres {
     }
 
     /// Arrays have no limit that matters.
-    fn pairs(&self) -> usize {
+    fn max_rows_per_move(&self) -> usize {
         5000
     }
 
-    fn chunk(&self, rows: usize) -> usize {
+    fn insert_chunk_size(&self, rows: usize) -> usize {
         rows.min(5000)
     }
 
@@ -219,9 +219,9 @@ impl Dialect for Postgres {
         &TYPES
     }
 
-    fn columns(&self, tables: &Tables) -> Statement {
+    fn list_columns(&self, tables: &Tables) -> Statement {
         let names = tables.all().map(|(table, _)| table.to_string());
-        let (names, values) = self.rows(&[Items::Texts(names.collect())]);
+        let (names, values) = self.parameter_rows(&[Items::Texts(names.collect())]);
         let sql = format!(
             "SELECT c.relname::text AS table_name, a.attname::text AS column_name, \
              NULLIF(n.nspname, current_schema())::text AS other_schema FROM {names} \
@@ -231,11 +231,15 @@ impl Dialect for Postgres {
         portable(DbBackend::Postgres, &sql, values)
     }
 
-    fn lock<'a>(&'a self, connection: &'a DatabaseTransaction, tables: &'a Tables) -> Task<'a, ()> {
+    fn lock_migrations<'a>(
+        &'a self,
+        connection: &'a DatabaseTransaction,
+        tables: &'a Tables,
+    ) -> Task<'a, ()> {
         Box::pin(server::lock(connection, tables))
     }
 
-    fn requirements<'a>(
+    fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,
         tables: &'a Tables,
@@ -243,11 +247,13 @@ impl Dialect for Postgres {
         Box::pin(server::requirements(connection, tables))
     }
 
-    fn version(&self) -> &'static str {
+    fn version_query(&self) -> &'static str {
         "SELECT 'PostgreSQL ' || current_setting('server_version') AS value"
     }
 
-    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
+    fn durability_checks(
+        &self,
+    ) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
         &[
             (
                 "SELECT current_setting('fsync') AS value",
@@ -278,7 +284,7 @@ impl Dialect for Postgres {
         ))
     }
 
-    fn settings(&self, idle: Duration, durable: bool) -> Option<String> {
+    fn transaction_settings(&self, idle: Duration, durable: bool) -> Option<String> {
         let flush = if durable {
             ""
         } else {

@@ -58,7 +58,7 @@ impl Dialect for Sqlite {
         }
     }
 
-    fn later(&self, time: &str, micros: &str) -> String {
+    fn add_micros(&self, time: &str, micros: &str) -> String {
         format!("({time} + {micros})")
     }
 
@@ -87,7 +87,7 @@ impl Dialect for Sqlite {
         "length(payload)"
     }
 
-    fn rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
         let column = |((place, items), name): ((usize, &Items), char)| {
             let value = format!("json_extract(value, '$[{place}]')");
             match items {
@@ -104,7 +104,7 @@ impl Dialect for Sqlite {
         (table, vec![json(columns).into()])
     }
 
-    fn join(&self) -> &'static str {
+    fn rows_first_join(&self) -> &'static str {
         "CROSS JOIN"
     }
 
@@ -113,11 +113,11 @@ impl Dialect for Sqlite {
         statement(sql, values)
     }
 
-    fn read(&self, table: &Table, query: &ReadQuery) -> Statement {
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
         read::read(table, query)
     }
 
-    fn delete(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
         let count = padded(rows).count();
         let sql = format!(
             "DELETE FROM {table} WHERE seq IN ({}) AND (seq, message_id) IN (VALUES {})",
@@ -148,12 +148,12 @@ impl Dialect for Sqlite {
         statement(sql, values)
     }
 
-    fn chunk(&self, rows: usize) -> usize {
+    fn insert_chunk_size(&self, rows: usize) -> usize {
         parameters::chunk(rows)
     }
 
     /// The mode stays with the file. In it readers and the writer do not wait for each other.
-    fn prepare(&self) -> Option<&'static str> {
+    fn migration_setup(&self) -> Option<&'static str> {
         Some("PRAGMA journal_mode = WAL")
     }
 
@@ -161,7 +161,7 @@ impl Dialect for Sqlite {
         &TYPES
     }
 
-    fn columns(&self, tables: &Tables) -> Statement {
+    fn list_columns(&self, tables: &Tables) -> Statement {
         let sql = format!(
             "SELECT t.name AS table_name, c.name AS column_name, NULL AS other_schema \
              FROM sqlite_schema AS t CROSS JOIN pragma_table_info(t.name) AS c WHERE t.name COLLATE NOCASE IN ({})",
@@ -171,7 +171,7 @@ impl Dialect for Sqlite {
     }
 
     /// The transaction is immediate and so the only one that writes.
-    fn lock<'a>(
+    fn lock_migrations<'a>(
         &'a self,
         _connection: &'a DatabaseTransaction,
         _tables: &'a Tables,
@@ -179,7 +179,7 @@ impl Dialect for Sqlite {
         Box::pin(async { Ok(()) })
     }
 
-    fn requirements<'a>(
+    fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,
         _tables: &'a Tables,
@@ -187,11 +187,13 @@ impl Dialect for Sqlite {
         Box::pin(requirements(connection))
     }
 
-    fn version(&self) -> &'static str {
+    fn version_query(&self) -> &'static str {
         "SELECT 'SQLite ' || sqlite_version() AS value"
     }
 
-    fn durability(&self) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
+    fn durability_checks(
+        &self,
+    ) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
         &[(
             "SELECT synchronous AS value FROM pragma_synchronous",
             &["2", "3"],
@@ -201,7 +203,7 @@ impl Dialect for Sqlite {
     }
 
     /// A frozen writer stops all others in any case.
-    fn settings(&self, _idle: Duration, _durable: bool) -> Option<String> {
+    fn transaction_settings(&self, _idle: Duration, _durable: bool) -> Option<String> {
         None
     }
 }

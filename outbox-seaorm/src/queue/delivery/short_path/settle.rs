@@ -14,7 +14,9 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
     if !may_fit(store) {
         return Ok(None);
     }
-    let (numbers, mut values) = store.dialect().rows(&[Items::Numbers(seqs.to_vec())]);
+    let (numbers, mut values) = store
+        .dialect()
+        .parameter_rows(&[Items::Numbers(seqs.to_vec())]);
     values.insert(0, queue.name.as_ref().into());
     // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
     let is_settled = "queue = (SELECT queue FROM settled) AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \

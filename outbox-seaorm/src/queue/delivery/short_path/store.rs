@@ -127,7 +127,7 @@ fn move_statement(
 ) -> Statement {
     let dialect = store.dialect();
     let tables = store.tables();
-    let (row_values, mut values) = dialect.rows(&[
+    let (row_values, mut values) = dialect.parameter_rows(&[
         Items::Numbers(rows.iter().map(|row| row.seq).collect()),
         Items::Ids(
             rows.iter()
@@ -137,7 +137,7 @@ fn move_statement(
         Items::Texts(rows.iter().map(|row| lines(&row.message.headers)).collect()),
         Items::Numbers((0..).take(rows.len()).collect()),
     ]);
-    let (asking_values, more_values) = dialect.rows(&[
+    let (asking_values, more_values) = dialect.parameter_rows(&[
         Items::Texts(asking.iter().map(|it| it.ready.queue.to_string()).collect()),
         Items::Numbers(
             asking
@@ -210,7 +210,7 @@ fn move_statement(
         queue_messages = tables.queue_message,
         claims = tables.queue_claim,
         now = store.now(),
-        due_at = dialect.later(&store.now(), "ack_wait"),
+        due_at = dialect.add_micros(&store.now(), "ack_wait"),
         stored_micros = dialect.micros("stored_at"),
     );
     statement(store, &sql, values)
