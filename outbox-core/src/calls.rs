@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    problem::{FailureRate, Problem, ProblemKind},
+    problem::{FailureRate, NextCall, Problem, ProblemKind},
     telemetry::{self, Chain},
     text::rough,
 };
@@ -68,7 +68,12 @@ impl Call {
         Some(
             self.rate
                 .lock()
-                .problem(Instant::now(), ProblemKind::OperationFailing, &who, false)?
+                .problem(
+                    Instant::now(),
+                    ProblemKind::OperationFailing,
+                    &who,
+                    NextCall::Unknown,
+                )?
                 .about(self.name),
         )
     }

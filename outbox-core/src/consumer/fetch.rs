@@ -266,7 +266,11 @@ impl Pause {
 
     fn tell(&self, paused: bool) {
         self.status.update(|status| status.paused = paused);
-        telemetry::consumer_paused(&self.consumer, paused);
+        if paused {
+            telemetry::consumer_paused(&self.consumer);
+        } else {
+            telemetry::consumer_resumed(&self.consumer);
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use self::positions::Interval;
+pub use self::positions::ReadActivity;
 use crate::{
     broker::{
         Broker, BrokerError, ConsumerProgress, ConsumerSpec, StreamChange, StreamWindow,
@@ -55,7 +56,15 @@ pub(crate) async fn record_before_reading(
     let stored = losses.iter().find(|it| it.consumer == spec.name);
     let stored = stored.map(|it| &*it.checkpoint);
     let progress = broker.progress(&spec.name, &spec.subjects).await?;
-    if let Some(new) = observe(&*broker, &spec.name, stored, progress.as_slice(), false).await? {
+    if let Some(new) = observe(
+        &*broker,
+        &spec.name,
+        stored,
+        progress.as_slice(),
+        ReadActivity::Unread,
+    )
+    .await?
+    {
         store.save_checkpoint(stored, &new).await?;
     }
     Ok(())
@@ -69,7 +78,7 @@ pub async fn observe(
     consumer: &str,
     stored: Option<&str>,
     progress: &[ConsumerProgress],
-    has_read: bool,
+    activity: ReadActivity,
 ) -> Result<Option<Loss>, BrokerError> {
     let last: Checkpoint = serde_json::from_str(stored.unwrap_or("")).unwrap_or_default();
     let at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
@@ -97,7 +106,7 @@ pub async fn observe(
                     then,
                     now,
                     elapsed,
-                    was_read: has_read,
+                    activity,
                 };
                 match interval.lost() {
                     0 if interval.may_have_lost() => {

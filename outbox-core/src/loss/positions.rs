@@ -8,13 +8,21 @@ use std::time::Duration;
 use super::expiry;
 use crate::{broker::StreamWindow, periods::Periods};
 
+/// Whether any process has read a consumer between two observations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadActivity {
+    /// A process has read the consumer.
+    Read,
+    /// No process is known to have read the consumer.
+    Unread,
+}
+
 /// What has happened between two observations of one stream.
 pub(super) struct Interval<'a> {
     pub(super) then: &'a StreamWindow,
     pub(super) now: &'a StreamWindow,
     pub(super) elapsed: Duration,
-    /// Whether a process has read the consumer meanwhile.
-    pub(super) was_read: bool,
+    pub(super) activity: ReadActivity,
 }
 
 impl Interval<'_> {
@@ -32,11 +40,15 @@ impl Interval<'_> {
     /// Whether the stream has deleted messages that the consumer may have needed. They can be of other subjects, or handled.
     pub(super) fn may_have_lost(&self) -> bool {
         let Some(deliveries) = self.deliveries().filter(|_| self.deletions() > 0) else {
-            return !self.was_read && self.has_unseen();
+            return self.was_unread() && self.has_unseen();
         };
         self.is_overtaken(deliveries)
             || self.is_thinned_out(deliveries)
-            || !self.was_read && self.has_unseen()
+            || self.was_unread() && self.has_unseen()
+    }
+
+    const fn was_unread(&self) -> bool {
+        matches!(self.activity, ReadActivity::Unread)
     }
 
     /// `None` if the two observations cannot be compared.
@@ -116,7 +128,7 @@ impl Interval<'_> {
         let is_incomplete = then.pending + arrivals > deliveries + now.pending;
         // A subject loses an unread message only when it has `limit` later ones.
         let is_slow = then.pending > deliveries && deliveries + now.pending >= limit;
-        let was_away = !self.was_read && now.pending >= limit;
+        let was_away = self.was_unread() && now.pending >= limit;
         is_incomplete && (is_slow || was_away)
     }
 
@@ -174,7 +186,7 @@ mod tests {
             then,
             now,
             elapsed: Duration::from_secs(20),
-            was_read: true,
+            activity: ReadActivity::Read,
         };
         (interval.lost(), interval.may_have_lost())
     }
@@ -221,7 +233,7 @@ mod tests {
                 then: &mixed(window(1, 10, 10, 5)),
                 now: &now,
                 elapsed: Duration::from_secs(20),
-                was_read: false,
+                activity: ReadActivity::Unread,
             };
             interval.may_have_lost()
         };

@@ -15,6 +15,16 @@ const MANY: u64 = 5;
 /// If the last calls have failed and no call follows, the problem stays for so long.
 const REMEMBERED: Duration = Duration::from_mins(10);
 
+/// What is known about the call that follows the recorded calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NextCall {
+    /// A failed call will be repeated, so a pause without calls is no recovery.
+    Retry,
+    /// No failed call waits for a retry.
+    Unknown,
+}
+
+/// The recent failures and successes of one kind of call.
 #[derive(Debug, Default)]
 pub(crate) struct FailureRate {
     /// The calls from the oldest recent failure on. An entry begins with a failure, at most once per second.
@@ -90,8 +100,9 @@ impl FailureRate {
         now: Instant,
         kind: ProblemKind,
         who: &str,
-        will_retry: bool,
+        next_call: NextCall,
     ) -> Option<Problem> {
+        let will_retry = next_call == NextCall::Retry;
         let (failed, all) = self.count(now);
         let (since, last) = (self.since?, self.last.as_ref()?);
         // The failures of a handler can have ended as dead letters. The next call of the application probably fails, too.
@@ -139,7 +150,7 @@ mod tests {
     use super::*;
 
     /// `calls` has one character per `step` seconds: `x` fails, `.` succeeds. Returns `E` for an error and `n` for a notice.
-    fn reports(step: u64, calls: &str, will_retry: bool) -> String {
+    fn reports(step: u64, calls: &str, next_call: NextCall) -> String {
         let (mut rate, mut now) = (FailureRate::default(), Instant::now());
         let report = |call| {
             now += Duration::from_secs(step);
@@ -148,7 +159,7 @@ mod tests {
                 '.' => rate.succeeded(),
                 _ => {}
             }
-            rate.problem(now, ProblemKind::HandlersFailing, "it", will_retry)
+            rate.problem(now, ProblemKind::HandlersFailing, "it", next_call)
                 .map_or('-', |it| if it.is_notice() { 'n' } else { 'E' })
         };
         calls.chars().map(report).collect()
@@ -157,25 +168,25 @@ mod tests {
     #[test]
     fn occasional_failures_and_a_short_outage_need_nobody() {
         assert!(
-            reports(1, &"x..".repeat(100), true)
+            reports(1, &"x..".repeat(100), NextCall::Retry)
                 .chars()
                 .all(|it| it == '-')
         );
-        assert!(!reports(1, &"xxx...........".repeat(20), true).contains('E'));
-        assert_eq!(reports(5, "xxxx......", true), "--nnnnn---");
+        assert!(!reports(1, &"xxx...........".repeat(20), NextCall::Retry).contains('E'));
+        assert_eq!(reports(5, "xxxx......", NextCall::Retry), "--nnnnn---");
     }
 
     #[test]
     fn waves_of_failures_are_one_problem_until_they_end() {
         assert_eq!(
-            reports(10, "xxxx..xx...xx.......", true),
+            reports(10, "xxxx..xx...xx.......", NextCall::Retry),
             "--nEEEEEEEEEEEEEEE--"
         );
     }
 
     #[test]
     fn a_pause_between_retries_is_no_recovery() {
-        assert_eq!(reports(250, "xxx   .", true), "--EEEE-");
-        assert_eq!(reports(250, "xxx   .", false), "--Enn--");
+        assert_eq!(reports(250, "xxx   .", NextCall::Retry), "--EEEE-");
+        assert_eq!(reports(250, "xxx   .", NextCall::Unknown), "--Enn--");
     }
 }

@@ -25,7 +25,10 @@ use crate::{
 };
 
 pub use self::kind::{ProblemKind, Severity};
-pub(crate) use self::{debounce::Debounce, failure_rate::FailureRate};
+pub(crate) use self::{
+    debounce::Debounce,
+    failure_rate::{FailureRate, NextCall},
+};
 
 /// An observation that operators should know. A person must act, unless it is a [notice](Self::is_notice).
 ///

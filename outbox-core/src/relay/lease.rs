@@ -158,7 +158,7 @@ pub(super) async fn run<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToke
     let mut released = true;
     let mut is_standby = false;
     while !stop.is_cancelled() {
-        telemetry::relay_leader(&target, false);
+        telemetry::relay_is_not_leader(&target);
         let taken = tokio::select! {
             taken = watched(relay, acquire(relay)) => taken,
             // The statement may still take the lease.
@@ -220,7 +220,7 @@ pub(super) async fn run<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToke
     relay
         .status
         .update(|status| status.state = RelayState::Stopped);
-    telemetry::relay_leader(&target, false);
+    telemetry::relay_is_not_leader(&target);
     released
 }
 
@@ -329,7 +329,7 @@ async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &Cancellation
         status.broker_connected = publisher.connection().is_some();
         status.problem = None;
     });
-    telemetry::relay_leader(&lease.target, true);
+    telemetry::relay_is_leader(&lease.target);
     tracing::info!(target_name = %lease.target, "the relay is the leader");
     let signal = relay.bus.signal();
     let _leading = signal.lead();
@@ -407,7 +407,7 @@ fn step_down<S: RelayStore>(relay: &Relay<S>, lease: &Lease, problem: Option<&st
         status.problem = problem.map(|text| status.problem.take().unwrap_or(text.to_owned()));
         status.unavailable.clear();
     });
-    telemetry::relay_leader(&lease.target, false);
+    telemetry::relay_is_not_leader(&lease.target);
 }
 
 /// Renews the lease. Returns from when it counts, or `None` if it is not certainly ours.

@@ -11,7 +11,7 @@ use crate::{
     component::Component,
     error::BoxError,
     health::Health,
-    loss::{self, expiry},
+    loss::{self, ReadActivity, expiry},
     periods::Periods,
     problem::{
         stage::{Flow, Stage},
@@ -73,8 +73,13 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         let Some(broker) = direct else { return Ok(()) };
         for name in self.own.iter().map(|it| &it.name).chain(unattended.keys()) {
             let stored = losses.iter().find(|it| it.consumer == *name);
-            let (old, has_read) = (stored.map(|it| &*it.checkpoint), self.read.contains(name));
-            if let Some(new) = loss::observe(&*broker, name, old, &progress, has_read).await?
+            let old = stored.map(|it| &*it.checkpoint);
+            let activity = if self.read.contains(name) {
+                ReadActivity::Read
+            } else {
+                ReadActivity::Unread
+            };
+            if let Some(new) = loss::observe(&*broker, name, old, &progress, activity).await?
                 && self.bus.store().save_checkpoint(old, &new).await?
                 && new.reason.is_some()
             {

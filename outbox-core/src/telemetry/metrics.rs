@@ -31,14 +31,16 @@ pub(crate) fn publish_lag(target: &str, lag: Duration) {
         .record(lag.as_secs_f64());
 }
 
-/// Whether this process has the relay's lease.
-pub(crate) fn relay_leader(target: &str, is_leader: bool) {
+/// Records that this process has the lease of the target's relay.
+pub(crate) fn relay_is_leader(target: &str) {
     #[cfg(feature = "metrics")]
-    metrics::gauge!("outbox_relay_leader", "target" => target.to_owned()).set(if is_leader {
-        1.0
-    } else {
-        0.0
-    });
+    metrics::gauge!("outbox_relay_leader", "target" => target.to_owned()).set(1.0);
+}
+
+/// Records that this process does not have the lease of the target's relay.
+pub(crate) fn relay_is_not_leader(target: &str) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("outbox_relay_leader", "target" => target.to_owned()).set(0.0);
 }
 
 /// Records the backlog of an outbox, with its held events per reason.
@@ -108,14 +110,16 @@ pub(crate) fn dead_letter_count(count: u64) {
     metrics::gauge!("outbox_dead_letters").set(count as f64);
 }
 
-/// Whether a consumer has stopped pulling because its database is unavailable.
-pub(crate) fn consumer_paused(consumer: &str, paused: bool) {
+/// Records that a consumer has stopped pulling, because its database is unavailable or an operator has paused it.
+pub(crate) fn consumer_paused(consumer: &str) {
     #[cfg(feature = "metrics")]
-    metrics::gauge!("outbox_consumer_paused", "consumer" => consumer.to_owned()).set(if paused {
-        1.0
-    } else {
-        0.0
-    });
+    metrics::gauge!("outbox_consumer_paused", "consumer" => consumer.to_owned()).set(1.0);
+}
+
+/// Records that the pause of a consumer has ended.
+pub(crate) fn consumer_resumed(consumer: &str) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("outbox_consumer_paused", "consumer" => consumer.to_owned()).set(0.0);
 }
 
 /// An operation of outbox has failed once.

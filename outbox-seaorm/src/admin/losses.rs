@@ -22,7 +22,12 @@ impl Admin {
         let (name, old) = (&stored.consumer, Some(&*stored.checkpoint));
         let mut live = processes.iter().filter(|it| it.is_live());
         let is_read = live.any(|it| it.consumer(name).is_some());
-        let new = loss::observe(&*broker, name, old, progress, is_read).await?;
+        let activity = if is_read {
+            loss::ReadActivity::Read
+        } else {
+            loss::ReadActivity::Unread
+        };
+        let new = loss::observe(&*broker, name, old, progress, activity).await?;
         if let Some(new) = new.as_ref().filter(|it| it.reason.is_some()) {
             stored.count += new.count;
             (stored.reason, stored.at) = (new.reason.clone(), None);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::problem::{
-    FailureRate, Problem, ProblemKind,
+    FailureRate, NextCall, Problem, ProblemKind,
     retries::{self, Retried},
 };
 
@@ -162,7 +162,11 @@ impl Retries {
             now,
             ProblemKind::HandlersFailing,
             &format!("consumer `{consumer}`"),
-            will_retry,
+            if will_retry {
+                NextCall::Retry
+            } else {
+                NextCall::Unknown
+            },
         );
         let retrying = retries::problem(consumer, messages, self.last_error.as_deref());
         failing
