@@ -24,14 +24,14 @@ pub(crate) struct Call {
 }
 
 #[derive(Debug)]
-pub(crate) struct Calls {
+pub(crate) struct BusCalls {
     pub(crate) begin: Call,
     pub(crate) publish: Call,
     pub(crate) cancel: Call,
     pub(crate) commit: Call,
 }
 
-impl Default for Calls {
+impl Default for BusCalls {
     fn default() -> Self {
         let call = |name| Call {
             name,
@@ -47,7 +47,7 @@ impl Default for Calls {
     }
 }
 
-impl Calls {
+impl BusCalls {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         [&self.begin, &self.publish, &self.cancel, &self.commit]
             .into_iter()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox::{Bus, SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{InboxStore, InboxWriter, Pool, RelayStore, Store};
+use outbox_core::store::{InboxStore, InboxWriter, PoolKind, RelayStore, Store};
 use outbox_tests::{Database, Log, PgBouncer, Postgres, Proxy, TestDatabase, eventually, test_on};
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, TransactionTrait};
 
@@ -312,7 +312,7 @@ async fn commits_that_wait_for_a_standby_keep_their_connections() {
         .acquire_timeout(4 * TIMEOUT);
     let store = store.statement_timeout(TIMEOUT).build().unwrap();
     join_all((0..3).map(async |_| {
-        let tx = store.begin(Pool::Consumer).await.unwrap();
+        let tx = store.begin(PoolKind::Consumer).await.unwrap();
         run(
             &tx,
             "SET LOCAL synchronous_commit = on; INSERT INTO effects VALUES (1)",
@@ -324,14 +324,14 @@ async fn commits_that_wait_for_a_standby_keep_their_connections() {
         );
     }))
     .await;
-    store.begin(Pool::Consumer).await.expect_err("all wait");
+    store.begin(PoolKind::Consumer).await.expect_err("all wait");
     assert_eq!(user.sessions(&db).await, 4, "the handlers' and the monitor");
     let effects = async || number(&db.connection, "SELECT COUNT(*) FROM effects").await;
     assert_eq!(effects().await, 0);
     let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     run(&db.connection, cancel).await;
     eventually("the commits", DEADLINE, async || effects().await == 3).await;
-    store.begin(Pool::Consumer).await.unwrap();
+    store.begin(PoolKind::Consumer).await.unwrap();
 }
 
 /// The lost transactions have locks, and the server does not learn that their client is gone.
@@ -345,7 +345,7 @@ async fn connections_that_the_network_has_lost_are_replaced(kind: Database) {
     let proxy = Proxy::start(&db.url).await;
     let store = small_store(unused_pool(&proxy.through(&db.url)).await);
     let insert = async |number: u32| {
-        let tx = store.begin(Pool::Consumer).await.unwrap();
+        let tx = store.begin(PoolKind::Consumer).await.unwrap();
         run(&tx, &format!("INSERT INTO effects VALUES ({number})")).await;
         tx
     };
@@ -355,8 +355,9 @@ async fn connections_that_the_network_has_lost_are_replaced(kind: Database) {
     let commits = join_all(open.into_iter().map(|tx| store.commit(tx))).await;
     assert!(commits.iter().all(Result::is_err));
     // One INSERT at a time. In InnoDB, one that has waited for a lost row keeps a lock on the gap, which blocks its neighbours.
-    let new =
-        join_all((1..=3).map(async |number| (number, store.begin(Pool::Consumer).await.unwrap())));
+    let new = join_all(
+        (1..=3).map(async |number| (number, store.begin(PoolKind::Consumer).await.unwrap())),
+    );
     for (number, tx) in tokio::time::timeout(DEADLINE, new).await.unwrap() {
         let sql = format!("INSERT INTO effects VALUES ({number})");
         tokio::time::timeout(DEADLINE, run(&tx, &sql))
@@ -404,7 +405,7 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         join_all([(); 2].map(|()| store.read(TARGET, &query))),
         release
     );
-    let handler = store.begin(Pool::Consumer).await.unwrap();
+    let handler = store.begin(PoolKind::Consumer).await.unwrap();
     if kind == Database::Postgres {
         let changed = "SELECT FROM pg_settings WHERE name IN ('enable_seqscan', 'jit') AND setting <> reset_val";
         let changed = handler
@@ -418,7 +419,7 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         );
     }
     store
-        .begin(Pool::Consumer)
+        .begin(PoolKind::Consumer)
         .await
         .expect_err("the other connection is the relay's last one");
     store.read(TARGET, &query).await.unwrap();
@@ -434,7 +435,7 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         .build()
         .unwrap();
     store
-        .commit(store.begin(Pool::Consumer).await.unwrap())
+        .commit(store.begin(PoolKind::Consumer).await.unwrap())
         .await
         .unwrap();
     let pause = outbox::admin::Action::Pause(outbox::admin::Component::Relay(TARGET.to_owned()));
@@ -449,7 +450,7 @@ async fn the_pools_pass_connections_on_when_the_server_is_full(kind: Database) {
         "the system's statements commit"
     );
     store
-        .begin(Pool::Consumer)
+        .begin(PoolKind::Consumer)
         .await
         .expect_err("the relay keeps it");
 }
@@ -462,7 +463,7 @@ async fn a_full_server_gets_spare_connections_back(kind: Database) {
     let user = User::create(&db, 6).await;
     let store = SeaOrm::new(user.pool.clone());
     store.ping().await.unwrap();
-    drop(join_all((0..5).map(async |_| store.begin(Pool::Consumer).await.unwrap())).await);
+    drop(join_all((0..5).map(async |_| store.begin(PoolKind::Consumer).await.unwrap())).await);
     eventually("room for others", DEADLINE, async || {
         user.sessions(&db).await < 6
     })

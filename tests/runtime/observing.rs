@@ -13,7 +13,9 @@ use outbox::{
     health::RelayState,
     store::{Clock, ManualClock},
 };
-use outbox_core::store::{AttemptStart, Backlog, HeldReason, InboxStore, MessageKey, Pool, Store};
+use outbox_core::store::{
+    AttemptStart, Backlog, HeldReason, InboxStore, MessageKey, PoolKind, Store,
+};
 use outbox_tests::{
     Database, Log, Operate, TestDatabase, eventually, on_every_database, sentences, test_on,
 };
@@ -175,7 +177,7 @@ on_every_database! {
         let store = Bus::new("shop", store).store().clone();
         store.migrate().await.unwrap();
         for days in [2, 6, 0] {
-            let tx = store.begin(Pool::Consumer).await.unwrap();
+            let tx = store.begin(PoolKind::Consumer).await.unwrap();
             let key = |_| MessageKey::new(uuid::Uuid::now_v7(), "shop", "shop.orders.placed", b"{}");
             let keys: Vec<_> = (0..1500).map(key).collect();
             store.record(&tx, &outbox_core::store::InboxWriter::new("shipping"), &keys).await.unwrap();

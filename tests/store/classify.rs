@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use outbox::{BoxError, HandlerError, SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{Pool, Store};
+use outbox_core::store::{PoolKind, Store};
 use outbox_tests::{
     Database, MySql, MySqlConfig, TestDatabase, on_databases, on_every_database, test_on,
 };
@@ -104,7 +104,7 @@ on_every_database! {
         assert_eq!(store.classify(&Mine(duplicate)), Some(StoreErrorKind::Other));
         assert_eq!(store.classify(&fmt::Error), None, "no database error");
         assert_eq!(store.classify(&DbErr::RecordNotFound("a thing".to_owned())), None, "not from the database");
-        let error = store.insert(&store.begin(Pool::User).await.expect("begin"), "unknown", &[]).await.expect_err("unknown");
+        let error = store.insert(&store.begin(PoolKind::User).await.expect("begin"), "unknown", &[]).await.expect_err("unknown");
         assert_eq!(store.classify(&error), Some(StoreErrorKind::Configuration));
     }
 
@@ -125,7 +125,7 @@ on_every_database! {
         let store = store(&db).await;
         run(&db.connection, "CREATE TABLE things (id INTEGER PRIMARY KEY, n INTEGER)").await;
         run(&db.connection, "INSERT INTO things VALUES (1, 0)").await;
-        let first = store.begin(Pool::User).await.expect("begin");
+        let first = store.begin(PoolKind::User).await.expect("begin");
         run(&first, "UPDATE things SET n = 1").await;
         let error = match db.kind {
             Database::Postgres => {
@@ -169,7 +169,7 @@ on_every_database! {
         let reserved = small.begin().await.expect("begin");
         let exhausted = small.execute_unprepared("SELECT 1").await.expect_err("no connection is free");
         // The same of a unit of work that a handler wants to begin.
-        let own = SeaOrm::new(small.clone()).begin(Pool::User).await.expect_err("no connection is free");
+        let own = SeaOrm::new(small.clone()).begin(PoolKind::User).await.expect_err("no connection is free");
         assert_eq!(store.classify(&own), Some(StoreErrorKind::Busy));
         assert_eq!(store.classify(&Box::new(own)), Some(StoreErrorKind::Busy), "behind a wrapper");
         reserved.rollback().await.expect("roll back");
@@ -210,7 +210,7 @@ on_databases! {
 
     async fn a_killed_connection_is_unavailable(db: TestDatabase) {
         let store = store(&db).await;
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         let id = if db.kind == Database::Postgres { "SELECT pg_backend_pid()" } else { "SELECT CONNECTION_ID()" };
         let row = tx.query_one_raw(sea_orm::Statement::from_string(tx.get_database_backend(), id)).await.expect("ask").expect("a row");
         match db.kind {
@@ -281,7 +281,7 @@ async fn the_language_of_the_server_does_not_matter(kind: Database) {
         (&ids[..1], vec![false]),
         (&ids[..], vec![false, true, true]),
     ] {
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         let recorded = store
             .record_ids(&tx, "shipping", ids)
             .await

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::error::StoreErrorKind;
-use outbox_core::store::{Pool, Store};
+use outbox_core::store::{PoolKind, Store};
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
@@ -30,7 +30,7 @@ on_every_database! {
         let only = outbox_tests::connect(&db.url, 1).await.expect("connect");
         let store = migrated(outbox::SeaOrm::new(only.clone())).await;
         for written in 1..=10 {
-            let tx = store.begin(Pool::User).await.expect("begin");
+            let tx = store.begin(PoolKind::User).await.expect("begin");
             drop(futures_util::FutureExt::now_or_never(tx.begin()));
             store.rollback(tx).await.expect("roll back");
             run(&only, "INSERT INTO notes VALUES (1)").await;
@@ -41,7 +41,7 @@ on_every_database! {
 
     async fn a_transaction_commits_or_rolls_back(db: TestDatabase) {
         let store = store_and_table(&db).await;
-        for pool in [Pool::User, Pool::Consumer] {
+        for pool in [PoolKind::User, PoolKind::Consumer] {
             let before = things(&db).await;
             let tx = store.begin(pool).await.expect("begin");
             run(&tx, &format!("INSERT INTO things VALUES ({before}, 0)")).await;
@@ -66,7 +66,7 @@ on_every_database! {
     async fn a_live_nested_transaction_is_caught(db: TestDatabase) {
         let store = store_and_table(&db).await;
         for depth in 1..=3 {
-            let tx = store.begin(Pool::Consumer).await.expect("begin");
+            let tx = store.begin(PoolKind::Consumer).await.expect("begin");
             run(&tx, "INSERT INTO things VALUES (1, 0)").await;
             let mut nested: Vec<DatabaseTransaction> = vec![tx.begin().await.expect("nested")];
             for _ in 1..depth {
@@ -94,7 +94,7 @@ on_every_database! {
     /// except on SQLite, which has no read-only transactions.
     async fn a_rollback_frees_the_locks_of_a_live_nested_transaction(db: TestDatabase) {
         let store = store_and_table(&db).await;
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         run(&tx, "INSERT INTO things VALUES (1, 0)").await;
         let nested = tx.begin().await.expect("nested");
         run(&nested, "INSERT INTO things VALUES (2, 0)").await;
@@ -111,7 +111,7 @@ on_every_database! {
     async fn a_swallowed_error_is_never_a_silent_loss(db: TestDatabase) {
         let store = store_and_table(&db).await;
         run(&db.connection, "INSERT INTO things VALUES (1, 0)").await;
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         run(&tx, "INSERT INTO things VALUES (2, 0)").await;
         tx.execute_unprepared("INSERT INTO things VALUES (1, 0)").await.expect_err("a duplicate");
         let committed = store.commit(tx).await;
@@ -128,7 +128,7 @@ on_every_database! {
     async fn a_transaction_that_was_ended_by_hand_is_lost(db: TestDatabase) {
         let store = store_and_table(&db).await;
         for sql in ["COMMIT", "ROLLBACK"] {
-            let tx = store.begin(Pool::Consumer).await.expect("begin");
+            let tx = store.begin(PoolKind::Consumer).await.expect("begin");
             tx.execute_unprepared(sql).await.expect(sql);
             let error = store.commit(tx).await.expect_err("lost");
             assert_eq!(error.kind(), StoreErrorKind::TransactionLost, "{sql}");
@@ -143,7 +143,7 @@ on_every_database! {
         let one = db.connect(1).await;
         let store = outbox_seaorm::SeaOrm::builder(one.clone()).share_connections().build().expect("a store");
         for round in 0..200 {
-            for pool in [Pool::User, Pool::Consumer] {
+            for pool in [PoolKind::User, PoolKind::Consumer] {
                 // Dropped after so many polls: each is another place in the exchange.
                 let mut begin = Box::pin(store.begin(pool));
                 for _ in 0..round % 20 {
@@ -163,7 +163,7 @@ on_every_database! {
     async fn a_cancelled_commit_runs_to_its_end(db: TestDatabase) {
         let store = store_and_table(&db).await;
         for id in 0..40 {
-            let tx = store.begin(Pool::Consumer).await.expect("begin");
+            let tx = store.begin(PoolKind::Consumer).await.expect("begin");
             run(&tx, &format!("INSERT INTO things VALUES ({id}, 0)")).await;
             let _ = tokio::time::timeout(Duration::from_micros(1), store.commit(tx)).await;
         }
@@ -185,8 +185,8 @@ on_databases! {
         run(&db.connection, "INSERT INTO things VALUES (1, 0), (2, 0)").await;
         let mut lost = 0;
         for _ in 0..5 {
-            let first = store.begin(Pool::Consumer).await.expect("begin");
-            let second = store.begin(Pool::Consumer).await.expect("begin");
+            let first = store.begin(PoolKind::Consumer).await.expect("begin");
+            let second = store.begin(PoolKind::Consumer).await.expect("begin");
             run(&first, "UPDATE things SET n = 0 WHERE id = 1").await;
             run(&second, "UPDATE things SET n = 0 WHERE id = 2").await;
             let both = tokio::join!(
@@ -217,7 +217,7 @@ on_databases! {
 
 /// Every connection of both pools begins and commits as it should.
 async fn poisoned_by_nothing(store: &outbox_seaorm::SeaOrm, db: &TestDatabase) {
-    for pool in [Pool::User, Pool::Consumer] {
+    for pool in [PoolKind::User, PoolKind::Consumer] {
         let before = things(db).await;
         let tx = store.begin(pool).await.expect("begin");
         run(&tx, "INSERT INTO things VALUES (1000, 0)").await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::admin::DeadLetterId;
+use outbox::{DeadKeyPolicy, admin::DeadLetterId};
 use outbox_core::store::{HeldFilter, HeldFrom, HeldReason, HeldRow, RelayStore};
 use outbox_tests::{Database, Operate, TestDatabase, on_every_database};
 use uuid::Uuid;
@@ -26,7 +26,7 @@ on_every_database! {
         let mut row = to_held(&rows[0], HeldReason::Retrying);
         row.due_in = Duration::from_secs(7);
         row.attempts = 2;
-        store.hold(&lease, &[row], false).await.expect("hold");
+        store.hold(&lease, &[row], DeadKeyPolicy::Skip).await.expect("hold");
         assert_eq!(read_ids(&store).await, [rows[1].id]);
         let moved = held(&store, all_held()).await;
         assert_eq!(moved.len(), 1);
@@ -44,19 +44,19 @@ on_every_database! {
         let lease = lease(&store).await;
         let mut moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect();
         moves[550].id = Uuid::now_v7();
-        let error = store.hold(&lease, &moves, false).await.expect_err("one is not there");
+        let error = store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect_err("one is not there");
         assert_eq!(error.operation(), "move rows to the held table");
         assert_eq!(read_ids(&store).await.len(), 600);
         assert!(held(&store, all_held()).await.is_empty());
         moves[550].id = rows[550].id;
         moves.push(moves[0].clone());
-        store.hold(&lease, &moves, false).await.expect_err("one stands twice");
+        store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect_err("one stands twice");
         assert_eq!((read_ids(&store).await.len(), held(&store, all_held()).await.len()), (600, 0));
         moves.pop();
-        store.hold(&lease, &moves, false).await.expect("hold");
+        store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
         assert!(read_ids(&store).await.is_empty());
         assert_eq!(ids(&held(&store, all_held()).await), rows.iter().map(|row| row.id).collect::<Vec<_>>(), "in order");
-        store.hold(&lease, &[], false).await.expect("nothing is fine too");
+        store.hold(&lease, &[], DeadKeyPolicy::Skip).await.expect("nothing is fine too");
     }
 
     /// A row comes back with its old number, its count of failures and its first error.
@@ -67,7 +67,7 @@ on_every_database! {
         let mut moves = vec![to_held(&rows[0], HeldReason::Retrying), to_held(&rows[1], HeldReason::Blocked)];
         moves[0].attempts = 2;
         moves[1].attempts = 0;
-        store.hold(&lease, &moves, false).await.expect("hold");
+        store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
         let heads = all_heads(&store).await;
         assert_eq!(heads.len(), 2);
         store.requeue(&lease, &heads).await.expect("bring back");
@@ -79,7 +79,7 @@ on_every_database! {
         clock.advance(Duration::from_secs(1));
         let mut again = to_held(&rows[0], HeldReason::Dead);
         again.error = Some("second".to_owned());
-        store.hold(&lease, &[again, to_held(&rows[1], HeldReason::Blocked)], true).await.expect("hold");
+        store.hold(&lease, &[again, to_held(&rows[1], HeldReason::Blocked)], DeadKeyPolicy::Block).await.expect("hold");
         let after = held(&store, all_held()).await;
         assert_eq!((after[0].first_error.as_deref(), after[0].last_error.as_deref()), (Some("first"), Some("second")));
         assert_eq!((after[1].first_error.as_deref(), after[1].last_error.as_deref()), (None, None));
@@ -91,7 +91,7 @@ on_every_database! {
         let store = store(&db).await;
         let rows = publish(&store, &[record(None), record(None), record(None)]).await;
         let lease = lease(&store).await;
-        store.hold(&lease, &rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect::<Vec<_>>(), false).await.expect("hold");
+        store.hold(&lease, &rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect::<Vec<_>>(), DeadKeyPolicy::Skip).await.expect("hold");
         run(&db.connection, match db.kind {
             Database::Postgres => "TRUNCATE outbox_event RESTART IDENTITY",
             Database::MariaDb | Database::MySql => "TRUNCATE TABLE outbox_event",
@@ -115,7 +115,7 @@ on_every_database! {
         let mut moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Retrying)).collect();
         moves[1].due_in = MINUTE;
         moves[3].reason = HeldReason::Dead;
-        store.hold(&lease, &moves, false).await.expect("hold");
+        store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
         let due = async |except: &[String], limit| {
             let heads = store.held_due(TARGET, except, limit).await.expect("what is due");
             assert!(heads.iter().all(|head| head.due));
@@ -137,7 +137,7 @@ on_every_database! {
         let lease = lease(&store).await;
         let mut moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect();
         moves[7].reason = HeldReason::Dead;
-        store.hold(&lease, &moves, false).await.expect("hold");
+        store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
         let mut found = Vec::new();
         for mut place in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
             loop {
@@ -167,7 +167,8 @@ on_every_database! {
             let rows = publish(&store, &[a, b, c, dead, record(None), scheduled]).await;
             let reasons = [HeldReason::Retrying, HeldReason::Retrying, HeldReason::Blocked, HeldReason::Dead, HeldReason::Blocked];
             let moves: Vec<_> = rows.iter().zip(reasons).map(|(row, reason)| to_held(row, reason)).collect();
-            store.hold(&lease, &moves, dead_blocks).await.expect("hold");
+            let policy = if dead_blocks { DeadKeyPolicy::Block } else { DeadKeyPolicy::Skip };
+            store.hold(&lease, &moves, policy).await.expect("hold");
             let asked = ["x", "x ", "dead", "none", "scheduled"].map(key);
             let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
             let mut lowest = store.lowest_held(TARGET, &asked).await.expect("lowest");
@@ -194,7 +195,7 @@ on_every_database! {
             row.due_in = Duration::from_secs(number as u64);
             row
         }).collect();
-        store.hold(&lease, &moves, true).await.expect("hold");
+        store.hold(&lease, &moves, DeadKeyPolicy::Block).await.expect("hold");
         let select = async |filter: HeldFilter| -> Vec<usize> {
             let found = held(&store, filter).await;
             found.iter().map(|row| rows.iter().position(|other| other.id == row.row.id).expect("known")).collect()
@@ -226,7 +227,7 @@ on_every_database! {
         let mut dead = to_held(&rows[0], HeldReason::Dead);
         dead.due_in = MINUTE;
         dead.attempts = 10;
-        store.hold(&lease, &[dead, to_held(&rows[1], HeldReason::Blocked)], true).await.expect("hold");
+        store.hold(&lease, &[dead, to_held(&rows[1], HeldReason::Blocked)], DeadKeyPolicy::Block).await.expect("hold");
         let all = held(&store, all_held()).await;
         assert!(!admin.replay(DeadLetterId::Outbox(all[1].id)).await.expect("replay"));
         assert!(!admin.discard(DeadLetterId::Outbox(all[1].id)).await.expect("discard"));
@@ -240,7 +241,7 @@ on_every_database! {
         store.requeue(&lease, &heads).await.expect("bring back");
         let back = read(&store, everything()).await;
         assert_eq!((back.len(), back[0].id, back[0].attempts), (1, rows[0].id, 0));
-        store.hold(&lease, &[to_held(&back[0], HeldReason::Dead)], false).await.expect("hold");
+        store.hold(&lease, &[to_held(&back[0], HeldReason::Dead)], DeadKeyPolicy::Skip).await.expect("hold");
         let id = held(&store, all_held()).await.iter().find(|row| row.reason == HeldReason::Dead).expect("dead").id;
         assert!(admin.discard(DeadLetterId::Outbox(id)).await.expect("discard"));
         assert!(!admin.discard(DeadLetterId::Outbox(id)).await.expect("gone"));

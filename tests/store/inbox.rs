@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{
-    AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, InboxWriter, MessageKey, Pool,
+    AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, InboxWriter, MessageKey, PoolKind,
     Pruned, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
@@ -109,7 +109,7 @@ on_every_database! {
         let store = store(&db).await;
         let (old, new) = (Uuid::now_v7(), Uuid::now_v7());
         record_one(&store, "a", &[old]).await;
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         assert_eq!(store.record_ids(&tx, "a", &[old]).await.expect("record"), [false]);
         assert_eq!(store.record_ids(&tx, "a", &[new]).await.expect("record"), [true]);
         assert!(!store.is_recorded("a", new).await.expect("look up"), "not from outside");
@@ -122,12 +122,12 @@ on_every_database! {
         let store = store(&db).await;
         for commit in [true, false] {
             let id = Uuid::now_v7();
-            let first = store.begin(Pool::Consumer).await.expect("begin");
+            let first = store.begin(PoolKind::Consumer).await.expect("begin");
             assert_eq!(store.record_ids(&first, "a", &[id]).await.expect("record"), [true]);
             let second = tokio::spawn({
                 let store = store.clone();
                 async move {
-                    let tx = store.begin(Pool::Consumer).await.expect("begin");
+                    let tx = store.begin(PoolKind::Consumer).await.expect("begin");
                     let fresh = store.record_ids(&tx, "a", &[id]).await;
                     store.commit(tx).await.expect("commit");
                     fresh
@@ -155,7 +155,7 @@ on_every_database! {
                 fastrand::shuffle(&mut ids);
                 for id in ids {
                     loop {
-                        let tx = store.begin(Pool::Consumer).await.expect("begin");
+                        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
                         match store.record_ids(&tx, "a", &[id]).await {
                             Ok(fresh) if fresh[0] => {
                                 tx.execute_unprepared("INSERT INTO effects VALUES (1)").await.expect("effect");
@@ -462,7 +462,7 @@ on_databases! {
         record_one(&store, "a", &[Uuid::now_v7(), Uuid::now_v7()]).await;
         store.finish_attempt("a", Uuid::now_v7(), &end(false, false, true, None)).await.expect("end");
         clock.advance(10 * MINUTE);
-        let slow = store.begin(Pool::Consumer).await.expect("begin");
+        let slow = store.begin(PoolKind::Consumer).await.expect("begin");
         store.record_ids(&slow, "a", &[Uuid::now_v7()]).await.expect("record");
         let soon = Duration::from_secs(3);
         let pruned = tokio::time::timeout(soon, store.prune_some(MINUTE, 100)).await.expect("it waits");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outbox::error::StoreErrorKind;
-use outbox_core::store::{HeldReason, HoldMove, Pool, RelayStore, Store};
+use outbox::{DeadKeyPolicy, error::StoreErrorKind};
+use outbox_core::store::{HeldReason, HoldMove, PoolKind, RelayStore, Store};
 use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
@@ -63,7 +63,7 @@ on_every_database! {
         let store = store(&db).await;
         let bytes: Vec<u8> = (0..20 << 20).map(|number: u32| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         let huge = payload(bytes);
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         let written = store.insert(&tx, TARGET, std::slice::from_ref(&huge)).await;
         if db.kind == Database::MariaDb {
             let error = written.expect_err("larger than a packet");
@@ -83,7 +83,7 @@ on_every_database! {
 
     async fn what_rolls_back_is_gone(db: TestDatabase) {
         let store = store(&db).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store.insert(&tx, TARGET, &[record(None)]).await.expect("insert");
         store.rollback(tx).await.expect("roll back");
 
@@ -142,7 +142,7 @@ on_every_database! {
         let mut later = [record(Some("k")), record(None)];
         later[0].delay = Some(Duration::from_secs(60));
         later[1].delay = Some(Duration::from_secs(30));
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store.insert(&tx, TARGET, &[later[0].clone(), now.clone(), later[1].clone()]).await.expect("insert");
         store.commit(tx).await.expect("commit");
         assert_eq!(read_ids(&store).await, [now.id]);
@@ -180,13 +180,13 @@ on_every_database! {
         records[3].headers = "a: \0\n".to_owned();
         records[4].event_type = "t".repeat(256);
         for record in records {
-            let tx = store.begin(Pool::User).await.expect("begin");
+            let tx = store.begin(PoolKind::User).await.expect("begin");
             let error = store.insert(&tx, TARGET, &[record]).await.expect_err("refused");
             assert_eq!(error.operation(), "write to the outbox");
             store.insert(&tx, TARGET, &[self::record(None)]).await.expect("the transaction is still usable");
             store.rollback(tx).await.expect("roll back");
         }
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         let error = store.insert(&tx, "unknown", &[record(None)]).await.expect_err("no such target");
         assert!(format!("{error:?}").contains(".target(\\\"unknown\\\")"), "{error:?}");
         store.rollback(tx).await.expect("roll back");
@@ -198,7 +198,7 @@ on_every_database! {
             run(&db.connection, "ALTER DATABASE CHARACTER SET latin1").await;
         }
         let store = store(&db).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         if db.kind.speaks_mysql() {
             run(&tx, "SET sql_mode = ''").await;
         }
@@ -244,7 +244,7 @@ async fn batches_fit_into_the_servers_packets(kind: Database) {
     });
     let lease = lease(&store).await;
     store
-        .hold(&lease, &moves.collect::<Vec<_>>(), false)
+        .hold(&lease, &moves.collect::<Vec<_>>(), DeadKeyPolicy::Skip)
         .await
         .expect("hold");
     let held = held(&store, all_held()).await;

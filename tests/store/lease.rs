@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, error::StoreErrorKind};
+use outbox::{DeadKeyPolicy, SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{HeldReason, Lease, RelayStore};
 use outbox_tests::{Database, TestDatabase, on_every_database, test_on};
 use uuid::Uuid;
@@ -83,14 +83,14 @@ on_every_database! {
         scheduled.delay = Some(Duration::ZERO);
         let rows = publish(&store, &[record(Some("k")), record(Some("k")), record(Some("k")), scheduled]).await;
         let old = lease(&store).await;
-        store.hold(&old, &[to_held(&rows[1], HeldReason::Blocked)], false).await.expect("hold");
+        store.hold(&old, &[to_held(&rows[1], HeldReason::Blocked)], DeadKeyPolicy::Skip).await.expect("hold");
         clock.advance(2 * LENGTH);
         let new = lease(&store).await;
         let before = held(&store, all_held()).await;
 
         let heads = all_heads(&store).await;
         for error in [
-            store.hold(&old, &[to_held(&rows[0], HeldReason::Retrying)], false).await.expect_err("hold"),
+            store.hold(&old, &[to_held(&rows[0], HeldReason::Retrying)], DeadKeyPolicy::Skip).await.expect_err("hold"),
             store.requeue(&old, &heads).await.expect_err("bring back"),
         ] {
             assert_eq!(error.kind(), StoreErrorKind::Fenced);
@@ -105,7 +105,7 @@ on_every_database! {
         let (store, clock) = store_with_clock(&db).await;
         let mine = lease(&store).await;
         clock.advance(LENGTH - Duration::from_millis(1));
-        store.hold(&mine, &[], false).await.expect("hold");
+        store.hold(&mine, &[], DeadKeyPolicy::Skip).await.expect("hold");
         clock.advance(LENGTH - Duration::from_millis(1));
         assert!(!store.acquire(TARGET, Uuid::new_v4(), LENGTH).await.expect("acquire"));
     }
@@ -133,19 +133,22 @@ async fn the_idle_limit_ends_with_its_transaction(kind: Database) {
     )
     .await;
 
-    store.hold(&lease, &moves, false).await.expect("hold");
+    store
+        .hold(&lease, &moves, DeadKeyPolicy::Skip)
+        .await
+        .expect("hold");
     let seen = number(&pool, "SELECT CAST(@seen AS SIGNED)").await;
     assert_eq!(seen.unsigned_abs(), lease.length.as_secs() / 2);
     assert_eq!(limit().await, 1234, "after a commit");
     store.release(&lease).await.expect("release");
     store
-        .hold(&lease, &moves, false)
+        .hold(&lease, &moves, DeadKeyPolicy::Skip)
         .await
         .expect_err("no lease");
     assert_eq!(limit().await, 1234, "after a rollback");
     run(&pool, "DROP TABLE outbox_lease").await;
     store
-        .hold(&lease, &moves, false)
+        .hold(&lease, &moves, DeadKeyPolicy::Skip)
         .await
         .expect_err("no table");
     assert_eq!(limit().await, 1234, "after an error");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
-use outbox_core::store::{HeldReason, Pool, RelayStore, RuntimeStore, Store};
+use outbox::{DeadKeyPolicy, SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
+use outbox_core::store::{HeldReason, PoolKind, RelayStore, RuntimeStore, Store};
 use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, Statement, TransactionTrait};
 use uuid::Uuid;
@@ -42,7 +42,11 @@ async fn use_all(store: &SeaOrm) {
     let rows = publish(store, &[record(Some("k")), record(None)]).await;
     let lease = lease(store).await;
     store
-        .hold(&lease, &[to_held(&rows[0], HeldReason::Blocked)], false)
+        .hold(
+            &lease,
+            &[to_held(&rows[0], HeldReason::Blocked)],
+            DeadKeyPolicy::Skip,
+        )
         .await
         .expect("hold");
     store.lowest_held(TARGET, &["k"]).await.expect("lowest");
@@ -53,7 +57,7 @@ async fn use_all(store: &SeaOrm) {
         .expect("settle");
     store.backlog(TARGET).await.expect("backlog");
     store.probe_watermark(TARGET, None).await.expect("probe");
-    let tx = store.begin(Pool::Consumer).await.expect("begin");
+    let tx = store.begin(PoolKind::Consumer).await.expect("begin");
     store
         .record_ids(&tx, "a", &[Uuid::now_v7()])
         .await
@@ -233,7 +237,7 @@ on_every_database! {
     /// Inside the user's own migration.
     async fn it_runs_on_a_given_transaction(db: TestDatabase) {
         let store = SeaOrm::new(db.connection.clone());
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         SeaOrm::builder(sea_orm::DatabaseConnection::default()).migrate_with(&tx).await.expect("migrate");
         tx.commit().await.expect("commit");
         store.check_schema().await.expect("it is up to date");
@@ -250,7 +254,7 @@ on_every_database! {
         }
         let store = migrated(builder.build().expect("a store")).await;
         use_all(&store).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store.insert(&tx, "Group", &[record(None)]).await.expect("insert");
         store.commit(tx).await.expect("commit");
         assert_eq!(store.read("Group", &everything()).await.expect("read").len(), 1);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outbox::{SeaOrm, error::StoreErrorKind};
-use outbox_core::store::{InboxStore, Pool, RelayStore, Store};
+use outbox::{DeadKeyPolicy, SeaOrm, error::StoreErrorKind};
+use outbox_core::store::{InboxStore, PoolKind, RelayStore, Store};
 use outbox_tests::{
     Database, Direction, Proxy, SqliteFile, TestDatabase, on_databases, on_every_database,
 };
@@ -17,10 +17,10 @@ on_every_database! {
     async fn hung_handlers_starve_nobody(db: TestDatabase) {
         let store = SeaOrm::builder(db.connect(1).await).max_connections(4).acquire_timeout(Duration::from_secs(3)).build().expect("a store");
         let store = migrated(store).await;
-        let mut hung = vec![store.begin(Pool::Consumer).await.expect("begin")];
+        let mut hung = vec![store.begin(PoolKind::Consumer).await.expect("begin")];
         if db.kind != Database::Sqlite {
-            hung.push(store.begin(Pool::Consumer).await.expect("begin"));
-            let error = store.begin(Pool::Consumer).await.expect_err("none is free");
+            hung.push(store.begin(PoolKind::Consumer).await.expect("begin"));
+            let error = store.begin(PoolKind::Consumer).await.expect_err("none is free");
             assert_eq!(error.kind(), StoreErrorKind::Unavailable);
             store.start("a", Uuid::now_v7(), false).await.expect("the attempt log works");
         }
@@ -33,7 +33,7 @@ on_every_database! {
         let store = migrated(SeaOrm::builder(db.connect(1).await).share_connections().build().expect("a store")).await;
         let rows = publish(&store, &[record(None)]).await;
         store.settle(TARGET, &[settled(&rows[0])]).await.expect("settle");
-        let tx = store.begin(Pool::Consumer).await.expect("begin");
+        let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         assert_eq!(store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record"), [true]);
         store.commit(tx).await.expect("commit");
         let lease = lease(&store).await;
@@ -53,7 +53,7 @@ on_every_database! {
             Database::Sqlite => "BLOB",
         };
         run(&db.connection, &format!("CREATE TABLE outbox_inbox (message_id {id}, consumer INTEGER, processed_at INTEGER) {strict}")).await;
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         let error = store.record_ids(&tx, "hunter2", &[Uuid::now_v7()]).await.expect_err("wrong columns");
         drop(tx);
         let error = format!("{error:?} {error} {:?}", std::error::Error::source(&error).map(ToString::to_string));
@@ -92,7 +92,7 @@ on_databases! {
         let options = other.connection.get_postgres_connection_pool().connect_options();
         db.connection.get_postgres_connection_pool().set_connect_options((*options).clone());
         store.check_schema().await.expect_err("the other database is empty");
-        let tx = migrated(store.clone()).await.begin(Pool::Consumer).await.expect("begin");
+        let tx = migrated(store.clone()).await.begin(PoolKind::Consumer).await.expect("begin");
         store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record");
         store.commit(tx).await.expect("commit");
         assert_eq!(number(&other.connection, "SELECT COUNT(*) FROM outbox_inbox").await, 1);
@@ -109,14 +109,14 @@ on_databases! {
         let user = sea_orm::Database::connect(options).await.expect("connect");
         let store = migrated(SeaOrm::new(user)).await;
         store.ping().await.expect("it is there");
-        let open = store.begin(Pool::Consumer).await.expect("begin");
+        let open = store.begin(PoolKind::Consumer).await.expect("begin");
         let lease = lease(&store).await;
         proxy.cut().await;
         for error in [
             store.ping().await.expect_err("gone"),
             store.read(TARGET, &everything()).await.expect_err("gone"),
             store.renew(&lease).await.expect_err("gone"),
-            store.begin(Pool::User).await.expect_err("gone"),
+            store.begin(PoolKind::User).await.expect_err("gone"),
             store.commit(open).await.expect_err("gone"),
         ] {
             assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error:?}");
@@ -133,7 +133,7 @@ on_databases! {
         let store = migrated(SeaOrm::builder(user).max_connections(7).build().expect("a store")).await;
         let mut open = Vec::new();
         for _ in 0..4 {
-            open.push(store.begin(Pool::Consumer).await.expect("begin"));
+            open.push(store.begin(PoolKind::Consumer).await.expect("begin"));
         }
         for tx in open {
             store.commit(tx).await.expect("commit");
@@ -154,14 +154,14 @@ on_databases! {
         let lease = lease(&store).await;
         let mut open = Vec::new();
         for _ in 0..3 {
-            open.push(store.begin(Pool::Consumer).await.expect("begin"));
+            open.push(store.begin(PoolKind::Consumer).await.expect("begin"));
         }
         proxy.drop_direction(Direction::Downstream);
         for error in [
             store.read(TARGET, &everything()).await.expect_err("no answer"),
             store.renew(&lease).await.expect_err("no answer"),
-            store.hold(&lease, &[], false).await.expect_err("no answer"),
-            store.begin(Pool::Consumer).await.expect_err("no answer"),
+            store.hold(&lease, &[], DeadKeyPolicy::Skip).await.expect_err("no answer"),
+            store.begin(PoolKind::Consumer).await.expect_err("no answer"),
             store.rollback(open.pop().expect("open")).await.expect_err("no answer"),
             store.ping().await.expect_err("no answer"),
         ] {
@@ -172,7 +172,7 @@ on_databases! {
         proxy.restore().await;
         outbox_tests::eventually("new connections work", Duration::from_secs(10), async || {
             store.ping().await?;
-            let tx = store.begin(Pool::Consumer).await?;
+            let tx = store.begin(PoolKind::Consumer).await?;
             store.record_ids(&tx, "a", &[Uuid::now_v7()]).await?;
             store.commit(tx).await
         })
@@ -209,7 +209,7 @@ async fn everything_works_beside_a_sqlite_pool_of_one() {
         let store = store.clone();
         async move {
             for _ in 0..300 {
-                let tx = store.begin(Pool::User).await.expect("begin");
+                let tx = store.begin(PoolKind::User).await.expect("begin");
                 store
                     .insert(&tx, TARGET, &[record(None)])
                     .await
@@ -224,7 +224,7 @@ async fn everything_works_beside_a_sqlite_pool_of_one() {
             for _ in 0..100 {
                 let id = Uuid::now_v7();
                 store.start("a", id, false).await.expect("open");
-                let tx = store.begin(Pool::Consumer).await.expect("begin");
+                let tx = store.begin(PoolKind::Consumer).await.expect("begin");
                 assert_eq!(
                     store.record_ids(&tx, "a", &[id]).await.expect("record"),
                     [true]
@@ -276,7 +276,7 @@ async fn sqlite_in_memory_is_one_database() {
         for _ in 0..20 {
             let records = [record(None)];
             let (one, two) = tokio::join!(publish(&store, &records), async {
-                let tx = store.begin(Pool::Consumer).await.expect("begin");
+                let tx = store.begin(PoolKind::Consumer).await.expect("begin");
                 let fresh = store
                     .record_ids(&tx, "a", &[Uuid::now_v7()])
                     .await
@@ -331,7 +331,7 @@ async fn a_connection_that_cannot_be_used_is_refused() {
         for error in [
             store.migrate().await.expect_err("refused"),
             store.check_schema().await.expect_err("refused"),
-            store.begin(Pool::User).await.expect_err("refused"),
+            store.begin(PoolKind::User).await.expect_err("refused"),
             SeaOrm::builder(db).build().expect_err("refused"),
         ] {
             assert_eq!(error.kind(), StoreErrorKind::Configuration, "{error}");

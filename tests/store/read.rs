@@ -2,9 +2,9 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use outbox::SeaOrm;
+use outbox::{DeadKeyPolicy, SeaOrm};
 use outbox_core::store::{
-    Backlog, HeldReason, Pool, RelayStore, RuntimeStore, SeqRuns, Store, WatermarkProbe,
+    Backlog, HeldReason, PoolKind, RelayStore, RuntimeStore, SeqRuns, Store, WatermarkProbe,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -128,7 +128,7 @@ on_every_database! {
                 let mut committed = Vec::new();
                 for round in 0..40 {
                     let records: Vec<_> = (0..1 + round % 3).map(|_| record(None)).collect();
-                    let tx = if round % 2 == 0 { store.begin(Pool::Consumer).await.expect("begin") } else { db.begin().await.expect("begin") };
+                    let tx = if round % 2 == 0 { store.begin(PoolKind::Consumer).await.expect("begin") } else { db.begin().await.expect("begin") };
                     store.insert(&tx, TARGET, &records).await.expect("insert");
                     tokio::time::sleep(Duration::from_micros(fastrand::u64(0..3000))).await;
                     if round % 7 == 3 {
@@ -204,7 +204,7 @@ on_every_database! {
             let store = store.clone();
             tokio::spawn(async move {
                 for _ in 0..60 {
-                    let tx = store.begin(Pool::User).await.expect("begin");
+                    let tx = store.begin(PoolKind::User).await.expect("begin");
                     tx.execute_unprepared(&format!("UPDATE accounts SET n = n + 1 WHERE id = {writer}")).await.expect("update");
                     // Twice, as a transaction does that publishes several events one by one.
                     for _ in 0..2 {
@@ -224,7 +224,7 @@ on_every_database! {
             let (gone, refused) = rows.split_at(rows.len() / 2);
             store.settle(TARGET, &gone.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
             let moves: Vec<_> = refused.iter().map(|row| to_held(row, HeldReason::Retrying)).collect();
-            store.hold(&lease, &moves, false).await.expect("hold");
+            store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
             store.lowest_held(TARGET, &["k"]).await.expect("lowest");
             let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
             store.requeue(&lease, &due).await.expect("bring back");
@@ -243,7 +243,7 @@ on_databases! {
     async fn late_commits_are_found(db: TestDatabase) {
         let store = store(&db).await;
         let (early, late) = (record(None), record(None));
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store.insert(&tx, TARGET, std::slice::from_ref(&early)).await.expect("insert");
         let rows = publish(&store, std::slice::from_ref(&late)).await;
         assert_eq!(read_ids(&store).await, [late.id]);
@@ -265,13 +265,13 @@ on_databases! {
             record
         };
         let rows = publish(&store, &[record(Some("k")), record(Some("k")), record(None), scheduled(Duration::ZERO)]).await;
-        let slow = store.begin(Pool::User).await.expect("begin");
+        let slow = store.begin(PoolKind::User).await.expect("begin");
         let written = [record(None), record(Some("k")), scheduled(Duration::ZERO), scheduled(Duration::from_secs(60))];
         store.insert(&slow, TARGET, &written).await.expect("insert");
         let lease = lease(&store).await;
         let moves = [to_held(&rows[0], HeldReason::Retrying), to_held(&rows[1], HeldReason::Blocked)];
         let relaying = async {
-            store.hold(&lease, &moves, false).await.expect("hold");
+            store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
             store.lowest_held(TARGET, &["k"]).await.expect("lowest");
             let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
             assert_eq!(due.len(), 2);
@@ -293,7 +293,7 @@ on_databases! {
         let store = store(&db).await;
         let first = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
         assert_eq!((first.candidate, first.passed), (0, false));
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store.insert(&tx, TARGET, &[record(None)]).await.expect("insert");
         let rows = publish(&store, &[record(None)]).await;
         let mut probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
@@ -330,12 +330,12 @@ on_databases! {
         run(&db.connection, "CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'").await;
         run(&db.connection, "CREATE TRIGGER dawdle BEFORE INSERT ON outbox_event FOR EACH ROW EXECUTE FUNCTION dawdle()").await;
         for records in [1, 2] {
-            let gate = store.begin(Pool::User).await.expect("begin");
+            let gate = store.begin(PoolKind::User).await.expect("begin");
             run(&gate, "SELECT pg_advisory_xact_lock(1)").await;
             let writer = tokio::spawn({
                 let store = store.clone();
                 async move {
-                    let tx = store.begin(Pool::Consumer).await.expect("begin");
+                    let tx = store.begin(PoolKind::Consumer).await.expect("begin");
                     let records: Vec<_> = (0..records).map(|_| record(None)).collect();
                     store.insert(&tx, TARGET, &records).await.expect("insert");
                     store.commit(tx).await.expect("commit");

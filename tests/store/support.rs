@@ -8,8 +8,8 @@ use outbox::{
     store::{Clock, ManualClock},
 };
 use outbox_core::store::{
-    AttemptStart, HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, InboxStore,
-    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, Pool, Pruned, ReadQuery, Recorded,
+    AttemptStart, HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, InboxStore,
+    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, PoolKind, Pruned, ReadQuery, Recorded,
     RelayStore, SeqRuns, Settled, Store,
 };
 use outbox_tests::TestDatabase;
@@ -142,7 +142,7 @@ pub fn payload(bytes: Vec<u8>) -> OutboxRecord {
 
 /// Commits `records` and returns them as rows.
 pub async fn publish(store: &SeaOrm, records: &[OutboxRecord]) -> Vec<OutboxRow> {
-    let tx = store.begin(Pool::User).await.expect("begin");
+    let tx = store.begin(PoolKind::User).await.expect("begin");
     store.insert(&tx, TARGET, records).await.expect("insert");
     store.commit(tx).await.expect("commit");
     let rows = read(store, everything()).await;
@@ -223,7 +223,7 @@ pub async fn held(store: &SeaOrm, filter: HeldFilter) -> Vec<HeldRow> {
 }
 
 /// The held rows that have a number.
-pub async fn all_heads(store: &SeaOrm) -> Vec<HeldHead> {
+pub async fn all_heads(store: &SeaOrm) -> Vec<HeldSummary> {
     let mut heads = Vec::new();
     for place in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
         heads.extend(store.held_from(TARGET, &place, 10_000).await.expect("walk"));

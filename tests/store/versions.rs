@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use futures_util::future::join_all;
 use outbox::SeaOrm;
-use outbox_core::store::{Pool, Store};
+use outbox_core::store::{PoolKind, Store};
 use outbox_seaorm::testing::Upgrade;
 use outbox_tests::{
     Child, Database, TestDatabase, eventually, on_every_database, test_on, version_2,
@@ -76,7 +76,7 @@ async fn an_interrupted_index_blocks_no_writer_and_is_built_again() {
         r#"ALTER TABLE "Bus".outbox_event ADD priority int4"#,
     )
     .await;
-    let open = store.begin(Pool::User).await.expect("begin");
+    let open = store.begin(PoolKind::User).await.expect("begin");
     store
         .insert(&open, TARGET, &[record(None)])
         .await
@@ -182,7 +182,7 @@ async fn a_migration_that_waits_for_a_lock_lets_writers_pass(kind: Database) {
     run(&backup, "SELECT COUNT(*) FROM outbox_event").await;
     let writing = async {
         until_waiting(&db, "ALTER TABLE").await;
-        let tx = store.begin(Pool::User).await.expect("begin");
+        let tx = store.begin(PoolKind::User).await.expect("begin");
         store
             .insert(&tx, TARGET, &[record(None)])
             .await

@@ -4,8 +4,8 @@ use std::{fmt, sync::Arc};
 
 use super::{
     Bus, Inner,
+    encoder::{DEFAULT_MAX_MESSAGE_BYTES, EventEncoder, TraceSource},
     hooks::TestHooks,
-    prepare::{DEFAULT_MAX_MESSAGE_BYTES, Prepare, TraceSource},
     routes::Routes,
 };
 use crate::{
@@ -120,7 +120,7 @@ impl<S: Store> BusBuilder<S> {
         let name_error = name::check(&self.service)
             .map_err(|why| format!("the service {why}"))
             .and_then(|()| self.forwarded.iter().try_for_each(|it| check_forwarded(it)));
-        let prepare = Prepare::new(&self.source, self.limit, self.verify, self.trace)
+        let encoder = EventEncoder::new(&self.source, self.limit, self.verify, self.trace)
             .forwarding(self.forwarded);
         let signals = Signals::default();
         Bus {
@@ -133,7 +133,7 @@ impl<S: Store> BusBuilder<S> {
                 environment: self.environment,
                 store: self.store,
                 hooks: self.hooks,
-                prepare: Arc::new(prepare),
+                encoder: Arc::new(encoder),
                 signals,
                 calls: Arc::default(),
                 id: uuid::Uuid::new_v4(),

@@ -1,9 +1,9 @@
 //! Publishing: an event becomes a row in the caller's own transaction.
 
 mod builder;
+mod encoder;
 mod hooks;
 mod options;
-mod prepare;
 mod provenance;
 mod publishing;
 mod routes;
@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use self::routes::Routes;
 use crate::{
-    calls::Calls,
+    calls::BusCalls,
     error::{PublishError, StoreError, StoreErrorKind},
     message::event::IntegrationEvent,
     store::{
@@ -30,7 +30,7 @@ use crate::{
 };
 
 pub(crate) use self::{
-    prepare::{MAX_KEY, Prepare},
+    encoder::{EventEncoder, MAX_KEY},
     provenance::Provenance,
 };
 pub(crate) use crate::wake::signal::{Seen, Signal, Written};
@@ -53,9 +53,9 @@ struct Inner<S> {
     version: Option<String>,
     environment: Option<String>,
     store: S,
-    prepare: Arc<Prepare>,
+    encoder: Arc<EventEncoder>,
     signals: Signals,
-    calls: Arc<Calls>,
+    calls: Arc<BusCalls>,
     id: BusId,
     hooks: TestHooks,
     budget: OnceLock<ConnectionBudget>,
@@ -98,7 +98,7 @@ impl<S: Store> Bus<S> {
     /// The CloudEvents `source` of published events.
     #[must_use]
     pub fn source(&self) -> &str {
-        self.prepare().source()
+        self.encoder().source()
     }
 
     /// The name of the environment.
@@ -142,7 +142,7 @@ impl<S: Store> Bus<S> {
         &self.inner.hooks
     }
 
-    pub(crate) fn calls(&self) -> &Arc<Calls> {
+    pub(crate) fn calls(&self) -> &Arc<BusCalls> {
         &self.inner.calls
     }
 
@@ -172,8 +172,8 @@ impl<S: Store> Bus<S> {
         })
     }
 
-    pub(crate) fn prepare(&self) -> &Arc<Prepare> {
-        &self.inner.prepare
+    pub(crate) fn encoder(&self) -> &Arc<EventEncoder> {
+        &self.inner.encoder
     }
 
     pub(crate) const fn signal(&self) -> &Arc<Signal> {
@@ -203,7 +203,7 @@ impl<S: Store> Bus<S> {
         options: PublishOptions,
     ) -> Publishing<'a> {
         let record = self
-            .prepare()
+            .encoder()
             .record(event, options, &Provenance::current());
         self.write(tx, record)
     }
@@ -217,7 +217,7 @@ impl<S: Store> Bus<S> {
         let provenance = Provenance::current();
         let records = events.into_iter().map(|event| {
             let options = PublishOptions::new();
-            self.prepare().record(event, options, &provenance)
+            self.encoder().record(event, options, &provenance)
         });
         let records: Result<Vec<_>, _> = records.collect();
         let open = tx.for_bus();

@@ -16,7 +16,7 @@ use crate::{
     error::StoreError,
     message::wire,
     policy::Backoff,
-    store::{AttemptStart, Pool, RuntimeStore, TxGuard},
+    store::{AttemptStart, PoolKind, RuntimeStore, TxGuard},
 };
 
 /// The first delay lets the later periods of a backlog arrive. It is shorter than any period, or each period would be skipped.
@@ -81,7 +81,7 @@ impl<S: RuntimeStore> Shared<S> {
             .as_secs();
         let permit =
             OptionFuture::from(self.connections.as_ref().map(|share| share.acquire())).await;
-        let tx = TxGuard::of(store, store.begin(Pool::Consumer).await?, permit);
+        let tx = TxGuard::of(store, store.begin(PoolKind::Consumer).await?, permit);
         let latest = store.version(tx.get(), consumer, &entity).await?;
         if period > latest {
             store

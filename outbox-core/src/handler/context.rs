@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     broker::StreamPosition,
-    bus::{Bus, Prepare, Provenance, PublishOptions, Publishing},
+    bus::{Bus, EventEncoder, Provenance, PublishOptions, Publishing},
     error::{PublishError, StoreError, StoreErrorKind},
     message::{
         envelope::{Envelope, TraceContext},
@@ -79,7 +79,7 @@ pub(crate) enum Publisher {
     Bus {
         bus: Arc<dyn Any + Send + Sync>,
         service: Arc<str>,
-        prepare: Arc<Prepare>,
+        encoder: Arc<EventEncoder>,
         /// Whether the handler has published something, so that the relay is notified after the commit.
         used: Arc<AtomicBool>,
     },
@@ -91,7 +91,7 @@ impl Publisher {
     pub(crate) fn new<S: Store>(bus: Arc<Bus<S>>) -> Self {
         Self::Bus {
             service: Arc::clone(bus.shared_service()),
-            prepare: Arc::clone(bus.prepare()),
+            encoder: Arc::clone(bus.encoder()),
             bus,
             used: Arc::default(),
         }
@@ -463,8 +463,8 @@ impl Context {
     ) -> Publishing<'a> {
         let provenance = self.provenance();
         match &self.inner.publisher {
-            Publisher::Bus { bus, prepare, .. } => {
-                let record = prepare.record(event, options, &provenance);
+            Publisher::Bus { bus, encoder, .. } => {
+                let record = encoder.record(event, options, &provenance);
                 match bus.downcast_ref::<Bus<S>>() {
                     Some(bus) => bus.write(tx, record),
                     None => Publishing::new(async {
@@ -476,7 +476,7 @@ impl Context {
                 }
             }
             Publisher::Test(events) => {
-                let record = Prepare::for_tests().record(event, options, &provenance);
+                let record = EventEncoder::for_tests().record(event, options, &provenance);
                 let events = Arc::clone(events);
                 Publishing::new(async move {
                     let record = record?;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{operations, outbox::Measured, samples::Samples};
 use crate::{
-    calls::Calls,
+    calls::BusCalls,
     consumer::{ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
     problem::{Debounce, Problem, ProblemKind},
     relay::{RelayState, RelayStatus, SharedStatus},
@@ -26,7 +26,7 @@ pub struct Health(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     database: DatabaseWatch,
-    calls: Arc<Calls>,
+    calls: Arc<BusCalls>,
     state: Mutex<State>,
 }
 
@@ -84,7 +84,7 @@ pub struct HealthReport {
 }
 
 impl Health {
-    pub(crate) fn new(calls: Arc<Calls>) -> Self {
+    pub(crate) fn new(calls: Arc<BusCalls>) -> Self {
         Self(Arc::new(Inner {
             calls,
             ..Inner::default()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{TransactionEnded, progress::Progress};
 use crate::{
     broker::StreamPosition,
-    bus::{Prepare, Provenance, PublishOptions},
+    bus::{EventEncoder, Provenance, PublishOptions},
     error::PublishError,
     handler::{HandlerOptions, Message, StateMap},
     message::{envelope::Envelope, event::IntegrationEvent},
@@ -156,7 +156,8 @@ impl Delivery {
 }
 
 fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message, PublishError> {
-    let record = Prepare::for_tests().record(event, PublishOptions::new(), &Provenance::none())?;
+    let record =
+        EventEncoder::for_tests().record(event, PublishOptions::new(), &Provenance::none())?;
     let envelope = Envelope {
         event_type: record.event_type,
         version: record.version,

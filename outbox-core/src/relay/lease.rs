@@ -428,7 +428,7 @@ fn parts<S: RelayStore>(relay: &Relay<S>, publisher: Arc<dyn Publisher>) -> Part
         publisher,
         signal: Arc::clone(relay.bus.signal()),
         options: relay.options.clone(),
-        source_name: relay.bus.prepare().source().to_owned(),
+        source_name: relay.bus.encoder().source().to_owned(),
         status: relay.status.clone(),
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::scheduler::{Move, Scheduler};
 use crate::{
     periods::Periods,
-    store::{HeldFrom, HeldHead, HeldReason},
+    store::{HeldFrom, HeldReason, HeldSummary},
 };
 
 /// The pause lasts this many times as long as the walk before it, up to [`LONGEST_PAUSE`].
@@ -49,7 +49,7 @@ pub(super) enum Held {
 #[derive(Debug)]
 pub(super) struct Returning {
     /// Rows that are to come back before the next read.
-    chosen: Vec<HeldHead>,
+    chosen: Vec<HeldSummary>,
     /// Rows are coming back. A search could still find them in the held table.
     in_flight: bool,
     due_at: Instant,
@@ -158,7 +158,7 @@ impl Returning {
     pub(super) fn found(
         &mut self,
         search: Search,
-        heads: Vec<HeldHead>,
+        heads: Vec<HeldSummary>,
         limit: usize,
         bytes: usize,
         scheduler: &mut Scheduler,
@@ -255,7 +255,7 @@ impl Returning {
         self.due_at = now + due_in;
     }
 
-    pub(super) fn take_chosen(&mut self) -> Vec<HeldHead> {
+    pub(super) fn take_chosen(&mut self) -> Vec<HeldSummary> {
         self.in_flight = !self.chosen.is_empty();
         std::mem::take(&mut self.chosen)
     }

@@ -33,7 +33,7 @@ use super::{circuits::Circuits, options::RelayOptions, probes::Probes};
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
-    store::{HeldHead, HeldReason, HoldMove, OutboxRow, SeqRuns, Settled},
+    store::{HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns, Settled},
 };
 
 /// When memory is full, so many rows stay to try each circuit with; if that is not enough, fewer.
@@ -93,8 +93,7 @@ pub(super) struct Tally {
 pub(super) struct Scheduler {
     max_attempts: u32,
     backoff: Backoff,
-    /// Later rows of a key wait for a dead one.
-    pub(super) dead_blocks: bool,
+    pub(super) on_dead_event: DeadKeyPolicy,
     capacity: usize,
     capacity_bytes: usize,
     /// The numbers of all rows that were read and are neither deleted nor moved. Reads leave them out.
@@ -127,7 +126,7 @@ impl Scheduler {
         Self {
             max_attempts: options.max_attempts,
             backoff: options.backoff,
-            dead_blocks: options.on_dead_event == DeadKeyPolicy::Block,
+            on_dead_event: options.on_dead_event,
             capacity: options.buffered.max(2 * options.batch as usize),
             capacity_bytes: options.buffered_bytes.max(1),
             numbers: BTreeSet::new(),
@@ -241,13 +240,13 @@ impl Scheduler {
     }
 
     /// Whether held rows of this subject and key may come back.
-    pub(super) fn takes(&mut self, head: &HeldHead, now: Instant) -> bool {
+    pub(super) fn takes(&mut self, head: &HeldSummary, now: Instant) -> bool {
         let shut = head.key.as_deref().and_then(|key| self.keys.get(key));
         !shut.is_some_and(|key| key.held_stay) && self.circuits.takes_held(&head.subject, now)
     }
 
     /// Whether this row is to come back alone, since the next one of its key may fail as well.
-    pub(super) fn comes_alone(&self, head: &HeldHead) -> bool {
+    pub(super) fn comes_alone(&self, head: &HeldSummary) -> bool {
         let key = head.key.as_deref();
         // An unroutable subject gets one row per walk. A later row of this key would be that row, and be held again unsent.
         self.circuits.is_open(&head.subject)
@@ -558,7 +557,7 @@ impl Scheduler {
 
     /// Whether later rows of its key wait for a row that is held for this reason.
     fn blocks(&self, reason: HeldReason) -> bool {
-        reason != HeldReason::Dead || self.dead_blocks
+        reason != HeldReason::Dead || self.on_dead_event == DeadKeyPolicy::Block
     }
 
     /// Takes a row out of memory, to the held table. Returns its key.

@@ -81,7 +81,7 @@ impl Schedule {
         let (cron, zone) = self.parse().map_err(refuse)?;
         // The periods are no part of the trace in which the runtime is built.
         let options = PublishOptions::new().trace(TraceContext::new(None, None));
-        let record = bus.prepare().record(event, options, &Provenance::none());
+        let record = bus.encoder().record(event, options, &Provenance::none());
         let mut record = record.map_err(|error| refuse(error.to_string()))?;
         if self.without_overlap {
             if record.key.is_some() {

@@ -117,7 +117,7 @@ pub struct HoldMove {
 
 /// A held row without its message, by which the relay decides whether it comes back to the outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldHead {
+pub struct HeldSummary {
     /// The held table's own id.
     pub id: i64,
     /// The number under which it comes back. Without one it gets a new number.

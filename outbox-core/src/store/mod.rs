@@ -35,7 +35,7 @@ mod unit_of_work;
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
-    held::{HeldFilter, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove},
+    held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove},
     inbox::{Aborted, CallFailure, InboxStore, Pruned},
     inbox_writer::InboxWriter,
     lease::Lease,
@@ -46,7 +46,7 @@ pub use self::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, TargetDescription,
         this_host,
     },
-    publishing::{BusTx, DEFAULT_TARGET, OpenTx, Pool, Store},
+    publishing::{BusTx, DEFAULT_TARGET, OpenTx, PoolKind, Store},
     queue_writer::{EncodedRow, QueueWriter, WriteOutcome},
     queues::QueueStore,
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},

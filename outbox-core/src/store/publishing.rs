@@ -88,7 +88,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`StoreErrorKind::Unavailable`] if no connection can be had.
-    async fn begin(&self, pool: Pool) -> Result<Self::Tx, StoreError>;
+    async fn begin(&self, pool: PoolKind) -> Result<Self::Tx, StoreError>;
 
     /// Commits a transaction that [`begin`](Self::begin) opened, after proving that it is still
     /// the same open transaction.
@@ -156,7 +156,7 @@ pub trait Store: Clone + Send + Sync + 'static {
 /// Which connections a transaction runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Pool {
+pub enum PoolKind {
     /// The connections that the user gave: units of work.
     User,
     /// The consumers' own connections: handlers and the inbox.

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Store,
-    held::{HeldFrom, HeldHead, HoldMove},
+    held::{HeldFrom, HeldSummary, HoldMove},
     lease::Lease,
     queue_writer::QueueWriter,
 };
@@ -15,6 +15,7 @@ use crate::{
     broker::Publisher,
     error::{StoreError, StoreErrorKind},
     message::row::{OutboxRow, Settled},
+    policy::DeadKeyPolicy,
 };
 
 /// Sorted, disjoint, inclusive runs of sequence numbers.
@@ -138,7 +139,7 @@ pub trait RelayStore: Store {
     async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError>;
 
     /// Moves rows from the outbox to the held table, all or none. They keep their numbers, by which later rows of their
-    /// keys wait for them. Dead rows lose theirs, unless `dead_blocks`. Fenced.
+    /// keys wait for them. Dead rows lose theirs, unless the policy is `Block`. Fenced.
     ///
     /// # Errors
     ///
@@ -147,7 +148,7 @@ pub trait RelayStore: Store {
         &self,
         lease: &Lease,
         moves: &[HoldMove],
-        dead_blocks: bool,
+        on_dead_event: DeadKeyPolicy,
     ) -> Result<(), StoreError>;
 
     /// Moves held rows back to the outbox, all or none: under their old numbers, or under new ones if they have none or
@@ -158,7 +159,7 @@ pub trait RelayStore: Store {
     /// # Errors
     ///
     /// Fenced; or a row was gone, and nothing was moved.
-    async fn requeue(&self, lease: &Lease, rows: &[HeldHead]) -> Result<(), StoreError>;
+    async fn requeue(&self, lease: &Lease, rows: &[HeldSummary]) -> Result<(), StoreError>;
 
     /// Up to `limit` retrying and scheduled rows that are due, except those of some subjects, and except scheduled
     /// rows that another transaction has locked.
@@ -171,7 +172,7 @@ pub trait RelayStore: Store {
         target: &str,
         except: &[String],
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError>;
+    ) -> Result<Vec<HeldSummary>, StoreError>;
 
     /// Up to `limit` held rows that have a number, from a place on, in their order. Those without a key and those with one
     /// are never returned together.
@@ -184,7 +185,7 @@ pub trait RelayStore: Store {
         target: &str,
         from: &HeldFrom,
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError>;
+    ) -> Result<Vec<HeldSummary>, StoreError>;
 
     /// The lowest held number of each of these keys that has one.
     ///

@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::{
-    calls::Calls,
+    calls::BusCalls,
     error::StoreError,
     message::row::{OutboxRecord, OutboxRow},
     wake::signal::{Signal, Written},
@@ -24,7 +24,7 @@ const KEPT_PAYLOAD: usize = 64 << 10;
 /// The bus's part of a transaction. The store's transaction type owns it.
 pub struct UnitOfWork {
     written: Written,
-    calls: Arc<Calls>,
+    calls: Arc<BusCalls>,
     /// The calls that have failed, were cancelled, or still run.
     unfinished: AtomicUsize,
     inserts: Mutex<Vec<Insert>>,
@@ -47,7 +47,7 @@ pub enum Coverage {
 }
 
 impl UnitOfWork {
-    pub(crate) fn new(written: Written, calls: Arc<Calls>) -> Self {
+    pub(crate) fn new(written: Written, calls: Arc<BusCalls>) -> Self {
         Self {
             written,
             calls,

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use outbox_core::{
+    DeadKeyPolicy,
     error::StoreError,
     store::{HoldMove, Lease},
 };
@@ -25,14 +26,14 @@ pub(super) async fn hold(
     store: &SeaOrm,
     lease: &Lease,
     moves: &[HoldMove],
-    dead_blocks: bool,
+    on_dead_event: DeadKeyPolicy,
 ) -> Result<(), StoreError> {
     let table = store.outbox(&lease.target, HOLD)?;
     let mut tx = SystemTransaction::fenced(store, HOLD, lease).await?;
     let size = at_once(store, moves.iter().any(|one| one.error.is_some()));
     for chunk in moves.chunks(size) {
         let copied = tx
-            .execute(copy(store, table, &lease.target, chunk, dead_blocks))
+            .execute(copy(store, table, &lease.target, chunk, on_dead_event))
             .await?;
         let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
         let deleted = tx
@@ -61,7 +62,7 @@ fn copy(
     table: &Table,
     target: &str,
     moves: &[HoldMove],
-    dead_blocks: bool,
+    on_dead_event: DeadKeyPolicy,
 ) -> Statement {
     let (dialect, held, now) = (store.dialect(), &store.tables().held, store.now());
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
@@ -75,7 +76,7 @@ fn copy(
         // A character that the database's encoding lacks would fail the whole transaction, again and again.
         text(|row| ascii(&clip(row.error.as_deref()).unwrap_or_default())),
     ]);
-    let blocks_key = if dead_blocks {
+    let blocks_key = if on_dead_event == DeadKeyPolicy::Block {
         "1"
     } else {
         "CASE WHEN r.c = 'dead' THEN 0 ELSE 1 END"

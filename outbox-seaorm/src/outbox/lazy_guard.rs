@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use outbox_core::{
     error::StoreError,
-    store::{Coverage, Pool, Store},
+    store::{Coverage, PoolKind, Store},
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr};
 use tokio::sync::OnceCell;
@@ -41,7 +41,7 @@ impl LazyGuard {
         let guards_at_once = store.inner.has_lent_handle.load(SeqCst)
             || store.dialect().backend() == DbBackend::Sqlite;
         let tx = if guards_at_once {
-            store.begin(Pool::User).await?
+            store.begin(PoolKind::User).await?
         } else {
             store.check_connection(guard::BEGIN)?;
             guard::begin(store.connections.user().clone(), None).await?

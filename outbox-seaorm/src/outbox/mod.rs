@@ -28,10 +28,11 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use outbox_core::{
+    DeadKeyPolicy,
     broker::Publisher,
     error::StoreError,
     store::{
-        HeldFrom, HeldHead, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery, RelayStore,
+        HeldFrom, HeldSummary, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery, RelayStore,
         Settled, WatermarkProbe,
     },
 };
@@ -80,12 +81,12 @@ impl RelayStore for SeaOrm {
         &self,
         lease: &Lease,
         moves: &[HoldMove],
-        dead_blocks: bool,
+        on_dead_event: DeadKeyPolicy,
     ) -> Result<(), StoreError> {
-        hold::hold(self, lease, moves, dead_blocks).await
+        hold::hold(self, lease, moves, on_dead_event).await
     }
 
-    async fn requeue(&self, lease: &Lease, rows: &[HeldHead]) -> Result<(), StoreError> {
+    async fn requeue(&self, lease: &Lease, rows: &[HeldSummary]) -> Result<(), StoreError> {
         requeue::requeue(self, lease, rows).await
     }
 
@@ -94,7 +95,7 @@ impl RelayStore for SeaOrm {
         target: &str,
         except: &[String],
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError> {
+    ) -> Result<Vec<HeldSummary>, StoreError> {
         requeue::due(self, target, except, limit).await
     }
 
@@ -103,7 +104,7 @@ impl RelayStore for SeaOrm {
         target: &str,
         from: &HeldFrom,
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError> {
+    ) -> Result<Vec<HeldSummary>, StoreError> {
         requeue::from(self, target, from, limit).await
     }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, Pool, Store, TimerRef},
+    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, Store, TimerRef},
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
 
@@ -84,9 +84,9 @@ impl Store for SeaOrm {
         done.unwrap_or_else(|| Err(overdue("cancel a delayed event")))
     }
 
-    async fn begin(&self, pool: Pool) -> Result<DatabaseTransaction, StoreError> {
+    async fn begin(&self, pool: PoolKind) -> Result<DatabaseTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
-        if pool != Pool::Consumer {
+        if pool != PoolKind::Consumer {
             let (db, guard) = (self.connections.user().clone(), self.dialect().guard(false));
             return self
                 .in_turn(move || guard::begin(db.clone(), Some(guard)))

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{HeldFrom, HeldHead, HeldReason, Lease, SCHEDULE_PREFIX},
+    store::{HeldFrom, HeldReason, HeldSummary, Lease, SCHEDULE_PREFIX},
 };
 use sea_orm::{DbErr, Value};
 
@@ -37,8 +37,8 @@ fn columns(store: &SeaOrm) -> String {
     )
 }
 
-fn head(row: Row<'_>) -> Result<HeldHead, DbErr> {
-    Ok(HeldHead {
+fn head(row: Row<'_>) -> Result<HeldSummary, DbErr> {
+    Ok(HeldSummary {
         id: row.get("id")?,
         // Later events of its key may have passed the row, so it returns with a new number.
         seq: match row.get("blocks_key")? {
@@ -59,7 +59,7 @@ pub(super) async fn due(
     target: &str,
     except: &[String],
     limit: u32,
-) -> Result<Vec<HeldHead>, StoreError> {
+) -> Result<Vec<HeldSummary>, StoreError> {
     let (columns, held) = (columns(store), &store.tables().held);
     let except: Vec<Value> = except
         .iter()
@@ -96,7 +96,7 @@ pub(super) async fn due(
     Ok(heads)
 }
 
-fn is_scheduled(head: &HeldHead) -> bool {
+fn is_scheduled(head: &HeldSummary) -> bool {
     head.reason == HeldReason::Scheduled
 }
 
@@ -105,7 +105,7 @@ pub(super) async fn from(
     target: &str,
     from: &HeldFrom,
     limit: u32,
-) -> Result<Vec<HeldHead>, StoreError> {
+) -> Result<Vec<HeldSummary>, StoreError> {
     let (place, order, value) = match from {
         HeldFrom::Number(seq) => (
             "ordering_key IS NULL AND seq >= ?".to_owned(),
@@ -155,7 +155,7 @@ pub(super) async fn lowest(
 pub(super) async fn requeue(
     store: &SeaOrm,
     lease: &Lease,
-    rows: &[HeldHead],
+    rows: &[HeldSummary],
 ) -> Result<(), StoreError> {
     let scheduled = rows.iter().filter(|row| is_scheduled(row));
     let prefix = SCHEDULE_PREFIX.len();

@@ -14,7 +14,7 @@ use crate::{
         scheduler::{Move, Scheduler},
         skip::Began,
     },
-    store::{HeldHead, OutboxRow, RelayStore, Settled, WatermarkProbe},
+    store::{HeldSummary, OutboxRow, RelayStore, Settled, WatermarkProbe},
     telemetry,
 };
 
@@ -55,7 +55,7 @@ pub(super) struct Pruned {
 }
 
 pub(super) struct Found {
-    pub(super) heads: Vec<HeldHead>,
+    pub(super) heads: Vec<HeldSummary>,
     pub(super) next_due: Option<Duration>,
 }
 

@@ -113,10 +113,10 @@ impl<S: RelayStore> Engine<S> {
         if !moves.is_empty() {
             self.busy.read_or_move = true;
             let (store, lease) = (self.parts.store.clone(), self.lease.clone());
-            let dead_blocks = self.scheduler.dead_blocks;
+            let on_dead_event = self.scheduler.on_dead_event;
             self.tasks.spawn(async move {
                 let rows: Vec<_> = moves.iter().map(|one| one.hold.clone()).collect();
-                let result = store.hold(&lease, &rows, dead_blocks).await;
+                let result = store.hold(&lease, &rows, on_dead_event).await;
                 Done::Moved(moves, result)
             });
         }

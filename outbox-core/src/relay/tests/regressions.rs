@@ -25,15 +25,15 @@ use crate::{
     bus::Signal,
     error::{StoreError, StoreErrorKind},
     message::row::SUBJECT_FILTER,
-    policy::Backoff,
+    policy::{Backoff, DeadKeyPolicy},
     relay::{
         RelayOptions,
         engine::{End, Engine, Mode, Parts},
         status::SharedStatus,
     },
     store::{
-        Cancellation, HeldFrom, HeldHead, HeldReason, HeldRow, HoldMove, Lease, OutboxRecord,
-        OutboxRow, Pool, ReadQuery, RelayStore, Settled, Store, TimerRef, WatermarkProbe,
+        Cancellation, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, Lease, OutboxRecord,
+        OutboxRow, PoolKind, ReadQuery, RelayStore, Settled, Store, TimerRef, WatermarkProbe,
     },
 };
 
@@ -132,9 +132,9 @@ impl Fake {
         Ok(())
     }
 
-    fn heads(&self) -> Vec<HeldHead> {
+    fn heads(&self) -> Vec<HeldSummary> {
         let held = self.0.held.lock().unwrap();
-        let head = |held: &HeldRow| HeldHead {
+        let head = |held: &HeldRow| HeldSummary {
             id: held.id,
             seq: (held.reason != HeldReason::Dead).then_some(held.row.seq),
             key: held.row.key.clone(),
@@ -167,7 +167,7 @@ impl Store for Fake {
     async fn cancel_timer(&self, _: &(), _: &TimerRef) -> Result<Cancellation, StoreError> {
         Ok(Cancellation::TooLate)
     }
-    async fn begin(&self, _: Pool) -> Result<(), StoreError> {
+    async fn begin(&self, _: PoolKind) -> Result<(), StoreError> {
         Ok(())
     }
     async fn commit(&self, _: ()) -> Result<(), StoreError> {
@@ -238,7 +238,12 @@ impl RelayStore for Fake {
         }
         Ok(rows.len() as u64)
     }
-    async fn hold(&self, _: &Lease, moves: &[HoldMove], _: bool) -> Result<(), StoreError> {
+    async fn hold(
+        &self,
+        _: &Lease,
+        moves: &[HoldMove],
+        _: DeadKeyPolicy,
+    ) -> Result<(), StoreError> {
         self.ask()?;
         tokio::time::sleep(Duration::from_millis(2)).await;
         self.0.moved.fetch_add(moves.len(), Ordering::SeqCst);
@@ -270,7 +275,7 @@ impl RelayStore for Fake {
         _: &str,
         except: &[String],
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError> {
+    ) -> Result<Vec<HeldSummary>, StoreError> {
         self.ask()?;
         self.0.scans.fetch_add(1, Ordering::SeqCst);
         let mut heads = self.heads();
@@ -284,7 +289,7 @@ impl RelayStore for Fake {
         _: &str,
         from: &HeldFrom,
         limit: u32,
-    ) -> Result<Vec<HeldHead>, StoreError> {
+    ) -> Result<Vec<HeldSummary>, StoreError> {
         self.ask()?;
         self.0.scans.fetch_add(1, Ordering::SeqCst);
         let mut heads = self.heads();
@@ -312,7 +317,7 @@ impl RelayStore for Fake {
         };
         Ok(keys.iter().filter_map(lowest).collect())
     }
-    async fn requeue(&self, _: &Lease, heads: &[HeldHead]) -> Result<(), StoreError> {
+    async fn requeue(&self, _: &Lease, heads: &[HeldSummary]) -> Result<(), StoreError> {
         self.ask()?;
         let mut held = self.0.held.lock().unwrap();
         let mut outbox = self.0.outbox.lock().unwrap();

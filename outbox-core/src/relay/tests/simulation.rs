@@ -24,7 +24,7 @@ use super::super::{
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
-    store::{HeldFrom, HeldHead, HeldReason, OutboxRow, SeqRuns, Settled, WatermarkProbe},
+    store::{HeldFrom, HeldReason, HeldSummary, OutboxRow, SeqRuns, Settled, WatermarkProbe},
 };
 
 const KEYS: usize = 5;
@@ -53,7 +53,7 @@ struct Tables {
 }
 
 impl Tables {
-    fn hold(&mut self, moves: &[Move], dead_blocks: bool, now: Instant) -> bool {
+    fn hold(&mut self, moves: &[Move], on_dead_event: DeadKeyPolicy, now: Instant) -> bool {
         if moves
             .iter()
             .any(|one| !self.outbox.contains_key(&one.hold.seq))
@@ -63,7 +63,8 @@ impl Tables {
         for Move { hold, .. } in moves {
             if let Some(mut row) = self.outbox.remove(&hold.seq) {
                 row.attempts = hold.attempts;
-                let keeps = hold.reason != HeldReason::Dead || dead_blocks;
+                let keeps =
+                    hold.reason != HeldReason::Dead || on_dead_event == DeadKeyPolicy::Block;
                 self.last_held += 1;
                 let id = self.last_held;
                 let held = Held {
@@ -78,7 +79,7 @@ impl Tables {
         true
     }
 
-    fn requeue(&mut self, heads: &[HeldHead]) {
+    fn requeue(&mut self, heads: &[HeldSummary]) {
         for head in heads {
             let Some(held) = self.held.remove(&head.id) else {
                 panic!("held row {head:?} is gone");
@@ -91,9 +92,9 @@ impl Tables {
         }
     }
 
-    fn head(&self, id: i64, now: Instant) -> HeldHead {
+    fn head(&self, id: i64, now: Instant) -> HeldSummary {
         let held = &self.held[&id];
-        HeldHead {
+        HeldSummary {
             id,
             seq: held.seq,
             key: held.row.key.clone(),
@@ -105,7 +106,7 @@ impl Tables {
         }
     }
 
-    fn search(&self, search: &Search, open: &[String], now: Instant) -> Vec<HeldHead> {
+    fn search(&self, search: &Search, open: &[String], now: Instant) -> Vec<HeldSummary> {
         let all = self.held.keys().map(|id| self.head(*id, now));
         let mut found: Vec<_> = match search {
             Search::Due => all
@@ -166,9 +167,9 @@ struct Read {
 enum Task {
     Delete(Vec<Settled>, bool),
     Hold(Vec<Move>, bool),
-    BringBack(Vec<HeldHead>, Box<Self>),
+    BringBack(Vec<HeldSummary>, Box<Self>),
     Read(Box<Read>),
-    Search(Search, Vec<String>, Option<Vec<HeldHead>>),
+    Search(Search, Vec<String>, Option<Vec<HeldSummary>>),
 }
 
 struct Relay {
@@ -394,7 +395,7 @@ impl World {
         let place = self.rng.usize(..self.tasks.len());
         let (lease, task) = self.tasks.swap_remove(place);
         let (tables, now) = (&mut self.tables, self.now);
-        let dead_blocks = self.relay.scheduler.dead_blocks;
+        let on_dead_event = self.relay.scheduler.on_dead_event;
         let owns = lease == tables.lease;
         let next = match task {
             Task::Delete(rows, false) => {
@@ -412,7 +413,7 @@ impl World {
             // Everything but deletions is fenced, or of no use without its answer.
             _ if !owns => return,
             Task::Hold(moves, false) => {
-                if !tables.hold(&moves, dead_blocks, now) {
+                if !tables.hold(&moves, on_dead_event, now) {
                     // The relay before had published one of them, and its deletion came late.
                     return self.die();
                 }

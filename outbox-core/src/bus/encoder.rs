@@ -34,7 +34,7 @@ pub(super) const DEFAULT_MAX_MESSAGE_BYTES: usize = 1024 * 1024 - 16 * 1024;
 pub(super) type TraceSource = Arc<dyn Fn() -> TraceContext + Send + Sync>;
 
 /// The values that all events of a bus share.
-pub(crate) struct Prepare {
+pub(crate) struct EventEncoder {
     source_line: String,
     source: String,
     limit: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Prepare {
     forwarded: Vec<String>,
 }
 
-impl Prepare {
+impl EventEncoder {
     pub(super) fn new(
         source: &str,
         limit: usize,
@@ -278,12 +278,12 @@ mod tests {
         }
     }
 
-    fn prepare() -> Prepare {
-        Prepare::new("svc", 10_000, true, None)
+    fn encoder() -> EventEncoder {
+        EventEncoder::new("svc", 10_000, true, None)
     }
 
     fn kind_of(event: &Event, options: PublishOptions) -> PublishErrorKind {
-        prepare()
+        encoder()
             .record(event, options, &Provenance::none())
             .unwrap_err()
             .kind()
@@ -382,7 +382,7 @@ mod tests {
             T: Serialize + DeserializeOwned + fmt::Debug + PartialEq + Send + Sync + 'static,
         {
             let event = Of(event);
-            match prepare().record(&event, PublishOptions::new(), &Provenance::none()) {
+            match encoder().record(&event, PublishOptions::new(), &Provenance::none()) {
                 Ok(record) => {
                     let read: Of<T> = wire::decode_payload(1, &record.payload).unwrap();
                     assert_eq!(read, event);
@@ -433,7 +433,7 @@ mod tests {
             })
         };
         assert!(
-            prepare()
+            encoder()
                 .record(&deep(127), PublishOptions::new(), &Provenance::none())
                 .is_ok()
         );
@@ -452,7 +452,7 @@ mod tests {
         };
         let cause = message.id;
         let provenance = Provenance::new(vec![Arc::new(message)], None);
-        let record = prepare()
+        let record = encoder()
             .record(&event(), PublishOptions::new(), &provenance)
             .unwrap();
         assert_eq!(
@@ -461,7 +461,7 @@ mod tests {
                 "ce-source: svc\nce-correlationid: root\nce-causationid: {cause}\nce-traceparent: 00-a-b-01\n"
             )
         );
-        let record = prepare()
+        let record = encoder()
             .record(
                 &event(),
                 PublishOptions::new().correlation_id("mine"),
