@@ -19,7 +19,7 @@ use crate::{
         service::ServiceScope,
         tables::{TableNaming, Tables},
     },
-    state::{notifier::Notifier, ready::Subscriptions},
+    state::{notifier::Notifier, subscriptions::Subscriptions},
     store::{Inner, SeaOrm},
 };
 
@@ -287,7 +287,7 @@ impl SeaOrmBuilder {
                 faults: crate::state::faults::Faults::default(),
                 #[cfg(feature = "testing")]
                 temporary: OnceLock::new(),
-                in_flight: crate::state::in_flight::InFlight::default(),
+                in_flight: crate::state::in_flight::InFlightToken::default(),
                 limit_warning: Once::new(),
             }),
         }

@@ -23,8 +23,8 @@ use uuid::Uuid;
 use crate::{
     db::{Db, batches::Batches, error::refused, guard, service::ServiceScope},
     state::{
-        handled_counts::HandledCounts, in_flight::InFlight, notifier::Notifier,
-        poll_rate::PollRate, ready::Subscriptions,
+        handled_counts::HandledCounts, in_flight::InFlightToken, notifier::Notifier,
+        poll_rate::PollRate, subscriptions::Subscriptions,
     },
 };
 
@@ -88,7 +88,7 @@ pub(crate) struct Inner {
     pub(crate) faults: crate::state::faults::Faults,
     #[cfg(feature = "testing")]
     pub(crate) temporary: OnceLock<crate::db::pools::temporary::TemporaryTables>,
-    pub(crate) in_flight: InFlight,
+    pub(crate) in_flight: InFlightToken,
     /// The warning that the processes together can exceed the server's connection limit.
     pub(crate) limit_warning: Once,
 }

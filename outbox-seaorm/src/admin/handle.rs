@@ -14,7 +14,7 @@ use outbox_core::{
 };
 
 use super::{error::AdminError, sql};
-use crate::{Bus, SeaOrm, process::registry, queue::head};
+use crate::{Bus, SeaOrm, process::registry, queue::queue_row};
 
 /// Shows and changes the messages of one service, for all targets of its store. Created with [`Bus::admin`]. Cheap to clone.
 ///
@@ -97,7 +97,7 @@ impl Admin {
         {
             return Ok(Vec::new());
         }
-        let queues = head::all(self.store()).await?;
+        let queues = queue_row::all(self.store()).await?;
         let instances = all
             .iter()
             .filter(|it| it.is_live())

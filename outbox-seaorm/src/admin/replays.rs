@@ -28,7 +28,7 @@ use crate::{
     db::system_transaction::SystemTransaction,
     dead_letter::replay::schedule,
     outbox::held,
-    queue::head,
+    queue::queue_row,
 };
 
 /// How long to wait for the result of the canary.
@@ -284,7 +284,7 @@ impl Admin {
             // The canary of an ordered consumer waits behind the messages that were in its queue.
             if let Some(consumer) = consumer
                 && let Some(head) =
-                    head::get(self.store(), &self.store().service.qualify(&consumer)).await?
+                    queue_row::get(self.store(), &self.store().service.qualify(&consumer)).await?
             {
                 let left = backlog.get_or_insert(head.delivered_seq..head.last_seq);
                 if !left.is_empty() && head.delivered_seq > left.start {

@@ -16,7 +16,7 @@ use crate::{
     SeaOrm,
     db::{clock::time_micros, rows::signed, system_transaction::SystemTransaction},
     inbox::discard,
-    queue::{consumer_queue::Queue, head, message::CONTENT},
+    queue::{consumer_queue::Queue, message::CONTENT, queue_row},
 };
 
 const CHANGE: &str = "change a dead letter";
@@ -48,7 +48,7 @@ impl<'a> Locked<'a> {
         for statement in inbox {
             tx.execute(statement).await?;
         }
-        head::lock(&tx, &queue.name).await?;
+        queue_row::lock(&tx, &queue.name).await?;
         let sql = format!(
             "SELECT blocking_seq, chain, CASE WHEN state = 'dead' OR copy_outdated_at IS NOT NULL THEN has_copy ELSE 0 END AS copied \
              FROM {} WHERE number = ? AND {condition}{}",

@@ -9,7 +9,6 @@
 //! | `direct`: JetStream | those of an ordered consumer, and the older ones of an added subject |
 //! | `source`: RabbitMQ, Kafka | all |
 
-mod answer;
 mod direct;
 mod in_order;
 mod input;
@@ -18,6 +17,7 @@ mod problems;
 pub(crate) mod source;
 mod subscription;
 mod tick;
+mod time_limit;
 mod transfer;
 
 use std::{sync::Arc, time::Duration};
@@ -42,7 +42,9 @@ use crate::{
         replay::{schedule, subscription::ReplaySubscription, unhandled},
         resolve, write,
     },
-    queue::{self, broker_error, consumer_queue::Queue, progress, tail::TailSubscription},
+    queue::{
+        self, broadcast::BroadcastSubscription, broker_error, consumer_queue::Queue, progress,
+    },
 };
 
 #[async_trait]
@@ -88,7 +90,7 @@ impl QueueStore for SeaOrm {
                 spec.name
             ))),
             (None, _) => Ok(Box::new(
-                TailSubscription::open(self, spec, instance)
+                BroadcastSubscription::open(self, spec, instance)
                     .await
                     .map_err(broker_error)?,
             )),

@@ -11,7 +11,7 @@ use outbox_core::broker::{
     BrokerError, ConsumerBacklog, Delivered, SourceBroker, SourceSpec, Subscription,
 };
 
-use super::{answer::answer, problems::Problems, transfer::Transfer};
+use super::{problems::Problems, time_limit::answer, transfer::Transfer};
 use crate::queue::delivery::subscription::QueueSubscription;
 
 #[derive(Debug)]

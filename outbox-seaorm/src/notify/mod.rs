@@ -16,7 +16,7 @@ use tokio::{runtime::Handle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::SeaOrm;
-pub(crate) use crate::state::notifier::{Listener, Notification};
+pub(crate) use crate::state::notifier::{ListenerTask, Notification};
 
 /// Notifications of this time become one.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -38,7 +38,7 @@ impl SeaOrm {
         else {
             return;
         };
-        let sending = self.inner.notifier.sending(notification);
+        let sending = self.inner.notifier.outgoing(notification);
         sending
             .queues
             .lock()
@@ -50,7 +50,7 @@ impl SeaOrm {
         };
         let store = self.clone();
         runtime.spawn(async move {
-            let _in_flight = store.inner.notifier.sending(notification).in_flight.lock().await;
+            let _in_flight = store.inner.notifier.outgoing(notification).in_flight.lock().await;
             drop(waiting);
             let pause = sleep(PAUSE);
             #[cfg(feature = "postgres")]
@@ -64,7 +64,7 @@ impl SeaOrm {
     /// Calls `wake` whenever others have told of events.
     pub(crate) async fn hear(&self, wake: impl Fn()) -> Infallible {
         let _listener = self.listener();
-        let mut heard = self.inner.notifier.heard.subscribe();
+        let mut heard = self.inner.notifier.events_committed.subscribe();
         loop {
             // The sender lives as long as `self`.
             let _ = heard.changed().await;
@@ -73,7 +73,7 @@ impl SeaOrm {
     }
 
     /// Listens to other processes while the result lives.
-    pub(crate) fn listener(&self) -> Option<Arc<Listener>> {
+    pub(crate) fn listener(&self) -> Option<Arc<ListenerTask>> {
         if self.connections.shared() {
             return None;
         }
@@ -99,8 +99,8 @@ impl SeaOrm {
     /// Wakes what waits for such notification in this process.
     fn heard(&self, notification: Notification) {
         match notification {
-            Notification::Events => self.inner.notifier.heard.send_replace(()),
-            Notification::Messages => self.inner.subscriptions.look(),
+            Notification::Events => self.inner.notifier.events_committed.send_replace(()),
+            Notification::Messages => self.inner.subscriptions.wake_all(),
         }
     }
 }

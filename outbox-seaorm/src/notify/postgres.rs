@@ -24,7 +24,7 @@ const PAYLOAD_LIMIT: usize = 8000;
 /// The payload is the sender's id, and one line per queue. Without a queue, it concerns all queues.
 pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(), StoreError> {
     let notifier = &store.inner.notifier;
-    let queues = std::mem::take(&mut *notifier.sending(notification).queues.lock());
+    let queues = std::mem::take(&mut *notifier.outgoing(notification).queues.lock());
     let mut payload = queues
         .iter()
         .fold(notifier.sender.clone(), |lines, queue| lines + "\n" + queue);
@@ -45,7 +45,11 @@ enum End {
 pub(super) async fn listen(store: SeaOrm) {
     loop {
         let ended = hear(&store).await;
-        store.inner.notifier.arrive.store(false, Ordering::Relaxed);
+        store
+            .inner
+            .notifier
+            .receiving
+            .store(false, Ordering::Relaxed);
         store.heard(Notification::Messages);
         match ended {
             Err(error) => tracing::debug!(%error, "no notifications of other processes for now"),
@@ -95,7 +99,11 @@ async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
             monitor.forget();
             return Ok(End::Disconnected);
         };
-        store.inner.notifier.arrive.store(true, Ordering::Relaxed);
+        store
+            .inner
+            .notifier
+            .receiving
+            .store(true, Ordering::Relaxed);
         store.heard(Notification::Events);
         store.heard(Notification::Messages);
         while let Ok(heard) = timeout(SILENCE, listener.receive()).await {

@@ -18,7 +18,11 @@ pub(super) async fn listen(store: SeaOrm) {
         if let Err(error) = watch(&store).await {
             tracing::debug!(%error, "commits of other processes are not noticed at once for now");
         }
-        store.inner.notifier.arrive.store(false, Ordering::Relaxed);
+        store
+            .inner
+            .notifier
+            .receiving
+            .store(false, Ordering::Relaxed);
         sleep(RETRY).await;
     }
 }
@@ -37,7 +41,11 @@ async fn watch(store: &SeaOrm) -> Result<(), sqlx::Error> {
             .fetch_one(&mut connection)
             .await?;
         if last.replace(version) != Some(version) {
-            store.inner.notifier.arrive.store(true, Ordering::Relaxed);
+            store
+                .inner
+                .notifier
+                .receiving
+                .store(true, Ordering::Relaxed);
             store.heard(Notification::Events);
             store.heard(Notification::Messages);
         }

@@ -10,7 +10,7 @@ use outbox_core::{
 };
 
 use super::{
-    head::{self, Head, State},
+    queue_row::{self, QueueRow, QueueState},
     stream::counter::{self, Stream},
 };
 use crate::{
@@ -26,7 +26,7 @@ const PAGE: u32 = 1000;
 /// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another build may need them.
 pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), StoreError> {
     let name = store.service.qualify(&spec.name);
-    let known = head::get(store, &name).await?;
+    let known = queue_row::get(store, &name).await?;
     if known
         .as_ref()
         .is_some_and(|head| head.has_all(&spec.subjects))
@@ -54,9 +54,9 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
     let positions = BTreeMap::from_iter(added.iter().map(position));
     if positions
         .values()
-        .any(|seq| *seq < stream.last_seq || head.state != State::Live)
+        .any(|seq| *seq < stream.last_seq || head.state != QueueState::Live)
     {
-        if head.state == State::Live {
+        if head.state == QueueState::Live {
             head.copied.extend(
                 head.subjects
                     .iter()
@@ -65,11 +65,11 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
         }
         head.copied.extend(positions);
         let must_merge = spec.order.is_some() && head.last_seq > head.delivered_seq;
-        if head.state != State::Rewinding {
+        if head.state != QueueState::Rewinding {
             head.state = if must_merge {
-                State::Rewinding
+                QueueState::Rewinding
             } else {
-                State::Backfilling
+                QueueState::Backfilling
             };
         }
     }
@@ -101,9 +101,9 @@ async fn lock_or_create<'a>(
     store: &'a SeaOrm,
     consumer: &str,
     name: &str,
-) -> Result<(SystemTransaction<'a>, Stream, Head), StoreError> {
+) -> Result<(SystemTransaction<'a>, Stream, QueueRow), StoreError> {
     let (tx, stream) = counter::lock(store, REGISTER).await?;
-    if let Some(head) = head::lock(&tx, name).await? {
+    if let Some(head) = queue_row::lock(&tx, name).await? {
         return Ok((tx, stream, head));
     }
     let tables = store.tables();
@@ -143,11 +143,11 @@ async fn lock_or_create<'a>(
         store.sql(&delete, vec![name.into()]),
     ])
     .await?;
-    let head = Head {
+    let head = QueueRow {
         name: name.to_owned(),
         subjects: Vec::new(),
         copied: BTreeMap::new(),
-        state: State::Live,
+        state: QueueState::Live,
         last_seq,
         delivered_seq,
         low_seq: delivered_seq + 1,
@@ -162,7 +162,7 @@ pub(crate) async fn keep_subjects(
     kept: &[String],
 ) -> Result<(), StoreError> {
     let (tx, _) = counter::lock(store, UNSUBSCRIBE).await?;
-    if let Some(mut head) = head::lock(&tx, &store.service.qualify(consumer)).await? {
+    if let Some(mut head) = queue_row::lock(&tx, &store.service.qualify(consumer)).await? {
         head.subjects
             .retain(|own| kept.iter().any(|it| subject::covers(it, own)));
         tx.execute(head.update(store)).await?;

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::{
     claims::{Claim, claims},
     consumer_queue::Queue,
-    head,
     message::{STREAM, content},
+    queue_row,
     stream::counter::{self, Stream},
 };
 use crate::{
@@ -29,8 +29,8 @@ use crate::{
     },
     notify::Notification,
     state::{
-        ready::Ready,
-        stored::{Stored, Taken},
+        prefetch::{ClaimedFor, PrefetchBuffer},
+        stored::{ClaimedMessage, StoredMessage},
     },
 };
 
@@ -40,7 +40,7 @@ pub(super) const STORE: &str = "store messages in the queues";
 #[must_use]
 pub(super) struct Enqueued {
     /// The messages that are claimed for subscriptions of this process, so that those need no fetch.
-    pub(super) handed: Vec<(Arc<Ready>, Vec<Taken>)>,
+    pub(super) handed: Vec<(Arc<PrefetchBuffer>, Vec<ClaimedMessage>)>,
     /// The queues that have messages without a claim.
     pub(super) waiting: Vec<String>,
     claimed_at: Instant,
@@ -58,10 +58,10 @@ impl Enqueued {
 
     pub(super) fn announce(self, store: &SeaOrm) {
         for (ready, messages) in self.handed {
-            let refused = ready.add(messages, self.claimed_at, false);
+            let refused = ready.add(messages, self.claimed_at, ClaimedFor::WaitingPull);
             Queue::named(store, Arc::clone(&ready.queue)).return_soon(refused);
         }
-        for tail in store.inner.subscriptions.tails() {
+        for tail in store.inner.subscriptions.broadcasts() {
             tail.read.notify_one();
         }
         store.notify_queues(&Vec::from_iter(self.waiting.iter().map(String::as_str)));
@@ -75,8 +75,8 @@ pub(super) fn taken(
     message: &WireMessage,
     number: i64,
     stored_at: SystemTime,
-) -> Taken {
-    let stored = Stored {
+) -> ClaimedMessage {
+    let stored = StoredMessage {
         message: message.clone(),
         replay: None,
         origin: StreamPosition::new(
@@ -85,7 +85,12 @@ pub(super) fn taken(
             stored_at,
         ),
     };
-    (seq, 1, stored, store.inner.in_flight.clone())
+    ClaimedMessage {
+        seq,
+        deliveries: 1,
+        stored,
+        in_flight: store.inner.in_flight.clone(),
+    }
 }
 
 /// Stores messages. Returns the stream's number before the first one.
@@ -119,7 +124,7 @@ pub(super) async fn move_rows(
         {
             tx.rollback().await;
             // If the answer to our last commit was lost, the consumers were not notified of its messages.
-            store.inner.subscriptions.look();
+            store.inner.subscriptions.wake_all();
             store.send_notification(Notification::Messages, &[]);
             return Ok(WriteOutcome::RowMissing);
         }
@@ -139,7 +144,7 @@ async fn enqueue(
     messages: &[&WireMessage],
 ) -> Result<Enqueued, StoreError> {
     let subjects = messages.iter().map(|message| &*message.subject).collect();
-    let queues = head::lock_live(tx, &subjects).await?;
+    let queues = queue_row::lock_live(tx, &subjects).await?;
     let numbered = || (stream.last_seq + 1..).zip(messages.iter().copied());
     let copy = |queue, seq, (number, message)| Copy {
         queue,
@@ -150,7 +155,7 @@ async fn enqueue(
         message,
     };
 
-    let asking = store.inner.subscriptions.asking_without_order();
+    let asking = store.inner.subscriptions.unordered_waiting_pulls();
     let mut enqueued = Enqueued::claimed_at(Instant::now());
     let mut copies = Vec::new();
     let mut claimed = Vec::new();
@@ -165,7 +170,7 @@ async fn enqueue(
         let mut delivered_seq = queue.delivered_seq;
         // New messages do not overtake those that wait already.
         if delivered_seq == queue.last_seq
-            && let Some(asking) = asking.iter().find(|it| *it.ready.queue == queue.name)
+            && let Some(asking) = asking.iter().find(|it| *it.buffer.queue == queue.name)
         {
             let mut handed = Vec::new();
             for copy in own.iter().take(asking.room) {
@@ -179,11 +184,11 @@ async fn enqueue(
                 claimed.push(Claim::delivered(
                     &queue.name,
                     copy.seq,
-                    asking.ready.ack_wait,
+                    asking.buffer.ack_wait,
                 ));
                 delivered_seq = copy.seq;
             }
-            enqueued.handed.push((Arc::clone(&asking.ready), handed));
+            enqueued.handed.push((Arc::clone(&asking.buffer), handed));
         }
         if delivered_seq < last_seq {
             enqueued.waiting.push(queue.name.clone());
@@ -205,7 +210,7 @@ async fn enqueue(
     statements.extend(insert(tx, &copies).await?);
     statements.extend(claims(store, &claimed));
     if !numbers.is_empty() {
-        statements.push(head::set_numbers(store, &numbers));
+        statements.push(queue_row::set_numbers(store, &numbers));
     }
     tx.execute_all(statements).await?;
     Ok(enqueued)
@@ -220,7 +225,7 @@ pub(crate) async fn add(
     caught_up: bool,
 ) -> Result<(), StoreError> {
     let tx = SystemTransaction::fenced_with(store, STORE, lease, caught_up).await?;
-    let Some(head) = head::lock(&tx, queue).await? else {
+    let Some(head) = queue_row::lock(&tx, queue).await? else {
         tx.rollback().await;
         let message = format!("the queue `{queue}` was deleted, and is created again");
         return Err(refused(StoreErrorKind::Other, STORE, message));
@@ -238,7 +243,7 @@ pub(crate) async fn add(
         .collect();
     let last = copies.last().map_or(head.last_seq, |copy| copy.seq);
     let mut statements = insert(&tx, &copies).await?;
-    statements.push(head::set_numbers(
+    statements.push(queue_row::set_numbers(
         store,
         &[(queue, last, head.delivered_seq)],
     ));

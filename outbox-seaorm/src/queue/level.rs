@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::{
     consumer_queue::Queue,
-    head::{self, Head},
     progress,
+    queue_row::{self, QueueRow},
 };
 use crate::SeaOrm;
 
@@ -33,8 +33,8 @@ pub(crate) async fn level(
     after: Instant,
 ) -> Result<Option<Level>, StoreError> {
     let asked_at = Instant::now();
-    let found = head::shared(store, queue, after, |row| {
-        Ok((Head::read(row)?, row.get::<SystemTime>("read_at")?))
+    let found = queue_row::shared(store, queue, after, |row| {
+        Ok((QueueRow::read(row)?, row.get::<SystemTime>("read_at")?))
     });
     let (found, began) = found.await?;
     Ok(found.map(|(head, read_at)| Level {

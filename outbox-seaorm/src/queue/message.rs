@@ -16,7 +16,7 @@ use crate::{
         dialect::{Column, Items, literal},
         rows::Row,
     },
-    state::stored::Stored,
+    state::stored::StoredMessage,
 };
 
 /// The name of the broker's one stream.
@@ -88,8 +88,8 @@ pub(crate) fn stream_columns(store: &Db) -> String {
     columns(store).replace("origin_stream, origin_seq", &origin)
 }
 
-pub(crate) fn read(row: Row<'_>) -> Result<Stored, DbErr> {
-    Ok(Stored {
+pub(crate) fn read(row: Row<'_>) -> Result<StoredMessage, DbErr> {
+    Ok(StoredMessage {
         message: WireMessage {
             id: row.get("message_id")?,
             subject: row.get("subject")?,

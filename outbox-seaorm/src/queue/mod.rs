@@ -14,21 +14,21 @@
 //! All transactions lock in this order: lease, stream, queues by name, dead letter, messages, claims.
 
 pub(crate) mod blocked;
+pub(crate) mod broadcast;
 mod claims;
 pub(crate) mod consumer_queue;
 pub(crate) mod consumers;
 pub(crate) mod delivery;
 mod enqueue;
 mod error;
-pub(crate) mod head;
 mod level;
 pub(crate) mod message;
 pub(crate) mod progress;
 mod publisher;
+pub(crate) mod queue_row;
 pub(crate) mod replays;
 mod source_gate;
 pub(crate) mod stream;
-pub(crate) mod tail;
 mod watermark;
 
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl SeaOrm {
 
 /// Whether a consumer has a queue.
 pub(crate) async fn exists(store: &SeaOrm, consumer: &str) -> Result<bool, BrokerError> {
-    let head = head::get(store, &store.service.qualify(consumer)).await;
+    let head = queue_row::get(store, &store.service.qualify(consumer)).await;
     Ok(head.map_err(broker_error)?.is_some())
 }
 
@@ -96,8 +96,8 @@ pub(crate) async fn subscribe(
 
 /// Whether a queue still copies older messages from the stream.
 pub(crate) async fn is_backfilling(store: &SeaOrm, queue: &str) -> Result<bool, StoreError> {
-    let head = head::get(store, queue).await?;
-    Ok(head.is_some_and(|head| head.state != head::State::Live))
+    let head = queue_row::get(store, queue).await?;
+    Ok(head.is_some_and(|head| head.state != queue_row::QueueState::Live))
 }
 
 #[async_trait]

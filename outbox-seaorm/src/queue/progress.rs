@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{
     claims::{first_due, in_state},
     consumer_queue::Queue,
-    head::{self, Head},
+    queue_row::{self, QueueRow},
     watermark::{Watermark, low_seq},
 };
 use crate::SeaOrm;
@@ -39,7 +39,7 @@ pub(crate) struct Progress {
 
 /// The counts at some time after `after`. All zeros if the queue does not exist.
 pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
-    match head::shared(&queue.store, &queue.name, after, Head::read)
+    match queue_row::shared(&queue.store, &queue.name, after, QueueRow::read)
         .await?
         .0
     {
@@ -75,7 +75,7 @@ pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
            COUNT(CASE WHEN state = 'active' AND deliveries > 1 THEN 1 END) AS redelivered \
            FROM (SELECT seq, state, deliveries, due_at FROM {claims}{by_key} WHERE {own} ORDER BY seq LIMIT {limit}) AS w\
          ) AS c CROSS JOIN {} AS q WHERE q.name = ?",
-        head::COLUMNS,
+        queue_row::COLUMNS,
         store.micros("low_due_at"),
         store.dialect().micros(&store.now()),
         first_due(store),
@@ -85,7 +85,7 @@ pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
     );
     let values = vec![queue.name.as_ref().into(); sql.matches('?').count()];
     let found = store.fetch_one(COUNT, store.sql(&sql, values), |row| {
-        let head = Head::read(row)?;
+        let head = QueueRow::read(row)?;
         let first_delivered = row
             .get::<Option<i64>>("first_seq")?
             .filter(|seq| *seq <= head.delivered_seq);
@@ -167,12 +167,12 @@ async fn with_backfill(
 pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
     let sql = format!(
         "SELECT consumer, {} FROM {} WHERE subjects <> '' AND {} ORDER BY name",
-        head::COLUMNS,
+        queue_row::COLUMNS,
         store.tables().queue,
         store.service.owns("service")
     );
     let heads = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
-        Ok((row.get("consumer")?, Head::read(row)?))
+        Ok((row.get("consumer")?, QueueRow::read(row)?))
     });
     let (mut consumers, now) = (Vec::new(), Instant::now());
     for (consumer, head) in heads.await? {

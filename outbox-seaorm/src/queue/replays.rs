@@ -13,9 +13,9 @@ use sea_orm::{DbErr, Value};
 use super::{
     consumer_queue::Queue,
     enqueue::{self, Copy},
-    head::{self, Head},
     message,
     message::LETTERS,
+    queue_row::{self, QueueRow},
 };
 use crate::{
     SeaOrm,
@@ -24,7 +24,7 @@ use crate::{
         rows::{Row, signed},
         system_transaction::SystemTransaction,
     },
-    state::stored::{Stored, Taken},
+    state::stored::{ClaimedMessage, StoredMessage},
 };
 
 const READ: &str = "read the dead letters of replays";
@@ -54,7 +54,7 @@ pub(crate) fn replayed(row: Row<'_>) -> Result<Replayed, DbErr> {
 pub(crate) async fn add(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
-    head: &Head,
+    head: &QueueRow,
     replays: &[Replay],
     now: SystemTime,
 ) -> Result<(), StoreError> {
@@ -82,7 +82,7 @@ pub(crate) async fn add(
     }
     let mut statements = enqueue::insert(tx, &copies).await?;
     let numbers = (&*queue.name, last_seq, head.delivered_seq);
-    statements.push(head::set_numbers(store, &[numbers]));
+    statements.push(queue_row::set_numbers(store, &[numbers]));
     tx.execute_all(statements).await
 }
 
@@ -116,9 +116,13 @@ async fn revive(
 }
 
 /// Gives the replays among these messages their dead letters and their origins. A replay without a letter stays a plain message.
-pub(super) async fn identify(store: &SeaOrm, messages: &mut [Taken]) -> Result<(), StoreError> {
-    let messages = messages.iter_mut().map(|(_, _, stored, _)| stored);
-    let replays: Vec<&mut Stored> = messages.filter(|it| it.origin.stream == LETTERS).collect();
+pub(super) async fn identify(
+    store: &SeaOrm,
+    messages: &mut [ClaimedMessage],
+) -> Result<(), StoreError> {
+    let messages = messages.iter_mut().map(|claimed| &mut claimed.stored);
+    let replays: Vec<&mut StoredMessage> =
+        messages.filter(|it| it.origin.stream == LETTERS).collect();
     if replays.is_empty() {
         return Ok(());
     }

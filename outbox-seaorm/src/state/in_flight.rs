@@ -8,13 +8,13 @@ use std::sync::{
 
 /// Each message has a clone, from before it is claimed until its delivery has ended. Without the feature `testing`, it is nothing.
 #[derive(Debug, Default)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightToken {
     /// Counts the clones that were ever made.
     #[cfg(feature = "testing")]
     clones: Arc<AtomicU64>,
 }
 
-impl Clone for InFlight {
+impl Clone for InFlightToken {
     fn clone(&self) -> Self {
         #[cfg(feature = "testing")]
         self.clones.fetch_add(1, Ordering::SeqCst);
@@ -26,7 +26,7 @@ impl Clone for InFlight {
 }
 
 #[cfg(feature = "testing")]
-impl InFlight {
+impl InFlightToken {
     /// `None` while a message is in flight. Two equal numbers prove that none was in flight between the two calls.
     pub(crate) fn idle(&self) -> Option<u64> {
         let clones = self.clones.load(Ordering::SeqCst);

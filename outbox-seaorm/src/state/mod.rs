@@ -1,11 +1,12 @@
-//! What the clones of a store share in memory. No file here runs a statement.
+//! The state that the clones of a store share in memory. No file in this folder runs a statement.
 
+pub(crate) mod broadcast;
 #[cfg(feature = "testing")]
 pub(crate) mod faults;
 pub(crate) mod handled_counts;
 pub(crate) mod in_flight;
 pub(crate) mod notifier;
 pub(crate) mod poll_rate;
-pub(crate) mod ready;
+pub(crate) mod prefetch;
 pub(crate) mod stored;
-pub(crate) mod tail;
+pub(crate) mod subscriptions;

@@ -37,25 +37,25 @@ impl Notification {
 pub(crate) struct Notifier {
     /// Tells the own notifications from those of others.
     pub(crate) sender: String,
-    events: Sending,
-    messages: Sending,
+    events: OutgoingNotifications,
+    messages: OutgoingNotifications,
     /// Changes when others have told of events.
-    pub(crate) heard: watch::Sender<()>,
+    pub(crate) events_committed: watch::Sender<()>,
     /// Whether notifications arrive.
-    pub(crate) arrive: AtomicBool,
-    pub(crate) listener: Mutex<Weak<Listener>>,
+    pub(crate) receiving: AtomicBool,
+    pub(crate) listener: Mutex<Weak<ListenerTask>>,
 }
 
 /// At most one notification is in flight, and one waits.
 #[derive(Debug)]
-pub(crate) struct Sending {
+pub(crate) struct OutgoingNotifications {
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) in_flight: tokio::sync::Mutex<()>,
     /// The queues that the waiting notification will name.
     pub(crate) queues: Mutex<BTreeSet<String>>,
 }
 
-impl Default for Sending {
+impl Default for OutgoingNotifications {
     fn default() -> Self {
         Self {
             waiting: Arc::new(Semaphore::new(1)),
@@ -66,16 +66,16 @@ impl Default for Sending {
 }
 
 /// Listens until it is dropped.
-pub(crate) type Listener = AbortOnDropHandle<()>;
+pub(crate) type ListenerTask = AbortOnDropHandle<()>;
 
 impl Default for Notifier {
     fn default() -> Self {
         Self {
             sender: Uuid::new_v4().to_string(),
-            events: Sending::default(),
-            messages: Sending::default(),
-            heard: watch::Sender::default(),
-            arrive: AtomicBool::default(),
+            events: OutgoingNotifications::default(),
+            messages: OutgoingNotifications::default(),
+            events_committed: watch::Sender::default(),
+            receiving: AtomicBool::default(),
             listener: Mutex::default(),
         }
     }
@@ -83,17 +83,17 @@ impl Default for Notifier {
 
 impl Notifier {
     /// Whether other processes can tell this one that there is something for it.
-    pub(crate) fn arrive(&self) -> bool {
-        self.arrive.load(Ordering::Relaxed)
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.receiving.load(Ordering::Relaxed)
     }
 
     /// Wakes the relay when it is sent to.
     #[cfg(feature = "replication")]
     pub(crate) fn waker(&self) -> watch::Sender<()> {
-        self.heard.clone()
+        self.events_committed.clone()
     }
 
-    pub(crate) const fn sending(&self, notification: Notification) -> &Sending {
+    pub(crate) const fn outgoing(&self, notification: Notification) -> &OutgoingNotifications {
         match notification {
             Notification::Events => &self.events,
             Notification::Messages => &self.messages,

@@ -1,17 +1,32 @@
-//! A message that was read from the database.
+//! The forms that a message has after it was read from the database.
 
 use outbox_core::broker::{Replayed, StreamPosition, WireMessage};
 
-use super::in_flight::InFlight;
+use super::in_flight::InFlightToken;
 
-/// A message and where it comes from.
+/// A message from a row of the stream, of a queue or of the dead letters.
 #[derive(Debug, Clone)]
-pub(crate) struct Stored {
+pub(crate) struct StoredMessage {
     pub(crate) message: WireMessage,
+    /// The position at which a broker first stored the message.
     pub(crate) origin: StreamPosition,
-    /// Set for a replayed dead letter in a queue.
+    /// The dead letter that this message replays. Only the queue of an ordered consumer has such messages.
     pub(crate) replay: Option<Replayed>,
 }
 
-/// A message with its number in a queue, and how often it was delivered.
-pub(crate) type Taken = (i64, u64, Stored, InFlight);
+/// A message of a queue that is claimed for this process.
+#[derive(Debug)]
+pub(crate) struct ClaimedMessage {
+    /// The message's number in its queue.
+    pub(crate) seq: i64,
+    /// The number of deliveries, including this one.
+    pub(crate) deliveries: u64,
+    pub(crate) stored: StoredMessage,
+    pub(crate) in_flight: InFlightToken,
+}
+
+impl ClaimedMessage {
+    pub(crate) const fn is_first_delivery(&self) -> bool {
+        self.deliveries == 1
+    }
+}

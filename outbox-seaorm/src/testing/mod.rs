@@ -89,7 +89,7 @@ impl SeaOrm {
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
         let idle = self.inner.in_flight.idle();
         // Before the statement, which then sees what their handlers have published.
-        let tails = self.inner.subscriptions.tails();
+        let tails = self.inner.subscriptions.broadcasts();
         let read_seq = tails.iter().map(|tail| tail.read_seq()).min();
         let backlogs: Vec<_> = tails.iter().map(|tail| tail.backlog()).collect();
         let in_memory: u64 = backlogs.iter().map(|it| it.pending + it.ack_pending).sum();
@@ -202,7 +202,7 @@ impl SeaOrm {
 
     /// Lets all consumers look for messages now, because the clock was changed.
     pub fn look(&self) {
-        self.inner.subscriptions.look();
+        self.inner.subscriptions.wake_all();
     }
 
     /// The held rows that match.

@@ -11,7 +11,7 @@ use crate::{
     db::{clock::duration_micros, rows::signed},
     dead_letter::resolve,
     queue::{broker_error, consumer_queue::Queue},
-    state::in_flight::InFlight,
+    state::in_flight::InFlightToken,
 };
 
 /// The beginning of a receipt. The consumer, the letter's number and the count of its replays follow.
@@ -23,7 +23,7 @@ pub(super) struct ReplayDelivery {
     pub(super) consumer: String,
     pub(super) replay: Replayed,
     pub(super) ack_wait: Duration,
-    pub(super) _in_flight: InFlight,
+    pub(super) _in_flight: InFlightToken,
 }
 
 impl ReplayDelivery {

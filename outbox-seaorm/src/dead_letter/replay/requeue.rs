@@ -18,11 +18,11 @@ use crate::{
     },
     queue::{
         consumer_queue::Queue,
-        head::{self, State},
         message,
+        queue_row::{self, QueueState},
         replays::{self, Replay},
     },
-    state::stored::Stored,
+    state::stored::StoredMessage,
 };
 
 const REQUEUE: &str = "move replayed dead letters into their queue";
@@ -32,7 +32,7 @@ const PAGE: usize = 32;
 
 struct Due {
     replay: Replayed,
-    stored: Stored,
+    stored: StoredMessage,
     read_at: SystemTime,
 }
 
@@ -46,8 +46,8 @@ pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool,
     };
     let tx = SystemTransaction::begin_volatile(store, REQUEUE).await?;
     // A rewinding would remove the replays again.
-    let head = head::lock(&tx, &queue.name).await?;
-    let Some(head) = head.filter(|it| it.state != State::Rewinding) else {
+    let head = queue_row::lock(&tx, &queue.name).await?;
+    let Some(head) = head.filter(|it| it.state != QueueState::Rewinding) else {
         tx.rollback().await;
         return Ok(false);
     };

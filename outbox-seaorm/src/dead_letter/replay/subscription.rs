@@ -16,7 +16,12 @@ use tokio::{
 };
 
 use super::{claim, pace, requeue, schedule};
-use crate::{SeaOrm, db::clock::Clock, queue::broker_error, state::ready::Ready};
+use crate::{
+    SeaOrm,
+    db::clock::Clock,
+    queue::broker_error,
+    state::prefetch::{DeliveryOrder, PrefetchBuffer},
+};
 
 /// The claimed letters, and the time of the next look.
 type Fetched = Result<(Vec<Delivered>, Instant), StoreError>;
@@ -36,7 +41,7 @@ pub(crate) struct ReplaySubscription {
     wakes: watch::Receiver<()>,
     /// Changes when a test has moved its clock.
     changes: watch::Receiver<Option<Instant>>,
-    _registration: Arc<Ready>,
+    _registration: Arc<PrefetchBuffer>,
 }
 
 impl ReplaySubscription {
@@ -45,7 +50,7 @@ impl ReplaySubscription {
         let ready = subscriptions.add(
             &schedule::channel(store, &spec.name).into(),
             spec.ack_wait,
-            false,
+            DeliveryOrder::Unordered,
         );
         Self {
             store: store.clone(),

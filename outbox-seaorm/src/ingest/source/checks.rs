@@ -7,7 +7,7 @@ use outbox_core::{
     store::{Loss, RuntimeStore},
 };
 
-use crate::{ingest::answer::answer, queue::broker_error, store::SeaOrm};
+use crate::{ingest::time_limit::answer, queue::broker_error, store::SeaOrm};
 
 /// Checks the owner, records a loss, and declares the consumer. `was_declared` says that a missing consumer was deleted.
 pub(super) async fn prepare(

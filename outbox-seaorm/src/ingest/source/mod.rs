@@ -25,9 +25,9 @@ use outbox_core::{
 
 use self::reader::Reader;
 use super::{
-    answer::answer,
     problems::Problems,
     subscription::{QueuedSubscription, Upstream},
+    time_limit::answer,
     transfer::Transfer,
 };
 use crate::{

@@ -21,10 +21,10 @@ use super::{arrivals::Arrivals, bound::Bound, checks, watch::Watch};
 use crate::{
     SeaOrm,
     ingest::{
-        answer::{answer, no_answer},
         input::{Input, Received},
         problems::Problems,
         tick::next_tick,
+        time_limit::{answer, no_answer},
     },
     queue::{self, Level, broker_error},
 };

@@ -15,12 +15,13 @@ use crate::{
     queue::{
         claims::{Claim, claims, first_due, in_state},
         consumer_queue::Queue,
-        head::{self, Head, State},
-        message, replays,
+        message,
+        queue_row::{self, QueueRow, QueueState},
+        replays,
         stream::backfill,
         watermark::low_due_at,
     },
-    state::stored::Taken,
+    state::stored::ClaimedMessage,
 };
 
 const LOOK: &str = "look into a queue";
@@ -43,7 +44,7 @@ pub(super) struct Demand {
 /// The result of a fetch.
 #[derive(Debug)]
 pub(crate) struct Fetched {
-    pub(crate) messages: Vec<Taken>,
+    pub(crate) messages: Vec<ClaimedMessage>,
     /// When they were claimed.
     pub(crate) claimed: Instant,
     /// More messages waited.
@@ -64,14 +65,15 @@ pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, Stor
         new_only,
     } = demand;
     let (mut head, mut due_in) = look(queue).await?;
-    if head.state == State::Rewinding
-        || head.state == State::Backfilling && head.last_seq - head.delivered_seq < backfill::PAGE
+    if head.state == QueueState::Rewinding
+        || head.state == QueueState::Backfilling
+            && head.last_seq - head.delivered_seq < backfill::PAGE
     {
         backfill::step(&queue.store, &queue.name).await?;
         (head, due_in) = look(queue).await?;
     }
     let (delivered, waiting) = (head.delivered_seq, head.last_seq - head.delivered_seq);
-    let is_backfilling = head.state != State::Live;
+    let is_backfilling = head.state != QueueState::Live;
     let is_due = due_in.is_some_and(|due| due.is_zero());
     if waiting <= 0 && !is_due {
         // An operator can release a blocked message of an ordered queue.
@@ -95,7 +97,7 @@ pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, Stor
     };
     let redeliveries = if is_due && !new_only { limit } else { 0 };
     let (messages, claimed) = take(queue, limit, redeliveries, waiting > 0).await?;
-    let has_new = messages.iter().any(|(_, deliveries, ..)| *deliveries == 1);
+    let has_new = messages.iter().any(ClaimedMessage::is_first_delivery);
     Ok(Fetched {
         starved: waiting > 0 && !messages.is_empty() && !has_new,
         messages,
@@ -107,11 +109,11 @@ pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, Stor
 }
 
 /// Reads the queue's row, and how long it is until a claim is due.
-async fn look(queue: &Queue) -> Result<(Head, Option<Duration>), StoreError> {
+async fn look(queue: &Queue) -> Result<(QueueRow, Option<Duration>), StoreError> {
     let (store, tables) = (&queue.store, queue.store.tables());
     let sql = format!(
         "SELECT {}, {} AS read_at, {} AS first_due FROM {} WHERE name = ?",
-        head::COLUMNS,
+        queue_row::COLUMNS,
         store.dialect().micros(&store.now()),
         first_due(store),
         tables.queue
@@ -122,7 +124,7 @@ async fn look(queue: &Queue) -> Result<(Head, Option<Duration>), StoreError> {
             row.get::<i64>("read_at")?,
             row.get::<Option<i64>>("first_due")?,
         );
-        Ok((Head::read(row)?, due.map(|due| to_duration(due - now))))
+        Ok((QueueRow::read(row)?, due.map(|due| to_duration(due - now))))
     });
     let found = found
         .await?
@@ -141,15 +143,15 @@ async fn take(
     limit: i64,
     redeliveries: i64,
     has_unread: bool,
-) -> Result<(Vec<Taken>, Instant), StoreError> {
+) -> Result<(Vec<ClaimedMessage>, Instant), StoreError> {
     let (store, name) = (&queue.store, queue.name.as_ref());
     // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
     let _in_flight = store.inner.in_flight.clone();
     // Only new messages need the lock. Processes that waited for it with each released message of a key would take turns.
     let head = match redeliveries {
-        0 => head::lock(&tx, name).await?,
-        _ if has_unread => head::try_lock(&tx, name).await?,
+        0 => queue_row::lock(&tx, name).await?,
+        _ if has_unread => queue_row::try_lock(&tx, name).await?,
         _ => None,
     };
     let claimed = Instant::now();
@@ -158,7 +160,7 @@ async fn take(
         _ => claim_due(queue, &tx, redeliveries).await?,
     };
     let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
-    if let Some(head) = head.filter(|head| room > 0 && head.state != State::Rewinding) {
+    if let Some(head) = head.filter(|head| room > 0 && head.state != QueueState::Rewinding) {
         let new = advance(queue, &tx, &head, room).await?;
         deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
     }
@@ -227,7 +229,7 @@ async fn are_small(queue: &Queue, delivered: i64, count: i64) -> Result<bool, St
 async fn advance(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
-    head: &Head,
+    head: &QueueRow,
     room: i64,
 ) -> Result<Vec<i64>, StoreError> {
     let store = &queue.store;
@@ -248,7 +250,10 @@ async fn advance(
     };
     if new.last > delivered {
         let mut statements = new.claims;
-        statements.push(head::set_numbers(store, &[(&queue.name, stored, new.last)]));
+        statements.push(queue_row::set_numbers(
+            store,
+            &[(&queue.name, stored, new.last)],
+        ));
         tx.execute_all(statements).await?;
     }
     Ok(new.free)
@@ -258,7 +263,7 @@ async fn advance(
 pub(crate) async fn read(
     queue: &Queue,
     deliveries: &HashMap<i64, i64>,
-) -> Result<Vec<Taken>, StoreError> {
+) -> Result<Vec<ClaimedMessage>, StoreError> {
     if deliveries.is_empty() {
         return Ok(Vec::new());
     }
@@ -273,18 +278,18 @@ pub(crate) async fn read(
     let taken = store.fetch(FETCH, store.sql(&sql, values), |row| {
         let seq = row.get("seq")?;
         let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
-        Ok((
+        Ok(ClaimedMessage {
             seq,
-            deliveries.try_into().unwrap_or(1),
-            queue.with_key(message::read(row)?),
-            store.inner.in_flight.clone(),
-        ))
+            deliveries: deliveries.try_into().unwrap_or(1),
+            stored: queue.with_key(message::read(row)?),
+            in_flight: store.inner.in_flight.clone(),
+        })
     });
-    let mut taken: Vec<Taken> = taken.await?;
+    let mut taken: Vec<ClaimedMessage> = taken.await?;
     replays::identify(store, &mut taken).await?;
     let gone = seqs
         .into_iter()
-        .filter(|seq| taken.iter().all(|(taken, ..)| taken != seq));
+        .filter(|seq| taken.iter().all(|message| message.seq != *seq));
     let gone: Vec<_> = gone.collect();
     if !gone.is_empty() {
         // The server that deletes them looks again: the one that was read from can be a replica that lags behind.

@@ -11,7 +11,7 @@ use super::fetch::Fetched;
 use crate::{
     queue::{
         consumer_queue::Queue,
-        head::{self, Head, State},
+        queue_row::{self, QueueRow, QueueState},
     },
     state::poll_rate::{IDLE, Poller},
 };
@@ -22,7 +22,7 @@ const POLL_WITH_NOTIFICATIONS: Duration = Duration::from_secs(15);
 /// The time between two polls of a queue.
 pub(super) fn poll_interval(queue: &Queue) -> Duration {
     let inner = &queue.store.inner;
-    if inner.notifier.arrive() {
+    if inner.notifier.is_receiving() {
         return POLL_WITH_NOTIFICATIONS.min(queue.ack_wait);
     }
     inner.poll_rate.interval(&Poller::Queues).unwrap_or(IDLE)
@@ -42,7 +42,7 @@ pub(super) struct Idle {
 impl Idle {
     /// The state after a fetch that has left no message. `None` if each poll needs a fetch anyway.
     pub(super) fn after(queue: &Queue, fetched: &Fetched, began: Instant) -> Option<Self> {
-        let claims_interval = match queue.store.inner.notifier.arrive() {
+        let claims_interval = match queue.store.inner.notifier.is_receiving() {
             true if fetched.settled_seq.is_none() => return None,
             true => Duration::ZERO,
             false => fetched.due_in.map_or(IDLE, |due| due.min(IDLE)),
@@ -62,13 +62,14 @@ impl Idle {
         changed_at: Option<Instant>,
     ) -> Result<Option<Self>, StoreError> {
         let after = changed_at.map_or(self.seen_at, |at| at.max(self.seen_at));
-        let (head, seen_at) = head::shared(&queue.store, &queue.name, after, Head::read).await?;
+        let (head, seen_at) =
+            queue_row::shared(&queue.store, &queue.name, after, QueueRow::read).await?;
         let lasts = head.is_some_and(|head| head.has_all(&queue.subjects) && self.lasts(&head));
         Ok(lasts.then_some(Self { seen_at, ..self }))
     }
 
-    fn lasts(&self, head: &Head) -> bool {
-        let has_unread = head.state != State::Live || head.delivered_seq < head.last_seq;
+    fn lasts(&self, head: &QueueRow) -> bool {
+        let has_unread = head.state != QueueState::Live || head.delivered_seq < head.last_seq;
         // Only new messages and the repair of a queue add claims.
         let interval = match self.settled_seq == Some(head.last_seq) {
             true => POLL_WITH_NOTIFICATIONS,

@@ -20,7 +20,7 @@ use crate::{
         message,
         watermark::low_seq,
     },
-    state::stored::Stored,
+    state::stored::StoredMessage,
 };
 
 const RELEASE: &str = "release messages that wait for their key";
@@ -207,7 +207,7 @@ impl Queue {
 
     /// Applies the `key` function to a message of the broker in the database, whose relay does not have the function.
     /// The transfer has applied it to the messages of other brokers.
-    pub(crate) fn with_key(&self, mut stored: Stored) -> Stored {
+    pub(crate) fn with_key(&self, mut stored: StoredMessage) -> StoredMessage {
         if let Some(keys) = self
             .keys
             .as_ref()

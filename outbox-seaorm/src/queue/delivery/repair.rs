@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::ordering;
 use crate::{
     db::system_transaction::SystemTransaction,
-    queue::{consumer_queue::Queue, head, progress},
+    queue::{consumer_queue::Queue, progress, queue_row},
 };
 
 const REPAIR: &str = "deliver messages whose claims are missing";
@@ -54,7 +54,7 @@ async fn deliver_from(queue: &Queue, first: i64) -> Result<(), StoreError> {
     let store = &queue.store;
     tracing::warn!(queue = %queue.name, "rows of {} are missing; the messages are delivered again", store.tables().queue_claim);
     let tx = SystemTransaction::begin(store, REPAIR).await?;
-    if let Some(mut head) = head::lock(&tx, &queue.name).await? {
+    if let Some(mut head) = queue_row::lock(&tx, &queue.name).await? {
         head.delivered_seq = head.delivered_seq.min(first - 1);
         let sql = format!("DELETE FROM {} WHERE queue = ?", store.tables().queue_claim);
         let delete = store.sql(&sql, vec![queue.name.as_ref().into()]);

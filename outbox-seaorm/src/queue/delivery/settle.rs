@@ -25,10 +25,10 @@ use crate::{
     queue::{
         consumer_queue::{Queue, SETTLE},
         error::broker_error,
-        head,
         message::LETTERS,
+        queue_row,
     },
-    state::in_flight::InFlight,
+    state::{in_flight::InFlightToken, prefetch::ClaimedFor},
 };
 
 const BLOCK: &str = "let a dead message block its key";
@@ -83,14 +83,14 @@ impl Queue {
             let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
             let locks = !is_chained.load(Ordering::Relaxed);
             if locks {
-                head::lock(&tx, &self.name).await?;
+                queue_row::lock(&tx, &self.name).await?;
             }
             let next = self.remove(&tx, seqs, chains.to_vec()).await?;
-            let asking = self.store.inner.subscriptions.asking(&self.name);
+            let asking = self.store.inner.subscriptions.waiting_pull(&self.name);
             let (ready, claimed) = (
                 asking
                     .filter(|asking| asking.room >= next.len())
-                    .map(|asking| asking.ready),
+                    .map(|asking| asking.buffer),
                 Instant::now(),
             );
             let released = match &ready {
@@ -115,7 +115,7 @@ impl Queue {
         };
         let deliveries = next.iter().map(|seq| (*seq, 1)).collect();
         let refused = match read(self, &deliveries).await {
-            Ok(messages) => ready.add(messages, claimed, false),
+            Ok(messages) => ready.add(messages, claimed, ClaimedFor::WaitingPull),
             Err(_) => next,
         };
         self.return_soon(refused);
@@ -152,7 +152,7 @@ impl Queue {
         let tables = self.store.tables();
         let name: Value = self.name.as_ref().into();
         let tx = SystemTransaction::begin(&self.store, BLOCK).await?;
-        head::lock(&tx, &self.name).await?;
+        queue_row::lock(&tx, &self.name).await?;
         let row = format!("FROM {} WHERE queue = ? AND seq = ?", tables.queue_message);
         // A letter that was replayed meanwhile is in the queue again. A due time brings it back to this place.
         let sql = format!(
@@ -188,7 +188,7 @@ impl Queue {
         let Some(subject) = subject.await? else {
             return Ok(false);
         };
-        let head = head::get(store, &self.name).await?;
+        let head = queue_row::get(store, &self.name).await?;
         Ok(head.is_some_and(|it| !it.subjects.iter().any(|filter| matches(filter, &subject))))
     }
 
@@ -251,7 +251,7 @@ pub(crate) struct QueueDelivery {
     /// Set if the messages of its key wait for it.
     chain: Option<i64>,
     replay: Option<Replayed>,
-    _in_flight: InFlight,
+    _in_flight: InFlightToken,
 }
 
 impl QueueDelivery {
@@ -261,7 +261,7 @@ impl QueueDelivery {
         seq: i64,
         chain: Option<i64>,
         replay: Option<Replayed>,
-        in_flight: InFlight,
+        in_flight: InFlightToken,
     ) -> Self {
         Self {
             queue,

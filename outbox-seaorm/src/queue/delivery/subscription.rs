@@ -23,9 +23,13 @@ use super::{
     settle::{QueueDelivery, Settling},
 };
 use crate::{
-    notify::Listener,
+    notify::ListenerTask,
     queue::{consumer_queue::Queue, error::broker_error, progress},
-    state::{poll_rate::Poller, ready::Ready, stored::Taken},
+    state::{
+        poll_rate::Poller,
+        prefetch::{ClaimedFor, DeliveryOrder, PrefetchBuffer},
+        stored::ClaimedMessage,
+    },
 };
 
 /// How often messages that are not pulled are looked for.
@@ -40,7 +44,7 @@ const MAX_STARVED: u8 = 2;
 pub(crate) struct QueueSubscription {
     queue: Queue,
     settling: Settling,
-    ready: Arc<Ready>,
+    ready: Arc<PrefetchBuffer>,
     /// More messages wait in the queue.
     more: bool,
     /// How many fetches in a row had room only for redeliveries.
@@ -59,7 +63,7 @@ pub(crate) struct QueueSubscription {
     _returning: AbortOnDropHandle<()>,
     _repairing: AbortOnDropHandle<()>,
     /// Receives the notifications of other processes.
-    _listener: Option<Arc<Listener>>,
+    _listener: Option<Arc<ListenerTask>>,
     next_look: Instant,
 }
 
@@ -86,11 +90,13 @@ impl Looked {
 impl QueueSubscription {
     pub(crate) fn new(queue: Queue) -> Self {
         let store = queue.store.clone();
-        let ready =
-            store
-                .inner
-                .subscriptions
-                .add(&queue.name, queue.ack_wait, queue.order.is_some());
+        let ready = store.inner.subscriptions.add(
+            &queue.name,
+            queue.ack_wait,
+            queue
+                .order
+                .map_or(DeliveryOrder::Unordered, |_| DeliveryOrder::ByKey),
+        );
         Self {
             settling: queue.settling(),
             _returning: AbortOnDropHandle::new(tokio::spawn({
@@ -98,7 +104,7 @@ impl QueueSubscription {
                 async move {
                     loop {
                         sleep(RETURN).await;
-                        queue.return_soon(ready.remove_unused());
+                        queue.return_soon(ready.remove_stale());
                     }
                 }
             })),
@@ -123,13 +129,13 @@ impl QueueSubscription {
         demand: usize,
         end: Option<Instant>,
     ) -> Result<Vec<Delivered>, BrokerError> {
-        self.ready.ask(demand);
+        self.ready.begin_pull(demand);
         loop {
             if self.fetching.as_ref().is_some_and(JoinHandle::is_finished) {
                 let looked = finished(&mut self.fetching).await;
                 self.looked(looked).map_err(broker_error)?;
             }
-            self.queue.return_soon(self.ready.remove_unused());
+            self.queue.return_soon(self.ready.remove_stale());
             let in_time = end.is_none_or(|end| Instant::now() < end);
             if self.fetching.is_none() && in_time && self.needs_more() {
                 self.start_fetching(demand);
@@ -145,7 +151,7 @@ impl QueueSubscription {
             let until = end.map_or(self.next_look, |end| end.min(self.next_look));
             tokio::select! {
                 looked = finished(&mut self.fetching) => self.looked(looked).map_err(broker_error)?,
-                () = self.ready.changed() => {}
+                () = self.ready.added() => {}
                 _ = self.changes.changed(), if !fetching => self.next_look = Instant::now(),
                 _ = self.wakes.changed(), if !fetching => {
                     self.next_look = Instant::now();
@@ -160,14 +166,19 @@ impl QueueSubscription {
         }
     }
 
-    fn deliver(&self, messages: Vec<Taken>) -> Vec<Delivered> {
+    fn deliver(&self, messages: Vec<ClaimedMessage>) -> Vec<Delivered> {
         #[cfg(feature = "testing")]
         let messages = self.reordered(messages);
         let chain = |message: &WireMessage| {
             let ordered = self.queue.order.is_some();
             ordered.then(|| chain(&self.queue.name, message)).flatten()
         };
-        let deliver = |(seq, deliveries, stored, in_flight): Taken| Delivered {
+        let deliver = |ClaimedMessage {
+                           seq,
+                           deliveries,
+                           stored,
+                           in_flight,
+                       }| Delivered {
             handle: Box::new(QueueDelivery::new(
                 self.queue.clone(),
                 self.settling.clone(),
@@ -186,11 +197,11 @@ impl QueueSubscription {
 
     /// Returns each message to the queue at its first delivery, so that later ones overtake it. In an ordered queue, it blocks its key meanwhile.
     #[cfg(feature = "testing")]
-    fn reordered(&self, mut messages: Vec<Taken>) -> Vec<Taken> {
+    fn reordered(&self, mut messages: Vec<ClaimedMessage>) -> Vec<ClaimedMessage> {
         let faults = &self.queue.store.inner.faults;
         if faults.reorder.load(std::sync::atomic::Ordering::Relaxed) {
-            for (seq, .., in_flight) in
-                messages.extract_if(.., |(_, deliveries, ..)| *deliveries == 1)
+            for ClaimedMessage { seq, in_flight, .. } in
+                messages.extract_if(.., |message| message.is_first_delivery())
             {
                 let (queue, delay) = (self.queue.clone(), faults.reorder_delay());
                 tokio::spawn(async move {
@@ -206,7 +217,7 @@ impl QueueSubscription {
         if self.ready.is_empty() {
             Instant::now() >= self.next_look
         } else {
-            self.more && self.ready.runs_out() && self.ready.ahead() > 0
+            self.more && self.ready.is_running_low() && self.ready.prefetch_size() > 0
         }
     }
 
@@ -217,7 +228,7 @@ impl QueueSubscription {
         let idle = self.idle.filter(|_| !is_named);
         let demand = Demand {
             asked: demand,
-            ahead: self.ready.ahead(),
+            ahead: self.ready.prefetch_size(),
             new_only: self.starved >= MAX_STARVED,
         };
         self.ahead = demand.ahead > 0;
@@ -239,7 +250,7 @@ impl QueueSubscription {
             let has_new = fetched
                 .messages
                 .iter()
-                .any(|(_, deliveries, ..)| *deliveries == 1);
+                .any(ClaimedMessage::is_first_delivery);
             if has_new && idle.is_some() && wakes.has_changed().is_ok_and(|changed| !changed) {
                 queue.store.inner.poll_rate.found(Poller::Queues);
             }
@@ -264,7 +275,7 @@ impl QueueSubscription {
 /// Passes the messages of a fetch to the subscription, and plans the next look.
 fn hand_over(
     fetched: Fetched,
-    ready: &Ready,
+    ready: &PrefetchBuffer,
     queue: &Queue,
     demand: Demand,
     began: Instant,
@@ -277,7 +288,15 @@ fn hand_over(
             (pause.max(PAUSE), Idle::after(queue, &fetched, began))
         }
     };
-    queue.return_soon(ready.add(fetched.messages, fetched.claimed, demand.ahead > 0));
+    queue.return_soon(ready.add(
+        fetched.messages,
+        fetched.claimed,
+        if demand.ahead > 0 {
+            ClaimedFor::Prefetch
+        } else {
+            ClaimedFor::WaitingPull
+        },
+    ));
     Looked {
         more: fetched.more,
         starved: fetched.starved && !demand.new_only,
@@ -324,7 +343,7 @@ impl Subscription for QueueSubscription {
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         if self.fetching.is_none() && self.ready.is_empty() {
-            self.ready.ask(demand);
+            self.ready.begin_pull(demand);
             self.idle = None;
             self.start_fetching(demand);
         }

@@ -10,8 +10,8 @@ use crate::{
     SeaOrm,
     db::{dialect::Items, system_transaction::SystemTransaction},
     queue::{
-        head::{self, Head, State},
         message::{CONTENT, LETTERS, STREAM},
+        queue_row::{self, QueueRow, QueueState},
     },
 };
 
@@ -24,11 +24,11 @@ const PAGE_BYTES: i64 = 4 << 20;
 /// Does one page of the work.
 pub(crate) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> {
     let tx = SystemTransaction::begin(store, BACKFILL).await?;
-    let is_at_end = match head::lock(&tx, queue).await? {
-        Some(mut head) if head.state == State::Rewinding => {
+    let is_at_end = match queue_row::lock(&tx, queue).await? {
+        Some(mut head) if head.state == QueueState::Rewinding => {
             rewind(&tx, &mut head).await.map(|()| false)?
         }
-        Some(mut head) if head.state == State::Backfilling => copy(&tx, &mut head).await?,
+        Some(mut head) if head.state == QueueState::Backfilling => copy(&tx, &mut head).await?,
         _ => false,
     };
     tx.commit().await?;
@@ -36,18 +36,18 @@ pub(crate) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> 
         return Ok(());
     }
     let (tx, _) = counter::lock(store, BACKFILL).await?;
-    if let Some(mut head) = head::lock(&tx, queue).await?
-        && head.state == State::Backfilling
+    if let Some(mut head) = queue_row::lock(&tx, queue).await?
+        && head.state == QueueState::Backfilling
         && copy(&tx, &mut head).await?
     {
-        head.state = State::Live;
+        head.state = QueueState::Live;
         tx.execute(head.update(store)).await?;
     }
     tx.commit().await
 }
 
 /// Copies the next page. Returns whether it was the last one.
-async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, StoreError> {
+async fn copy(tx: &SystemTransaction<'_>, head: &mut QueueRow) -> Result<bool, StoreError> {
     let (store, tables, dialect) = (tx.db, tx.db.tables(), tx.db.dialect());
     let Some(after) = head.copied_seq() else {
         return Ok(true);
@@ -106,7 +106,7 @@ async fn copy(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<bool, Store
 
 /// Removes a page of undelivered messages from the end of the queue, if the stream still has them. So an ordered consumer
 /// gets them after the earlier messages of an added subject. The replays among them become due again.
-async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), StoreError> {
+async fn rewind(tx: &SystemTransaction<'_>, head: &mut QueueRow) -> Result<(), StoreError> {
     let (store, tables) = (tx.db, tx.db.tables());
     let after = head.delivered_seq.max(head.last_seq - PAGE);
     let sql = format!(
@@ -152,7 +152,7 @@ async fn rewind(tx: &SystemTransaction<'_>, head: &mut Head) -> Result<(), Store
         }
     }
     if head.last_seq > after || after == head.delivered_seq {
-        head.state = State::Backfilling;
+        head.state = QueueState::Backfilling;
     }
     statements.push(head.update(store));
     tx.execute_all(statements).await

@@ -6,7 +6,7 @@ use sea_orm::DbBackend;
 use crate::{
     SeaOrm,
     db::{error::refused, system_transaction::SystemTransaction},
-    queue::head,
+    queue::queue_row,
 };
 
 /// The numbers of the stream.
@@ -73,7 +73,7 @@ async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreErro
     let last = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
         row.get::<i64>("last_seq")
     });
-    let (last, heads) = (last.await?.unwrap_or(0), head::all(store).await?);
+    let (last, heads) = (last.await?.unwrap_or(0), queue_row::all(store).await?);
     let last = heads
         .into_iter()
         .flat_map(|head| head.copied.into_values())

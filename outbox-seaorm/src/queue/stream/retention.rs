@@ -7,7 +7,7 @@ use outbox_core::error::StoreError;
 use super::counter;
 use crate::{
     Clock, SeaOrm,
-    queue::head::{COLUMNS, Head},
+    queue::queue_row::{COLUMNS, QueueRow},
 };
 
 const PRUNE: &str = "delete old messages";
@@ -57,7 +57,7 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
         tables.queue
     );
     let needed = tx.fetch(store.sql(&sql, vec![]), |row| {
-        Ok(Head::read(row)?.copied_seq())
+        Ok(QueueRow::read(row)?.copied_seq())
     });
     let last = needed.await?.into_iter().flatten().fold(last, i64::min);
     if last > stream.pruned_seq {

@@ -18,6 +18,7 @@ use crate::{
         delivery::fetch::{Demand, FETCH, Fetched, PART, SMALL, read},
         message, replays,
     },
+    state::stored::ClaimedMessage,
 };
 
 /// The server sends the result before it commits. So much fits into the buffers of the sockets, and a frozen client cannot make
@@ -60,7 +61,12 @@ pub(crate) async fn fetch(queue: &Queue, demand: Demand) -> Result<Option<Fetche
     let mut messages = Vec::new();
     let claimed = store.fetch_one(FETCH, claim(queue, demand), |row| {
         if let Some(seq) = row.get::<Option<i64>>("seq")? {
-            messages.push((seq, 1, message::read(row)?, in_flight.clone()));
+            messages.push(ClaimedMessage {
+                seq,
+                deliveries: 1,
+                stored: message::read(row)?,
+                in_flight: in_flight.clone(),
+            });
         }
         Claimed::read(row)
     });
@@ -71,7 +77,7 @@ pub(crate) async fn fetch(queue: &Queue, demand: Demand) -> Result<Option<Fetche
 
     let is_unread = |seq: &i64| {
         messages
-            .binary_search_by_key(seq, |(seq, ..)| *seq)
+            .binary_search_by_key(seq, |message| message.seq)
             .is_err()
     };
     let unread = (claimed.after_seq + 1..=claimed.to_seq).filter(is_unread);

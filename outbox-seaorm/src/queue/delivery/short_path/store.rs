@@ -21,7 +21,7 @@ use crate::{
         enqueue::{Enqueued, STORE, taken},
         message::{CONTENT, STREAM, lines},
     },
-    state::ready::Asking,
+    state::subscriptions::WaitingPull,
 };
 
 /// The condition of [`subject::matches`](outbox_core::subject::matches). `LIKE` is faster, and rules most filters out.
@@ -82,7 +82,7 @@ pub(crate) async fn move_rows(
         return Ok(None);
     }
     let _in_flight = store.inner.in_flight.clone();
-    let asking = store.inner.subscriptions.asking_without_order();
+    let asking = store.inner.subscriptions.unordered_waiting_pulls();
     let mut enqueued = Enqueued::claimed_at(Instant::now());
     let shares = store
         .fetch(
@@ -96,7 +96,9 @@ pub(crate) async fn move_rows(
     }
     for share in shares {
         let Some(queue) = share.queue else { continue };
-        if let Some(Asking { ready, .. }) = asking.iter().find(|it| *it.ready.queue == queue.name) {
+        if let Some(WaitingPull { buffer: ready, .. }) =
+            asking.iter().find(|it| *it.buffer.queue == queue.name)
+        {
             let claimed = (queue.first_seq..)
                 .zip(queue.claimed)
                 .filter_map(|(seq, index)| {
@@ -123,7 +125,7 @@ fn move_statement(
     store: &SeaOrm,
     outbox: &Table,
     rows: &[&EncodedRow],
-    asking: &[Asking],
+    asking: &[WaitingPull],
 ) -> Statement {
     let dialect = store.dialect();
     let tables = store.tables();
@@ -138,7 +140,12 @@ fn move_statement(
         Items::Numbers((0..).take(rows.len()).collect()),
     ]);
     let (asking_values, more_values) = dialect.parameter_rows(&[
-        Items::Texts(asking.iter().map(|it| it.ready.queue.to_string()).collect()),
+        Items::Texts(
+            asking
+                .iter()
+                .map(|it| it.buffer.queue.to_string())
+                .collect(),
+        ),
         Items::Numbers(
             asking
                 .iter()
@@ -148,7 +155,7 @@ fn move_statement(
         Items::Numbers(
             asking
                 .iter()
-                .map(|it| duration_micros(it.ready.ack_wait))
+                .map(|it| duration_micros(it.buffer.ack_wait))
                 .collect(),
         ),
     ]);

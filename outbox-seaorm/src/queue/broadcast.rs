@@ -21,7 +21,7 @@ use super::message;
 use crate::{
     SeaOrm,
     db::clock::duration_micros,
-    state::{poll_rate::Poller, stored::Stored, tail::Tail},
+    state::{broadcast::BroadcastBuffer, poll_rate::Poller, stored::StoredMessage},
 };
 
 const READ: &str = "read the stream for this instance";
@@ -36,15 +36,15 @@ const IDLE_POLL: Duration = Duration::from_millis(500);
 const AFTER_ERROR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct TailSubscription {
+pub(crate) struct BroadcastSubscription {
     store: SeaOrm,
-    tail: Arc<Tail>,
+    tail: Arc<BroadcastBuffer>,
     /// Changes when a test has moved its clock.
     changes: watch::Receiver<Option<Instant>>,
     _reading: AbortOnDropHandle<()>,
 }
 
-impl TailSubscription {
+impl BroadcastSubscription {
     pub(crate) async fn open(
         store: &SeaOrm,
         spec: &ConsumerSpec,
@@ -54,8 +54,8 @@ impl TailSubscription {
             true => last_before(store, instance.started.elapsed()).await?,
             false => numbers(store, &mut Instant::now()).await?.1,
         };
-        let tail = Arc::new(Tail::new(start, store.clock.clone()));
-        store.inner.subscriptions.add_tail(&tail);
+        let tail = Arc::new(BroadcastBuffer::new(start, store.clock.clone()));
+        store.inner.subscriptions.add_broadcast(&tail);
         let reading = tokio::spawn(follow(store.clone(), spec.clone(), Arc::clone(&tail)));
         Ok(Self {
             store: store.clone(),
@@ -67,7 +67,7 @@ impl TailSubscription {
 }
 
 #[async_trait]
-impl Subscription for TailSubscription {
+impl Subscription for BroadcastSubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
             let taken = self.pull_waiting(demand.max(1)).await?;
@@ -102,7 +102,7 @@ impl Subscription for TailSubscription {
 }
 
 /// Reads the stream, whenever the consumer has room. After an error, it continues at the same message.
-async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
+async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<BroadcastBuffer>) {
     let (mut moved_at, mut read_at) = (Instant::now(), Instant::now());
     let mut is_poll = false;
     loop {
@@ -128,7 +128,7 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
                 }
             }
             Ok(None) => {
-                let pause = match store.inner.notifier.arrive() {
+                let pause = match store.inner.notifier.is_receiving() {
                     true => (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1),
                     false => store
                         .inner
@@ -152,7 +152,7 @@ async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<Tail>) {
 async fn read(
     store: &SeaOrm,
     spec: &ConsumerSpec,
-    tail: &Tail,
+    tail: &BroadcastBuffer,
     read_at: &mut Instant,
 ) -> Result<Option<usize>, StoreError> {
     let (pruned_seq, last_seq) = numbers(store, read_at).await?;
@@ -186,7 +186,7 @@ async fn page(
     subjects: &[String],
     after: i64,
     last: i64,
-) -> Result<(Vec<Stored>, i64), StoreError> {
+) -> Result<(Vec<StoredMessage>, i64), StoreError> {
     let (table, dialect) = (&store.tables().stream_message, store.dialect());
     let sql = format!(
         "SELECT seq, subject, CAST({} AS {}) AS size FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",

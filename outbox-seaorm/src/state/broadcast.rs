@@ -11,7 +11,7 @@ use outbox_core::broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryHandl
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-use super::{in_flight::InFlight, stored::Stored};
+use super::{in_flight::InFlightToken, stored::StoredMessage};
 use crate::Clock;
 
 /// No further messages are read while so many wait for their retry.
@@ -20,7 +20,7 @@ const MAX_RETRIES: usize = 10_000;
 const LONGEST_DELAY: Duration = Duration::from_hours(24 * 365);
 
 #[derive(Debug)]
-pub(crate) struct Tail {
+pub(crate) struct BroadcastBuffer {
     pub(crate) state: Mutex<State>,
     /// Messages were read, or returned for a retry.
     pub(crate) added: Notify,
@@ -37,11 +37,11 @@ pub(crate) struct State {
     pub(crate) read_seq: i64,
     /// The stream's last number at the last read.
     pub(crate) last_seq: i64,
-    pub(crate) unread: VecDeque<Stored>,
+    pub(crate) unread: VecDeque<StoredMessage>,
     /// Why the last read has failed.
     pub(crate) error: Option<String>,
     /// Messages and their deliveries so far, by due time and number.
-    retries: BTreeMap<(SystemTime, u64), (Stored, u64)>,
+    retries: BTreeMap<(SystemTime, u64), (StoredMessage, u64)>,
     running: u64,
 }
 
@@ -51,7 +51,7 @@ impl State {
     }
 }
 
-impl Tail {
+impl BroadcastBuffer {
     pub(crate) fn new(read_seq: i64, clock: Clock) -> Self {
         Self {
             state: Mutex::new(State {
@@ -74,7 +74,11 @@ impl Tail {
     }
 
     /// Takes up to `demand` messages: due retries first.
-    pub(crate) fn take(self: &Arc<Self>, demand: usize, in_flight: &InFlight) -> Vec<Delivered> {
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        demand: usize,
+        in_flight: &InFlightToken,
+    ) -> Vec<Delivered> {
         let (now, mut state, mut taken) = (self.now(), self.state.lock(), Vec::new());
         while taken.len() < demand {
             let due = state.retries.first_entry().filter(|it| it.key().0 <= now);
@@ -89,7 +93,7 @@ impl Tail {
                 origin: stored.origin.clone(),
                 deliveries: before + 1,
                 replay: None,
-                handle: Box::new(TailDelivery {
+                handle: Box::new(BroadcastDelivery {
                     tail: Arc::clone(self),
                     stored,
                     deliveries: before + 1,
@@ -127,15 +131,15 @@ impl Tail {
 
 /// A delivered message. It is settled when this is dropped.
 #[derive(Debug)]
-pub(crate) struct TailDelivery {
-    tail: Arc<Tail>,
-    stored: Stored,
+pub(crate) struct BroadcastDelivery {
+    tail: Arc<BroadcastBuffer>,
+    stored: StoredMessage,
     deliveries: u64,
-    _in_flight: InFlight,
+    _in_flight: InFlightToken,
 }
 
 #[async_trait]
-impl DeliveryHandle for TailDelivery {
+impl DeliveryHandle for BroadcastDelivery {
     async fn ack(&self) -> Result<(), BrokerError> {
         Ok(())
     }
@@ -160,7 +164,7 @@ impl DeliveryHandle for TailDelivery {
     }
 }
 
-impl Drop for TailDelivery {
+impl Drop for BroadcastDelivery {
     fn drop(&mut self) {
         self.tail.state.lock().running -= 1;
     }

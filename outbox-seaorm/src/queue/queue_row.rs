@@ -13,13 +13,13 @@ use crate::db::{
     system_transaction::SystemTransaction,
 };
 
-/// The columns of a [`Head`].
+/// The columns of a [`QueueRow`].
 pub(crate) const COLUMNS: &str =
     "name, subjects, copied_seqs, state, last_seq, delivered_seq, low_seq";
 
 /// Where a queue gets its messages from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum QueueState {
     /// The publisher adds each new message.
     Live,
     /// Undelivered messages are removed, to be copied again together with those of an added subject.
@@ -28,7 +28,7 @@ pub(crate) enum State {
     Backfilling,
 }
 
-impl State {
+impl QueueState {
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Live => "live",
@@ -39,12 +39,12 @@ impl State {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Head {
+pub(crate) struct QueueRow {
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
     /// During a backfill: the number of the stream up to which each subject is copied. Stored as one line per subject.
     pub(crate) copied: BTreeMap<String, i64>,
-    pub(crate) state: State,
+    pub(crate) state: QueueState,
     /// The number of the last message.
     pub(crate) last_seq: i64,
     /// The messages up to this number have a claim, or are settled.
@@ -53,10 +53,14 @@ pub(crate) struct Head {
     pub(crate) low_seq: i64,
 }
 
-impl Head {
+impl QueueRow {
     pub(crate) fn read(row: Row<'_>) -> Result<Self, DbErr> {
         let state: String = row.get("state")?;
-        let states = [State::Live, State::Rewinding, State::Backfilling];
+        let states = [
+            QueueState::Live,
+            QueueState::Rewinding,
+            QueueState::Backfilling,
+        ];
         let state = states.into_iter().find(|known| known.as_str() == state);
         let state = state.ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?;
         let subjects = Vec::from_iter(row.get::<String>("subjects")?.lines().map(str::to_owned));
@@ -72,7 +76,7 @@ impl Head {
             name: row.get("name")?,
             copied: subjects
                 .iter()
-                .filter(|_| state != State::Live)
+                .filter(|_| state != QueueState::Live)
                 .cloned()
                 .zip(numbers)
                 .collect(),
@@ -86,7 +90,7 @@ impl Head {
 
     /// Whether this row proves that the queue has no message, and no older ones to copy.
     pub(crate) fn is_drained(&self) -> bool {
-        self.state == State::Live
+        self.state == QueueState::Live
             && self.delivered_seq == self.last_seq
             && self.low_seq > self.last_seq
     }
@@ -119,7 +123,7 @@ impl Head {
             .map(|subject| self.copied.get(subject).unwrap_or(&0).to_string());
         let values = vec![
             self.subjects.join("\n").into(),
-            (self.state != State::Live)
+            (self.state != QueueState::Live)
                 .then(|| Vec::from_iter(copied).join("\n"))
                 .into(),
             self.state.as_str().into(),
@@ -140,9 +144,9 @@ fn select(store: &Db, name: &str, lock: &str) -> Statement {
 }
 
 /// Reads a queue without a lock. `None` if it does not exist.
-pub(crate) async fn get(store: &Db, name: &str) -> Result<Option<Head>, StoreError> {
+pub(crate) async fn get(store: &Db, name: &str) -> Result<Option<QueueRow>, StoreError> {
     store
-        .fetch_one("look for a queue", select(store, name, ""), Head::read)
+        .fetch_one("look for a queue", select(store, name, ""), QueueRow::read)
         .await
 }
 
@@ -165,10 +169,10 @@ pub(crate) async fn shared<T>(
 }
 
 /// Reads the queues of all services without a lock.
-pub(crate) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
+pub(crate) async fn all(store: &Db) -> Result<Vec<QueueRow>, StoreError> {
     let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
     store
-        .fetch("list the queues", store.sql(&sql, vec![]), Head::read)
+        .fetch("list the queues", store.sql(&sql, vec![]), QueueRow::read)
         .await
 }
 
@@ -176,20 +180,20 @@ pub(crate) async fn all(store: &Db) -> Result<Vec<Head>, StoreError> {
 pub(crate) async fn lock(
     tx: &SystemTransaction<'_>,
     name: &str,
-) -> Result<Option<Head>, StoreError> {
+) -> Result<Option<QueueRow>, StoreError> {
     let statement = select(tx.db, name, tx.db.dialect().for_update());
-    Ok(tx.fetch(statement, Head::read).await?.pop())
+    Ok(tx.fetch(statement, QueueRow::read).await?.pop())
 }
 
 /// Locks a queue. `None` if it does not exist, or if another transaction has locked it.
 pub(crate) async fn try_lock(
     tx: &SystemTransaction<'_>,
     name: &str,
-) -> Result<Option<Head>, StoreError> {
+) -> Result<Option<QueueRow>, StoreError> {
     Ok(tx
         .fetch(
             select(tx.db, name, tx.db.dialect().skip_locked()),
-            Head::read,
+            QueueRow::read,
         )
         .await?
         .pop())
@@ -201,7 +205,7 @@ pub(crate) async fn try_lock(
 pub(crate) async fn lock_live(
     tx: &SystemTransaction<'_>,
     subjects: &BTreeSet<&str>,
-) -> Result<Vec<Head>, StoreError> {
+) -> Result<Vec<QueueRow>, StoreError> {
     /// PostgreSQL compares up to so many subjects with each filter, which saves a round trip.
     const FEW: usize = 8;
     let (store, dialect) = (tx.db, tx.db.dialect());
@@ -220,7 +224,7 @@ pub(crate) async fn lock_live(
             vec![Vec::from_iter(subjects.iter().copied()).join("\n").into()],
         )
     } else {
-        let mut heads = tx.fetch(store.sql(&live, vec![]), Head::read).await?;
+        let mut heads = tx.fetch(store.sql(&live, vec![]), QueueRow::read).await?;
         heads.retain(|head| subjects.iter().any(|subject| head.wants(subject)));
         if heads.is_empty() || dialect.for_update().is_empty() {
             return Ok(heads);
@@ -234,7 +238,7 @@ pub(crate) async fn lock_live(
         "{live} AND {condition} ORDER BY name{}",
         dialect.for_update()
     );
-    tx.fetch(store.sql(&sql, values), Head::read).await
+    tx.fetch(store.sql(&sql, values), QueueRow::read).await
 }
 
 /// Records `last_seq` and `delivered_seq` of locked queues.
