@@ -15,7 +15,7 @@ use crate::{
         clock::Clock,
         dialect::{self, Dialect},
         error::refused,
-        pools::{Limits, Pools, is_scattered},
+        pools::{PoolLimits, Pools, is_scattered},
         service::ServiceScope,
         tables::{TableNaming, Tables},
     },
@@ -69,7 +69,7 @@ pub struct SeaOrmBuilder {
     db: DatabaseConnection,
     names: TableNaming,
     clock: Clock,
-    limits: Limits,
+    limits: PoolLimits,
     max_connections: Option<u32>,
     message_retention: Duration,
     #[cfg(feature = "replication")]
@@ -82,7 +82,7 @@ impl SeaOrmBuilder {
             db,
             names: TableNaming::default(),
             clock: Clock::Database,
-            limits: Limits::default(),
+            limits: PoolLimits::default(),
             max_connections: None,
             message_retention: Duration::from_hours(24),
             #[cfg(feature = "replication")]
@@ -232,7 +232,7 @@ impl SeaOrmBuilder {
                 "with `share_connections`, set `max_connections` and `acquire_timeout` in your pool",
             )
         } else if backend(&self.db) == Some(DbBackend::Sqlite)
-            && limits.statement_timeout != Limits::default().statement_timeout
+            && limits.statement_timeout != PoolLimits::default().statement_timeout
         {
             Some("SQLite cannot cancel statements: remove `statement_timeout`")
         } else {

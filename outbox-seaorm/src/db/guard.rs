@@ -33,7 +33,7 @@ use sea_orm::{
 use crate::db::{
     auto_rollback,
     error::{Code, DatabaseError, code, failed, kind, was_answered},
-    pools::{Pools, Role, Sessions},
+    pools::{PoolRole, Pools, Sessions},
     rollback::end,
     uncancelled::{Panicked, persistent},
 };
@@ -66,7 +66,7 @@ pub(crate) async fn begin_unguarded(
     pools: Arc<Pools>,
     isolation: Option<IsolationLevel>,
 ) -> Result<Begun, StoreError> {
-    let begun = begin_alive(pools, Role::Handlers, isolation).await;
+    let begun = begin_alive(pools, PoolRole::Handlers, isolation).await;
     let tx = begun.map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
     Ok(tx)
@@ -75,7 +75,7 @@ pub(crate) async fn begin_unguarded(
 /// Begins a transaction. A connection that turns out to be dead is passed over for the next one.
 async fn begin_alive(
     pools: Arc<Pools>,
-    role: Role,
+    role: PoolRole,
     isolation: Option<IsolationLevel>,
 ) -> Result<Begun, DbErr> {
     let (mut dead, most) = (0, pools.size(role));
@@ -116,7 +116,7 @@ pub(crate) async fn begin_plain(
         DbBackend::MySql => Some(IsolationLevel::ReadCommitted),
         _ => None,
     };
-    let (tx, _) = begin_alive(Arc::clone(&pools), Role::System, isolation).await?;
+    let (tx, _) = begin_alive(Arc::clone(&pools), PoolRole::System, isolation).await?;
     if let Some(settings) = settings {
         let settings = pools.lock_timeout().unwrap_or_default() + &settings;
         let rows = tx.execute_unprepared(&settings).await?.rows_affected();

@@ -189,15 +189,16 @@ impl Db {
 
     /// Reads the row with this `name` from a query that all callers of `operation` in this service share.
     ///
-    /// The query has begun after `after`, at the time that is returned. Callers that poll pass this time to their next
-    /// call, and count their pause from it. So they keep in step.
+    /// The query has begun later than `after`. A caller that polls passes the result's `read_at` to its next call, and
+    /// counts its pause from that time. All callers then poll in step, and need one query together.
     pub(crate) async fn fetch_shared<T>(
         &self,
         operation: &'static str,
         sql: &str,
-        (name, after): (&str, Instant),
+        name: &str,
+        after: Instant,
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
-    ) -> Result<(Option<T>, Instant), StoreError> {
+    ) -> Result<SharedRow<T>, StoreError> {
         let query = || {
             let (db, statement) = (self.clone(), self.sql(sql, vec![]));
             async move {
@@ -214,10 +215,10 @@ impl Db {
             rows.get(name).map(std::slice::from_ref).unwrap_or_default(),
             read,
         );
-        Ok((
-            found.map_err(|error| failed(operation, &error))?.pop(),
-            began,
-        ))
+        Ok(SharedRow {
+            row: found.map_err(|error| failed(operation, &error))?.pop(),
+            read_at: began,
+        })
     }
 
     /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a row has the same `key`.
@@ -288,6 +289,14 @@ impl Db {
             None => Err(overdue(operation)),
         }
     }
+}
+
+/// The result of [`Db::fetch_shared`].
+pub(crate) struct SharedRow<T> {
+    /// `None` if the query has returned no row with the requested name.
+    pub(crate) row: Option<T>,
+    /// The time at which the query began.
+    pub(crate) read_at: Instant,
 }
 
 /// The UPDATE of a row, and the INSERT if there is none.

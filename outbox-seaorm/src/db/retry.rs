@@ -8,7 +8,7 @@ use sea_orm::{DatabaseConnection, DbErr};
 use crate::db::{
     error::kind,
     guard::lost_its_connection,
-    pools::{Pools, Role},
+    pools::{PoolRole, Pools},
 };
 
 /// How often one is tried in all.
@@ -27,7 +27,7 @@ where
     let (mut tries, mut dead) = (0, 0);
     loop {
         tries += 1;
-        let result = run(connections.acquire(Role::System).await?).await;
+        let result = run(connections.acquire(PoolRole::System).await?).await;
         if let Err(error) = &result {
             connections.replace_if_stale(error);
         }
@@ -35,7 +35,9 @@ where
             Err(error) if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) => {
                 tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
             }
-            Err(error) if dead < connections.size(Role::System) && lost_its_connection(&error) => {
+            Err(error)
+                if dead < connections.size(PoolRole::System) && lost_its_connection(&error) =>
+            {
                 dead += 1
             }
             result => return result,

@@ -1,6 +1,6 @@
 //! Ends a transaction of the application that has no [guard](super::guard).
 //!
-//! The guard costs two round trips, and most transactions do not need it. Their [`History`] says what must be checked instead.
+//! The guard costs two round trips, and most transactions do not need it. Their [`TransactionHistory`] says what must be checked instead.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::{
 
 /// What has happened in a transaction without a guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum History {
+pub(crate) enum TransactionHistory {
     /// Each statement [was plain](is_plain), and has succeeded.
     Intact,
     /// A plain statement has failed or was cancelled. The server can have ended the transaction.
@@ -36,7 +36,7 @@ pub(crate) fn is_plain(sql: &str) -> bool {
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: DatabaseTransaction,
-    history: History,
+    history: TransactionHistory,
 ) -> Result<(), StoreError> {
     let checked = async move {
         match probe(&tx, history).await {
@@ -50,12 +50,12 @@ pub(crate) async fn commit(
     guard::commit_after(pools, checked, None).await
 }
 
-async fn probe(tx: &DatabaseTransaction, history: History) -> Result<(), DbErr> {
+async fn probe(tx: &DatabaseTransaction, history: TransactionHistory) -> Result<(), DbErr> {
     // PostgreSQL refuses a savepoint in a transaction that has failed. On MySQL, a savepoint outside a transaction is gone at once.
     let last = match history {
-        History::Intact => return Ok(()),
-        History::Interrupted => format!("{SAVEPOINT}; {RELEASE}"),
-        History::Lent => {
+        TransactionHistory::Intact => return Ok(()),
+        TransactionHistory::Interrupted => format!("{SAVEPOINT}; {RELEASE}"),
+        TransactionHistory::Lent => {
             // sqlx names a savepoint by its depth. If no nested transaction is open, `nested` is `_sqlx_savepoint_1`, too, and the
             // rollback only goes back to `nested`. Otherwise it goes back to our savepoint of that name, and removes `nested`.
             tx.execute_unprepared(&format!("SAVEPOINT _sqlx_savepoint_1; {SAVEPOINT}"))
@@ -71,11 +71,14 @@ async fn probe(tx: &DatabaseTransaction, history: History) -> Result<(), DbErr> 
 }
 
 /// Rolls back, and leaves the connection outside any transaction.
-pub(crate) async fn roll_back(tx: DatabaseTransaction, history: History) -> Result<(), DbErr> {
+pub(crate) async fn roll_back(
+    tx: DatabaseTransaction,
+    history: TransactionHistory,
+) -> Result<(), DbErr> {
     match history {
-        History::Intact => {}
-        History::Interrupted => rollback::read_late_error(&tx).await?,
-        History::Lent => rollback::replace_unguarded(&tx).await?,
+        TransactionHistory::Intact => {}
+        TransactionHistory::Interrupted => rollback::read_late_error(&tx).await?,
+        TransactionHistory::Lent => rollback::replace_unguarded(&tx).await?,
     }
     tx.rollback().await
 }

@@ -62,7 +62,7 @@ impl SeaOrm {
     }
 
     /// Calls `wake` whenever others have told of events.
-    pub(crate) async fn hear(&self, wake: impl Fn()) -> Infallible {
+    pub(crate) async fn wake_on_events(&self, wake: impl Fn()) -> Infallible {
         let _listener = self.listener();
         let mut heard = self.inner.notifier.events_committed.subscribe();
         loop {

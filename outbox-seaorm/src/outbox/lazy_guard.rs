@@ -22,7 +22,7 @@ use crate::{
     SeaOrm,
     db::{
         guard,
-        unguarded::{self, History, is_plain},
+        unguarded::{self, TransactionHistory, is_plain},
     },
 };
 
@@ -101,17 +101,17 @@ impl LazyGuard {
     }
 
     /// `None` if the transaction has a guard. `seen` is the history of the statements that were seen.
-    fn history(&self, seen: History) -> Option<History> {
+    fn history(&self, seen: TransactionHistory) -> Option<TransactionHistory> {
         if self.is_guarded.get() == Some(&true) {
             None
         } else if self.is_lent.load(SeqCst) {
-            Some(History::Lent)
+            Some(TransactionHistory::Lent)
         } else {
             Some(seen)
         }
     }
 
-    pub(super) async fn commit(self, seen: History) -> Result<(), StoreError> {
+    pub(super) async fn commit(self, seen: TransactionHistory) -> Result<(), StoreError> {
         let Some(history) = self.history(seen) else {
             return self.store.commit(self.tx).await;
         };
@@ -119,7 +119,7 @@ impl LazyGuard {
         self.store.committed(commit).await
     }
 
-    pub(super) async fn rollback(self, seen: History) -> Result<(), StoreError> {
+    pub(super) async fn rollback(self, seen: TransactionHistory) -> Result<(), StoreError> {
         let Some(history) = self.history(seen) else {
             return self.store.rollback(self.tx).await;
         };

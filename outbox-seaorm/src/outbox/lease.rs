@@ -42,10 +42,10 @@ pub(crate) async fn is_taken(
         store.tables().lease,
         free(store)
     );
-    let (row, at) = store
-        .fetch_shared(ACQUIRE, &sql, (name, after), |_| Ok(()))
+    let owned = store
+        .fetch_shared(ACQUIRE, &sql, name, after, |_| Ok(()))
         .await?;
-    Ok((row.is_some(), at))
+    Ok((owned.row.is_some(), owned.read_at))
 }
 
 /// Looks first, so that the standbys write nothing. What is taken is decided by the

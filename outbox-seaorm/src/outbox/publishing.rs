@@ -30,7 +30,7 @@ impl Store for SeaOrm {
     }
 
     async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
-        self.hear(wake).await
+        self.wake_on_events(wake).await
     }
 
     async fn insert(

@@ -24,7 +24,7 @@ use crate::{
     db::{
         error::{Code, code, refused},
         guard::COMMIT,
-        unguarded::History,
+        unguarded::TransactionHistory,
     },
 };
 
@@ -129,10 +129,10 @@ impl Transaction {
         }
     }
 
-    fn history(&self) -> History {
+    fn history(&self) -> TransactionHistory {
         match self.unit.has_succeeded() {
-            true => History::Intact,
-            false => History::Interrupted,
+            true => TransactionHistory::Intact,
+            false => TransactionHistory::Interrupted,
         }
     }
 

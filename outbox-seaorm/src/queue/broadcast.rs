@@ -245,12 +245,12 @@ async fn numbers(store: &SeaOrm, read_at: &mut Instant) -> Result<(i64, i64), St
         tables.stream_message,
         stream = tables.stream
     );
-    let numbers = store.fetch_shared(READ, &sql, ("stream", *read_at), |row| {
+    let numbers = store.fetch_shared(READ, &sql, "stream", *read_at, |row| {
         Ok((row.get("pruned_seq")?, row.get("last_seq")?))
     });
-    let (numbers, at) = numbers.await?;
-    *read_at = at;
-    Ok(numbers.unwrap_or_default())
+    let numbers = numbers.await?;
+    *read_at = numbers.read_at;
+    Ok(numbers.row.unwrap_or_default())
 }
 
 /// The number of the last message that is older than `age`.

@@ -163,9 +163,10 @@ pub(crate) async fn shared<T>(
         store.tables().queue,
         store.service.sees("service")
     );
-    store
-        .fetch_shared("look into the queues", &sql, (name, after), read)
-        .await
+    let shared = store
+        .fetch_shared("look into the queues", &sql, name, after, read)
+        .await?;
+    Ok((shared.row, shared.read_at))
 }
 
 /// Reads the queues of all services without a lock.

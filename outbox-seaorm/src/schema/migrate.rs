@@ -24,7 +24,7 @@ use crate::{
         dialect::{self, Dialect},
         error::{failed, refused},
         guard,
-        pools::Role,
+        pools::PoolRole,
         public_access,
         retry::retried,
         row_security,
@@ -118,7 +118,7 @@ impl SeaOrm {
         if let Some(prepare) = dialect.migration_setup() {
             async {
                 pools
-                    .acquire(Role::System)
+                    .acquire(PoolRole::System)
                     .await?
                     .execute_unprepared(prepare)
                     .await
@@ -166,7 +166,7 @@ impl SeaOrm {
         if sql.concurrent.is_empty() {
             return run_upgrade(tx, &sql.statements).await;
         }
-        let outside = self.connections.acquire(Role::Handlers).await?;
+        let outside = self.connections.acquire(PoolRole::Handlers).await?;
         let mut running = pin!(run_upgrade(&outside, &sql.concurrent));
         loop {
             // The server ends an idle transaction. This also releases the snapshot of its last query, for which the index would wait.
@@ -316,7 +316,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     for warning in public_access::warnings(store).await.unwrap_or_default() {
         tracing::warn!("{warning}");
     }
-    let system = store.connections.acquire(Role::System).await;
+    let system = store.connections.acquire(PoolRole::System).await;
     let system = system.map_err(|error| failed(CHECK, &error))?;
     match dialect
         .check_requirements(&system, tables)

@@ -38,7 +38,7 @@ pub(crate) use self::{
     driver::is_scattered,
     planner::SESSION_FITS,
     session::Sessions,
-    settings::{Limits, Role},
+    settings::{PoolLimits, PoolRole},
 };
 use self::{
     driver::{is_private_memory, is_sqlite, state},
@@ -49,13 +49,13 @@ use self::{
 };
 use super::{code::Staleness, error::find_code};
 
-/// The user's connections, the monitor, and one pool per [`Role`]. A pool is created when it is first needed, since it
+/// The user's connections, the monitor, and one pool per [`PoolRole`]. A pool is created when it is first needed, since it
 /// needs a tokio runtime.
 pub(crate) struct Pools {
     /// Several runtimes can share the pools. This id keeps their connections from being counted twice.
     pub(crate) id: Uuid,
     user: DatabaseConnection,
-    limits: Limits,
+    limits: PoolLimits,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The monitor's epoch at the last [`ping`](Self::ping).
@@ -73,7 +73,7 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
-    pub(crate) fn new(user: DatabaseConnection, mut limits: Limits) -> Self {
+    pub(crate) fn new(user: DatabaseConnection, mut limits: PoolLimits) -> Self {
         limits.shared |= is_private_memory(&user);
         let writer = is_sqlite(&user).then(tokio::sync::Mutex::default);
         let monitor = Arc::new(Monitor::new(user.clone(), limits.shared));
@@ -107,14 +107,14 @@ impl Pools {
     }
 
     /// A connection for one statement or one transaction. Others wait for it until it is dropped.
-    pub(crate) async fn acquire(&self, role: Role) -> Result<DatabaseConnection, DbErr> {
+    pub(crate) async fn acquire(&self, role: PoolRole) -> Result<DatabaseConnection, DbErr> {
         Ok(self.acquire_with_session(role).await?.0)
     }
 
     /// The same with the connection's session, if that serves no other client.
     pub(crate) async fn acquire_with_session(
         &self,
-        role: Role,
+        role: PoolRole,
     ) -> Result<(DatabaseConnection, Option<Sessions>), DbErr> {
         let (user, limits) = (&self.user, self.limits);
         // A connection without a pool returns errors.
@@ -165,7 +165,7 @@ impl Pools {
         if self.shares_sessions() {
             return None;
         }
-        self.pools.get()?[Role::Handlers as usize].session_idle_limit()
+        self.pools.get()?[PoolRole::Handlers as usize].session_idle_limit()
     }
 
     /// The first statement of a transaction on a shared session of PostgreSQL. It returns no row, and keeps a time-out of the role.
@@ -202,7 +202,7 @@ impl Pools {
     }
 
     /// The open and the idle connections of a pool. Zeros with SQLite and with shared connections.
-    fn counts(&self, role: Role) -> (usize, usize) {
+    fn counts(&self, role: PoolRole) -> (usize, usize) {
         self.pools
             .get()
             .map_or((0, 0), |pools| pools[role as usize].counts())
@@ -216,12 +216,12 @@ impl Pools {
             let (open, idle) = self.counts(role);
             open.saturating_sub(idle)
         };
-        if in_use(Role::System) < self.pools.get()?[Role::System as usize].size()
-            || in_use(Role::Handlers) >= self.limits.consumers as usize / 2
+        if in_use(PoolRole::System) < self.pools.get()?[PoolRole::System as usize].size()
+            || in_use(PoolRole::Handlers) >= self.limits.consumers as usize / 2
         {
             return None;
         }
-        self.acquire(Role::Handlers).await.ok()
+        self.acquire(PoolRole::Handlers).await.ok()
     }
 
     /// Checks that the database responds to the monitor, and returns the monitor's epoch.
@@ -231,7 +231,7 @@ impl Pools {
             // A full PostgreSQL server causes a time-out.
             let may_be_full =
                 is_server_full(&error) || matches!(error, DbErr::ConnectionAcquire(_));
-            let ask_system = async { self.acquire(Role::System).await?.ping().await };
+            let ask_system = async { self.acquire(PoolRole::System).await?.ping().await };
             if !may_be_full || !matches!(timeout(limit / 2, Box::pin(ask_system)).await, Ok(Ok(())))
             {
                 return Err(error);
@@ -264,14 +264,14 @@ impl Pools {
         }
         let open = |role| u32::try_from(self.counts(role).0).unwrap_or_default();
         (
-            user.open + open(Role::Handlers) + open(Role::System) + MONITOR,
+            user.open + open(PoolRole::Handlers) + open(PoolRole::System) + MONITOR,
             user.max
                 .saturating_add(self.limits.consumers + self.limits.system + MONITOR),
         )
     }
 
     /// The most connections of a pool.
-    pub(crate) const fn size(&self, role: Role) -> u32 {
+    pub(crate) const fn size(&self, role: PoolRole) -> u32 {
         self.limits.size(role)
     }
 
@@ -317,7 +317,7 @@ impl Pools {
         .await
     }
 
-    /// Limits work that continues after its caller was cancelled, to `limit` or the statement time-out. Dropping the
+    /// PoolLimits work that continues after its caller was cancelled, to `limit` or the statement time-out. Dropping the
     /// work lets the pool end its statement. SQLite and a shared pool cannot do that, so there the work has no limit.
     pub(crate) fn limited<T, F>(
         self: &Arc<Self>,
@@ -396,7 +396,7 @@ impl Pools {
 
     /// Replaces all connections. The monitor's is among them, because it cancels statements and receives notifications.
     fn fail_over(&self) {
-        /// Limits the reconnects while no server can write.
+        /// PoolLimits the reconnects while no server can write.
         const PAUSE: Duration = Duration::from_secs(2);
 
         let mut last = self.failed_over_at.lock();

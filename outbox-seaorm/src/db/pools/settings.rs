@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// How many separate connections a store may open, and how long it waits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct PoolLimits {
     pub(crate) consumers: u32,
     pub(crate) system: u32,
     pub(crate) acquire_timeout: Option<Duration>,
@@ -12,7 +12,7 @@ pub(crate) struct Limits {
     pub(crate) shared: bool,
 }
 
-impl Default for Limits {
+impl Default for PoolLimits {
     fn default() -> Self {
         Self {
             consumers: 10,
@@ -24,24 +24,24 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
-    pub(super) const fn size(&self, role: Role) -> u32 {
+impl PoolLimits {
+    pub(super) const fn size(&self, role: PoolRole) -> u32 {
         match role {
-            Role::Handlers => self.consumers,
-            Role::System => self.system,
+            PoolRole::Handlers => self.consumers,
+            PoolRole::System => self.system,
         }
     }
 }
 
 /// What a pool is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum PoolRole {
     Handlers,
     /// The relay, the attempt log, probes and pruning.
     System,
 }
 
-impl Role {
+impl PoolRole {
     /// The word in PostgreSQL's `application_name`.
     pub(super) const fn name(self) -> &'static str {
         match self {

@@ -141,10 +141,11 @@ async fn fetch(store: SeaOrm, spec: ConsumerSpec, look: Look) -> Fetched {
         store.tables().dead_letter,
         store.service.owns("service")
     );
-    let (any, at) = store
-        .fetch_shared("look for replays", &sql, ("replaying", after), |_| Ok(()))
+    let replaying = store
+        .fetch_shared("look for replays", &sql, "replaying", after, |_| Ok(()))
         .await?;
-    if any.is_none() {
+    let at = replaying.read_at;
+    if replaying.row.is_none() {
         return Ok((Vec::new(), at + poll));
     }
     let consumer = store.service.qualify(&spec.name);

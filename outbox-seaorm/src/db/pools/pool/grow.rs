@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Connection, Pool, SPARE, TICK, TIMED_OUT};
 use crate::db::pools::{
-    Role, Sessions, driver, idle_limit, monitor::POOLER_WAIT, planner,
+    PoolRole, Sessions, driver, idle_limit, monitor::POOLER_WAIT, planner,
     server_limits::is_server_full, watchdog::PAUSE,
 };
 
@@ -140,10 +140,10 @@ impl Pool {
             return Ok(session);
         }
         match self.role {
-            Role::System => {
+            PoolRole::System => {
                 db.execute_unprepared(planner::SET).await?;
             }
-            Role::Handlers => {
+            PoolRole::Handlers => {
                 let limit = idle_limit::read(db).await?;
                 self.state.lock().session_idle_limit = limit;
             }
@@ -155,9 +155,9 @@ impl Pool {
     async fn take_from_other(&self) -> Option<Connection> {
         let other = self.other.get()?.upgrade()?;
         let kept = match self.role {
-            Role::Handlers => 1,
-            Role::System if self.established() == 0 => 0,
-            Role::System => return None,
+            PoolRole::Handlers => 1,
+            PoolRole::System if self.established() == 0 => 0,
+            PoolRole::System => return None,
         };
         if other.established() <= kept {
             return None;
@@ -181,8 +181,8 @@ impl Pool {
             (_, None) => "SELECT 1".to_owned(),
             (_, Some(_)) => {
                 let planner = match self.role {
-                    Role::System => planner::SET,
-                    Role::Handlers => planner::RESTORE,
+                    PoolRole::System => planner::SET,
+                    PoolRole::Handlers => planner::RESTORE,
                 };
                 format!(
                     "{planner}; SELECT set_config('application_name', \

@@ -28,7 +28,7 @@ use super::{
     demand::Demand,
     driver,
     session::Sessions,
-    settings::{Limits, Role},
+    settings::{PoolLimits, PoolRole},
     watchdog::Watchdog,
 };
 
@@ -45,8 +45,8 @@ pub(super) struct Pool {
     watchdog: Arc<Watchdog>,
     /// The pool of the other role.
     other: OnceLock<Weak<Self>>,
-    role: Role,
-    limits: Limits,
+    role: PoolRole,
+    limits: PoolLimits,
     /// One permit per connection that may still be opened.
     capacity: Arc<Semaphore>,
     /// One permit per idle connection.
@@ -107,16 +107,16 @@ impl Drop for Checkout {
 }
 
 impl Pool {
-    /// Starts one pool per [`Role`]. They open no connection yet.
-    pub(super) fn start_both(watchdog: &Arc<Watchdog>, limits: Limits) -> [Arc<Self>; 2] {
+    /// Starts one pool per [`PoolRole`]. They open no connection yet.
+    pub(super) fn start_both(watchdog: &Arc<Watchdog>, limits: PoolLimits) -> [Arc<Self>; 2] {
         let [handlers, system] =
-            [Role::Handlers, Role::System].map(|role| Self::start(watchdog, role, limits));
+            [PoolRole::Handlers, PoolRole::System].map(|role| Self::start(watchdog, role, limits));
         let _ = handlers.other.set(Arc::downgrade(&system));
         let _ = system.other.set(Arc::downgrade(&handlers));
         [handlers, system]
     }
 
-    fn start(watchdog: &Arc<Watchdog>, role: Role, limits: Limits) -> Arc<Self> {
+    fn start(watchdog: &Arc<Watchdog>, role: PoolRole, limits: PoolLimits) -> Arc<Self> {
         let user = watchdog.monitor.user.clone();
         let (closed, idle_timeout) = (driver::closed(&user), driver::state(&user).idle_timeout);
         let pool = Arc::new(Self {
@@ -155,7 +155,7 @@ impl Pool {
 
     /// The most connections. Behind a pooler, the system leaves room for a [closed](super::monitor::POOLER_WAIT) connection of the monitor.
     pub(super) fn size(&self) -> usize {
-        let reserved = self.role == Role::System && self.watchdog.monitor.is_pooled();
+        let reserved = self.role == PoolRole::System && self.watchdog.monitor.is_pooled();
         (self.limits.size(self.role) as usize - usize::from(reserved)).max(1)
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Connection, Pool};
 use crate::db::pools::{
-    Role, Sessions, driver,
+    PoolRole, Sessions, driver,
     watchdog::{self, PAUSE},
 };
 
@@ -54,7 +54,9 @@ impl Pool {
                 is_lost && was_lost && connection.used_at.elapsed() > self.limits.statement_timeout;
             let done = match (is_running, session) {
                 (Ok(true), Some(session)) => {
-                    session.cancel(monitor, self.role == Role::Handlers).await
+                    session
+                        .cancel(monitor, self.role == PoolRole::Handlers)
+                        .await
                 }
                 (Ok(false), Some(session)) if is_dead => session.terminate(monitor).await,
                 (other, _) => other.map(drop),

@@ -5,7 +5,7 @@ use std::{sync::Weak, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{Pool, SPARE, State, TICK};
-use crate::db::pools::{Role, server_limits::is_nearly_full};
+use crate::db::pools::{PoolRole, server_limits::is_nearly_full};
 
 impl Pool {
     /// On a nearly full server, closes spare connections at once, because other processes may wait for them. Ends when the
@@ -47,7 +47,7 @@ impl Pool {
             let mut state = pool.state.lock();
             // Periodic statements begin together. They use all connections that are open, although one is enough.
             let busy = std::mem::take(&mut state.busy);
-            let needs_one = pool.role == Role::System && busy < period / 5;
+            let needs_one = pool.role == PoolRole::System && busy < period / 5;
             while (needs_one && state.idle.len() > 1
                 || state
                     .idle
