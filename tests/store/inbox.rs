@@ -5,7 +5,7 @@ use std::time::Duration;
 use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{
     AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, InboxWriter, MessageKey, PoolKind,
-    Pruned, Recorded, Store,
+    PruneProgress, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -377,7 +377,7 @@ on_every_database! {
             }
             clock.advance(MINUTE);
         }
-        let (consumers, mut pruned) = (["a".to_owned(), "c".to_owned()], Pruned::default());
+        let (consumers, mut pruned) = (["a".to_owned(), "c".to_owned()], PruneProgress::default());
         let mut steps = 0;
         while !pruned.complete {
             store.prune(&consumers, 2 * MINUTE, 10, &mut pruned).await.expect("prune");

@@ -9,8 +9,8 @@ use outbox::{
 };
 use outbox_core::store::{
     AttemptStart, HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, InboxStore,
-    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, PoolKind, Pruned, ReadQuery, Recorded,
-    RelayStore, SeqRuns, Settled, Store,
+    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, PoolKind, PruneProgress, ReadQuery,
+    Recorded, RelayStore, SeqRuns, Settled, Store,
 };
 use outbox_tests::TestDatabase;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};
@@ -116,7 +116,7 @@ impl ById for SeaOrm {
     }
 
     async fn prune_some(&self, age: Duration, limit: u32) -> Result<u64, StoreError> {
-        let mut pruned = Pruned::default();
+        let mut pruned = PruneProgress::default();
         self.prune(&["a".to_owned()], age, limit, &mut pruned)
             .await?;
         Ok(pruned.rows)

@@ -380,7 +380,7 @@ impl Consumer {
 }
 
 /// A consumer that is ready to run.
-pub(crate) struct Built {
+pub(crate) struct BuiltConsumer {
     pub(crate) settings: Settings,
     pub(crate) service: DeliveryService,
     pub(crate) state: StateMap,
@@ -400,7 +400,7 @@ impl Consumer {
         state: &StateMap,
         inboxes: usize,
         layers: &[Box<dyn DeliveryLayer>],
-    ) -> Result<Built, ConsumerError> {
+    ) -> Result<BuiltConsumer, ConsumerError> {
         for change in &self.change_options {
             for mounted in &mut self.handlers {
                 mounted.options = change(mounted.options);
@@ -426,7 +426,7 @@ impl Consumer {
         let outer = self.outer.iter().chain(layers);
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
-        Ok(Built {
+        Ok(BuiltConsumer {
             settings: self.settings(subjects, connections),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),

@@ -59,7 +59,7 @@ impl DatabaseWatch {
     }
 
     /// A connection outside the handlers' pool failed.
-    pub(crate) fn down(&self, reason: impl std::fmt::Display) {
+    pub(crate) fn mark_down(&self, reason: impl std::fmt::Display) {
         self.reason
             .send_if_modified(|known| known.replace(reason.to_string()).is_none());
     }
@@ -70,12 +70,12 @@ impl DatabaseWatch {
     }
 
     /// It answered.
-    pub(crate) fn up(&self) {
+    pub(crate) fn mark_up(&self) {
         self.reason.send_replace(None);
     }
 
     /// Whether it can be reached, as far as is known.
-    pub(crate) fn works(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.reason.borrow().is_none()
     }
 
@@ -105,7 +105,7 @@ impl DatabaseWatch {
                 () = sleep(Periods::current().database_ping) => {}
             }
             while let Err(error) = store.ping().await {
-                self.down(crate::telemetry::Chain(&error));
+                self.mark_down(crate::telemetry::Chain(&error));
                 outage.failed("consumers", &error);
                 tokio::select! {
                     () = sleep(RETRY.delay(outage.failures())) => {}
@@ -113,7 +113,7 @@ impl DatabaseWatch {
                 }
             }
             outage.worked("consumers");
-            self.up();
+            self.mark_up();
         }
     }
 }

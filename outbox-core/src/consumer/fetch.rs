@@ -22,7 +22,7 @@ use crate::{
     loss,
     periods::Periods,
     policy::Backoff,
-    store::{InboxStore, RuntimeStore},
+    store::{HandledAges, InboxStore, RuntimeStore},
     telemetry::{self, OutageLog},
 };
 
@@ -348,7 +348,7 @@ impl BacklogReport {
 /// The history in the inbox of a consumer whose position the broker does not know.
 async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, BrokerError> {
     match store.handled(consumer).await {
-        Ok(Some((oldest, latest))) => Ok(History::Handled { oldest, latest }),
+        Ok(Some(HandledAges { oldest, latest })) => Ok(History::Handled { oldest, latest }),
         Ok(None) => Ok(History::Empty),
         // Asked again: a consumer that starts as a new one could miss messages.
         Err(error) => {

@@ -12,7 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use uuid::Uuid;
 
 use super::{
-    builder::Built,
+    builder::BuiltConsumer,
     database_watch::DatabaseWatch,
     fetch::{Fetcher, Kind},
     heartbeat::GRACE,
@@ -40,14 +40,14 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running consumers.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct ConsumerSet {
     stop: CancellationToken,
     abandon: CancellationToken,
     fetchers: JoinSet<()>,
     tasks: TaskTracker,
 }
 
-impl Group {
+impl ConsumerSet {
     /// Opens all subscriptions and starts pulling.
     ///
     /// A configuration that is wrong is an error; the consumer waits for an unavailable broker.
@@ -55,7 +55,7 @@ impl Group {
         bus: &Bus<S>,
         process: Uuid,
         broker: &Broker,
-        consumers: Vec<(Built, SharedConsumerStatus)>,
+        consumers: Vec<(BuiltConsumer, SharedConsumerStatus)>,
         database: &DatabaseWatch,
         pauses: &Pauses,
     ) -> Result<Self, BrokerError> {
@@ -68,7 +68,7 @@ impl Group {
         };
         // The first question opens the connection that tells outages from handlers' own mistakes.
         if let Err(error) = store.ping().await {
-            database.down(Chain(&error));
+            database.mark_down(Chain(&error));
         }
         let timeouts = consumers
             .iter()
@@ -185,7 +185,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for ConsumerSet {
     /// A runtime that is dropped instead of stopped abandons its handlers.
     fn drop(&mut self) {
         self.stop.cancel();

@@ -31,10 +31,10 @@ mod subjects;
 mod unhandled;
 mod unhandled_state;
 
-pub(crate) use builder::Built;
+pub(crate) use builder::BuiltConsumer;
 pub use builder::Consumer;
 pub(crate) use database_watch::DatabaseWatch;
-pub(crate) use lifecycle::Group;
+pub(crate) use lifecycle::ConsumerSet;
 pub use settings::ConsumerError;
 pub(crate) use status::SharedConsumerStatus;
 pub(crate) use status::retries::Totals;

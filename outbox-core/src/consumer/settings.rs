@@ -113,6 +113,14 @@ impl HandlerSettings {
 }
 
 impl Settings {
+    pub(crate) const fn has_inbox(&self) -> bool {
+        self.with_inbox
+    }
+
+    pub(crate) const fn is_every_instance(&self) -> bool {
+        self.every_instance
+    }
+
     /// The settings of the handler that takes this message.
     pub(crate) fn handler<T>(&self, message: &Envelope<T>) -> Option<&HandlerSettings> {
         self.handlers

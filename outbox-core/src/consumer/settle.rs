@@ -114,7 +114,7 @@ impl<S: RuntimeStore> Shared<S> {
             }
             let (flight, class, began) = (attempt.flight, failure.class, Instant::now());
             if class == FailureClass::Outage {
-                self.database.down(&failure.text);
+                self.database.mark_down(&failure.text);
             }
             let log = self.finish(attempt, failure).await;
             let Some(log) = log.filter(|_| class != FailureClass::Cancelled) else {

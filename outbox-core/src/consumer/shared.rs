@@ -81,12 +81,12 @@ impl<S: Store> Shared<S> {
     }
 
     pub(super) fn can_write(&self) -> bool {
-        self.database.works() && self.status.get().store_error.is_none()
+        self.database.is_up() && self.status.get().store_error.is_none()
     }
 
     /// Whether it must not pull: the database is unavailable, or an operator has paused the consumer.
     pub(super) fn is_paused(&self) -> bool {
-        self.needs_database() && !self.database.works() || self.pauses.of(&self.part).is_some()
+        self.needs_database() && !self.database.is_up() || self.pauses.of(&self.part).is_some()
     }
 
     const fn needs_database(&self) -> bool {
@@ -124,7 +124,7 @@ impl<S: Store> Shared<S> {
                     report.set(Some(Chain(&error).to_string()));
                     tracing::debug!(consumer = %self.settings.name, error = %Chain(&error), failures, "a statement of the attempt log failed; trying again");
                     if let Err(error) = Box::pin(self.store.ping()).await {
-                        self.database.down(Chain(&error));
+                        self.database.mark_down(Chain(&error));
                     }
                     tokio::select! {
                         () = sleep(AFTER_OUTAGE.delay(failures).min(Duration::from_secs(2))) => {}

@@ -5,7 +5,7 @@ use std::{collections::HashSet, mem::take, time::Duration};
 use super::{Runtime, RuntimeError};
 use crate::{
     broker::{Broker, PublishingBroker},
-    consumer::{Built, ConsumerError, SharedConsumerStatus},
+    consumer::{BuiltConsumer, ConsumerError, SharedConsumerStatus},
     error::check_settings,
     policy::DeadKeyPolicy,
     schedule::Scheduler,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub(super) struct Checked<S: RuntimeStore> {
-    pub(super) consumers: Vec<(Built, SharedConsumerStatus)>,
+    pub(super) consumers: Vec<(BuiltConsumer, SharedConsumerStatus)>,
     pub(super) scheduler: Scheduler<S>,
     pub(super) description: ProcessDescription,
 }
@@ -42,7 +42,7 @@ impl<S: RuntimeStore> Runtime<S> {
             let consumer = consumer.build(&self.bus, &self.state, inboxes, &self.layers)?;
             status.update(|status| {
                 status.concurrency = consumer.settings.concurrency;
-                status.every_instance = consumer.settings.every_instance;
+                status.every_instance = consumer.settings.is_every_instance();
             });
             built.push((consumer, status));
         }
@@ -80,7 +80,7 @@ impl<S: RuntimeStore> Runtime<S> {
 
     fn describe(
         &self,
-        built: &[(Built, SharedConsumerStatus)],
+        built: &[(BuiltConsumer, SharedConsumerStatus)],
         scheduler: &Scheduler<S>,
     ) -> ProcessDescription {
         let policy = self.relay.as_ref().map(|relay| relay.on_dead_event);
@@ -97,7 +97,7 @@ impl<S: RuntimeStore> Runtime<S> {
                 .map(|other| target(other.bus.target(), other.broker.clone())),
         );
         let settings = built.iter().map(|(built, _)| &built.settings);
-        let (own, shared): (Vec<_>, Vec<_>) = settings.partition(|it| it.every_instance);
+        let (own, shared): (Vec<_>, Vec<_>) = settings.partition(|it| it.is_every_instance());
         ProcessDescription {
             host: this_host().to_owned(),
             version: self.bus.version().map(str::to_owned),

@@ -19,7 +19,7 @@ use crate::{
     pauses::Pauses,
     periods::Periods,
     problem::Problem,
-    store::{ConsumerDescription, InboxStore, Pruned, RuntimeStore},
+    store::{ConsumerDescription, InboxStore, PruneProgress, RuntimeStore},
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,7 +135,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             jobs.add(
                 "pruning the inbox",
                 PRUNE_EVERY,
-                (self, Pruned::default()),
+                (self, PruneProgress::default()),
                 |(it, pruned)| it.prune_inbox(pruned).boxed(),
             );
         }
@@ -172,7 +172,7 @@ impl<S: RuntimeStore> Maintenance<S> {
 
     /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
     /// that the broker may still deliver stay.
-    async fn prune_inbox(&self, pruned: &mut Pruned) -> Result<(), BoxError> {
+    async fn prune_inbox(&self, pruned: &mut PruneProgress) -> Result<(), BoxError> {
         let (store, specs) = (self.bus.store(), &self.with_inbox);
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
         let age = match needed_for(store, &self.broker, specs, self.retention).await {

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     broker::{Broker, ConsumerSpec, PublishingBroker},
-    consumer::{Built, DatabaseWatch, Group, SharedConsumerStatus},
+    consumer::{BuiltConsumer, ConsumerSet, DatabaseWatch, SharedConsumerStatus},
     error::StoreErrorKind,
     pauses::Pauses,
     policy::Backoff,
@@ -88,10 +88,10 @@ impl<S: RuntimeStore> Runtime<S> {
                 relays.spawn(run_relay(other.relay.with_options(options.clone())));
             }
         }
-        let with_inbox = specs(&consumers, |it| it.settings.with_inbox);
-        let durable = specs(&consumers, |it| !it.settings.every_instance);
+        let with_inbox = specs(&consumers, |it| it.settings.has_inbox());
+        let durable = specs(&consumers, |it| !it.settings.is_every_instance());
         background.spawn(registration.clone().maintain(self.health.clone()));
-        let starting = Group::start(
+        let starting = ConsumerSet::start(
             &self.bus,
             registration.id,
             &broker,
@@ -158,8 +158,8 @@ impl<S: RuntimeStore> Runtime<S> {
 }
 
 fn specs(
-    consumers: &[(Built, SharedConsumerStatus)],
-    filter: fn(&Built) -> bool,
+    consumers: &[(BuiltConsumer, SharedConsumerStatus)],
+    filter: fn(&BuiltConsumer) -> bool,
 ) -> Vec<ConsumerSpec> {
     let chosen = consumers.iter().filter(|(built, _)| filter(built));
     chosen.map(|(built, _)| built.settings.spec()).collect()
@@ -176,7 +176,7 @@ async fn wait_for_database<S: RuntimeStore>(
 ) -> Result<bool, RuntimeError> {
     let mut outage = OutageLog::new("checking the schema");
     // The service is not ready before the database has answered.
-    database.down("the checks of its start have not ended");
+    database.mark_down("the checks of its start have not ended");
     loop {
         let checking = async {
             store.check_schema().await?;
@@ -192,7 +192,7 @@ async fn wait_for_database<S: RuntimeStore>(
         match checked {
             Ok(refusal) => {
                 outage.worked("start");
-                database.up();
+                database.mark_up();
                 let Some(refusal) = refusal else {
                     database.heartbeat_stored();
                     return Ok(true);
@@ -207,14 +207,14 @@ async fn wait_for_database<S: RuntimeStore>(
                 ) =>
             {
                 outage.failed("start", &error);
-                database.down(Chain(&error));
+                database.mark_down(Chain(&error));
                 tokio::select! {
                     () = tokio::time::sleep(START_RETRY.delay(outage.failures())) => {}
                     () = shutdown.cancelled() => return Ok(false),
                 }
             }
             Err(error) => {
-                database.up();
+                database.mark_up();
                 return Err(error.into());
             }
         }

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{RuntimeError, registration::Registration};
-use crate::{Health, consumer::Group, store::RuntimeStore};
+use crate::{Health, consumer::ConsumerSet, store::RuntimeStore};
 
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Default for Signals {
 /// The parts of a started runtime. Dropping them ends their tasks.
 pub(super) struct Started<S: RuntimeStore> {
     /// `None` if the runtime was told to stop while the consumers subscribed.
-    pub(super) group: Option<Group>,
+    pub(super) group: Option<ConsumerSet>,
     pub(super) background: JoinSet<()>,
     /// Each relay returns whether it has released its lease.
     pub(super) relays: JoinSet<bool>,

@@ -12,17 +12,37 @@ use super::{
 };
 use crate::error::StoreError;
 
-/// How far pruning has come.
+/// The progress of [`InboxStore::prune`] over its steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pruned {
-    /// How many rows were deleted.
+pub struct PruneProgress {
+    /// The number of rows that were deleted.
     pub rows: u64,
-    /// The last step has left no row that is old enough.
+    /// The last step has reached the end of the rows that are old enough.
     pub complete: bool,
-    /// The last inbox row that was looked at: its time, message id and consumer.
-    pub inbox: Option<(SystemTime, Uuid, String)>,
-    /// The same for the attempts.
-    pub attempts: Option<(SystemTime, Uuid, String)>,
+    /// The last row of the inbox that a step has read. The next step continues after this row.
+    pub inbox: Option<PruneCursor>,
+    /// The last row of the attempt log that a step has read. The next step continues after this row.
+    pub attempts: Option<PruneCursor>,
+}
+
+/// The position of a row in the order of pruning.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PruneCursor {
+    /// The time at which the row was written.
+    pub written_at: SystemTime,
+    /// The id of the row's message.
+    pub message_id: Uuid,
+    /// The name of the row's consumer, as the table stores it.
+    pub consumer: String,
+}
+
+/// The ages of a consumer's oldest and latest row, in the inbox and the attempt log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HandledAges {
+    /// The time since the oldest row was written.
+    pub oldest: Duration,
+    /// The time since the latest row was written.
+    pub latest: Duration,
 }
 
 /// How the call of a handler has failed.
@@ -155,7 +175,7 @@ pub trait InboxStore: Store {
         consumers: &[String],
         age: Duration,
         limit: u32,
-        pruned: &mut Pruned,
+        pruned: &mut PruneProgress,
     ) -> Result<(), StoreError>;
 
     /// How long ago `consumer` handled the oldest and the latest message of which there are rows; failed attempts count
@@ -164,7 +184,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    async fn handled(&self, consumer: &str) -> Result<Option<(Duration, Duration)>, StoreError>;
+    async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError>;
 
     /// Begins a guarded transaction on the handlers' connections, and [records](super::InboxStore::record) the first
     /// of `messages`. Returns one result per recorded message.

@@ -36,7 +36,7 @@ pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
     held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove},
-    inbox::{Aborted, CallFailure, InboxStore, Pruned},
+    inbox::{Aborted, CallFailure, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,
     loss::Loss,

@@ -1,8 +1,11 @@
 //! Deletes old rows of the inbox and the attempt log, and all rows of a removed consumer.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use outbox_core::{error::StoreError, store::Pruned};
+use outbox_core::{
+    error::StoreError,
+    store::{PruneCursor, PruneProgress},
+};
 use sea_orm::Value;
 use uuid::Uuid;
 
@@ -24,7 +27,7 @@ pub(super) async fn prune(
     consumers: &[String],
     age: Duration,
     limit: u32,
-    pruned: &mut Pruned,
+    pruned: &mut PruneProgress,
 ) -> Result<(), StoreError> {
     let Tables { inbox, attempt, .. } = store.tables();
     let consumers: Vec<_> = consumers
@@ -41,7 +44,7 @@ pub(super) async fn prune(
         let last = page.last().cloned();
         let own: Vec<_> = page
             .into_iter()
-            .map(|(_, id, consumer)| (id, consumer))
+            .map(|row| (row.message_id, row.consumer))
             .filter(|(_, consumer)| consumers.contains(consumer))
             .collect();
         if !own.is_empty() {
@@ -56,9 +59,6 @@ pub(super) async fn prune(
     Ok(())
 }
 
-/// A row's place in the order of pruning: its time, message id and consumer.
-type Place = (SystemTime, Uuid, String);
-
 /// Up to `limit` rows after `reached` that are older than `age`, the oldest first. Reads without locks: a DELETE by
 /// time would wait for a handler that has just written the next row.
 async fn old_rows(
@@ -67,8 +67,8 @@ async fn old_rows(
     column: &str,
     age: Duration,
     limit: u32,
-    reached: Option<&Place>,
-) -> Result<Vec<Place>, StoreError> {
+    reached: Option<&PruneCursor>,
+) -> Result<Vec<PruneCursor>, StoreError> {
     let (from, until) = (
         store.time_parameter(),
         store.dialect().add_micros(&store.statement_time(), "?"),
@@ -90,7 +90,11 @@ async fn old_rows(
         store.micros(column),
     );
     let (from, id, consumer) = match reached {
-        Some((time, id, consumer)) => (time_micros(*time), *id, consumer.as_str()),
+        Some(row) => (
+            time_micros(row.written_at),
+            row.message_id,
+            row.consumer.as_str(),
+        ),
         None => (0, Uuid::nil(), ""),
     };
     let values = vec![
@@ -102,11 +106,11 @@ async fn old_rows(
         i64::from(limit).into(),
     ];
     let places = store.fetch(PRUNE, store.sql(&sql, values), |row| {
-        Ok((
-            row.get("written")?,
-            row.get("message_id")?,
-            row.get("consumer")?,
-        ))
+        Ok(PruneCursor {
+            written_at: row.get("written")?,
+            message_id: row.get("message_id")?,
+            consumer: row.get("consumer")?,
+        })
     });
     places.await
 }

@@ -8,8 +8,8 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
     store::{
-        Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, InboxStore, InboxWriter,
-        MessageKey, Pruned, Recorded, RetryNote,
+        Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, HandledAges, InboxStore,
+        InboxWriter, MessageKey, PruneProgress, Recorded, RetryNote,
     },
 };
 use sea_orm::{DatabaseTransaction, DbBackend};
@@ -189,13 +189,13 @@ impl InboxStore for SeaOrm {
         consumers: &[String],
         age: Duration,
         limit: u32,
-        pruned: &mut Pruned,
+        pruned: &mut PruneProgress,
     ) -> Result<(), StoreError> {
         prune::prune(self, consumers, age, limit, pruned).await
     }
 
     /// Looks for the latest row first, which is found at once if the consumer was active recently.
-    async fn handled(&self, consumer: &str) -> Result<Option<(Duration, Duration)>, StoreError> {
+    async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError> {
         let (tables, consumer) = (self.tables(), self.service.qualify(consumer));
         let mut ages: Vec<Duration> = Vec::new();
         for (table, column) in [
@@ -218,7 +218,8 @@ impl InboxStore for SeaOrm {
                 ages.push(age);
             }
         }
-        Ok(ages.iter().max().copied().zip(ages.iter().min().copied()))
+        let extremes = ages.iter().max().zip(ages.iter().min());
+        Ok(extremes.map(|(&oldest, &latest)| HandledAges { oldest, latest }))
     }
 
     async fn begin_shared(

@@ -81,7 +81,7 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
 /// Where a consumer with [`StartAt::Now`] continues if its queue is gone: at the oldest message that its inbox remembers.
 /// `None` if it is new.
 async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, StoreError> {
-    let Some((oldest, _)) = store.handled(consumer).await? else {
+    let Some(oldest) = store.handled(consumer).await?.map(|ages| ages.oldest) else {
         return Ok(None);
     };
     // Without such a message, the position is the stream's present end. More messages can arrive before the queue exists.

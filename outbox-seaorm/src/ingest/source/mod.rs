@@ -72,7 +72,7 @@ pub(super) async fn subscribe(
                 .iter()
                 .any(|known| source.subjects.contains(known))
         });
-        source.idle_for = handled.map(|(_, latest)| latest).filter(|_| is_known);
+        source.idle_for = handled.map(|ages| ages.latest).filter(|_| is_known);
         was_declared = true;
     }
     // First, so that a refused consumer adds no subject to the queue of a running one.

@@ -166,7 +166,7 @@ impl Reader {
                     let consumer = checks::consumer(&self.store, &self.spec);
                     let handled = self.store.handled(consumer).await.map_err(broker_error)?;
                     // Not the latest row: after a pause, the handlers take messages from the queue before the source is open.
-                    self.spec.idle_for = handled.map(|(oldest, _)| oldest.min(age));
+                    self.spec.idle_for = handled.map(|ages| ages.oldest.min(age));
                 }
                 checks::prepare(&self.store, &self.broker, &mut self.spec, true).await?;
                 empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
