@@ -44,7 +44,8 @@ impl JetStream {
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use outbox_nats::{JetStream, StreamSpec};
+/// # extern crate outbox_nats as outbox;
+/// use outbox::{JetStream, StreamSpec};
 ///
 /// let broker = JetStream::builder()
 ///     .credentials_file("/run/secrets/nats.creds")

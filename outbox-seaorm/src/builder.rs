@@ -54,7 +54,8 @@ impl SeaOrm {
 ///
 /// ```no_run
 /// # async fn example(db: sea_orm::DatabaseConnection) -> Result<(), Box<dyn std::error::Error>> {
-/// use outbox_seaorm::SeaOrm;
+/// # extern crate outbox_seaorm as outbox;
+/// use outbox::SeaOrm;
 ///
 /// let store = SeaOrm::builder(db)
 ///     .schema("messaging")

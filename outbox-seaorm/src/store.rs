@@ -37,7 +37,8 @@ use crate::replication::Replication;
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use outbox_seaorm::SeaOrm;
+/// # extern crate outbox_seaorm as outbox;
+/// use outbox::SeaOrm;
 ///
 /// let db = sea_orm::Database::connect("postgres://localhost/shop").await?;
 /// let store = SeaOrm::new(db);

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// A message fails either in the relay or in a consumer, so this enum will get no further variant.
 ///
 /// ```
-/// use outbox_core::broker::DeadLetterId;
+/// # mod outbox { pub use outbox_core::broker as admin; }
+/// use outbox::admin::DeadLetterId;
 ///
 /// let id: DeadLetterId = "consumer:42".parse().unwrap();
 /// assert_eq!(id, DeadLetterId::Consumer(42));

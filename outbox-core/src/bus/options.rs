@@ -10,7 +10,8 @@ use crate::message::envelope::TraceContext;
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_core::PublishOptions;
+/// # extern crate outbox_core as outbox;
+/// use outbox::PublishOptions;
 ///
 /// let options = PublishOptions::new()
 ///     .header("tenant", "acme")

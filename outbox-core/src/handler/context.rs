@@ -40,7 +40,8 @@ use crate::{
 /// Metadata of the handled message, and [`publish`](Self::publish). Cheap to clone.
 ///
 /// ```
-/// use outbox_core::Context;
+/// # extern crate outbox_core as outbox;
+/// use outbox::Context;
 ///
 /// let cx = Context::test();
 /// assert_eq!(cx.attempt(), 1);

@@ -12,7 +12,8 @@ use crate::error::{BoxError, DecodeError, find};
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_core::HandlerError;
+/// # extern crate outbox_core as outbox;
+/// use outbox::HandlerError;
 ///
 /// fn parse(text: &str) -> Result<u32, HandlerError> {
 ///     let number: u32 = text.parse()?; // retried after the handler's backoff
@@ -202,7 +203,8 @@ impl fmt::Display for HandlerError {
 /// An error that rejects a message, for layers and for handlers that do not return [`HandlerError`].
 ///
 /// ```
-/// use outbox_core::{HandlerError, HandlerErrorKind, Rejection};
+/// # mod outbox { pub use outbox_core::{self as error, self as extract, HandlerError}; }
+/// use outbox::{HandlerError, error::HandlerErrorKind, extract::Rejection};
 ///
 /// fn find_product(id: u32) -> anyhow::Result<()> {
 ///     if id == 0 {

@@ -10,7 +10,8 @@ use crate::message::envelope::Envelope;
 /// [`Context`] and [`State<T>`] implement it. Implement it for your own types to shorten handlers:
 ///
 /// ```
-/// use outbox_core::{FromDelivery, HandlerCall, HandlerError};
+/// # mod outbox { pub use outbox_core::{self as extract, HandlerError}; }
+/// use outbox::{HandlerError, extract::{FromDelivery, HandlerCall}};
 ///
 /// /// The tenant that a message belongs to.
 /// struct Tenant(String);

@@ -9,7 +9,8 @@ use super::media_type::{self, read_json};
 /// Writes and reads the payload of the event `E`. An event chooses its codec with `#[event(codec = ..)]`.
 ///
 /// ```
-/// use outbox_core::{IntegrationEvent, codec::{Codec, CodecError}};
+/// # extern crate outbox_core as outbox;
+/// use outbox::{IntegrationEvent, codec::{Codec, CodecError}};
 ///
 /// #[derive(IntegrationEvent)]
 /// #[event(subject = "shop.notes.added", codec = PlainText)]

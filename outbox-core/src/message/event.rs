@@ -11,7 +11,8 @@ use crate::error::{DecodeError, PublishError};
 /// rename the Rust type.
 ///
 /// ```
-/// use outbox_core::IntegrationEvent;
+/// # extern crate outbox_core as outbox;
+/// use outbox::IntegrationEvent;
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
@@ -93,7 +94,8 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
 ///
 /// ```
 /// use std::borrow::Cow;
-/// use outbox_core::OrderingKey;
+/// # extern crate outbox_core as outbox;
+/// use outbox::OrderingKey;
 ///
 /// struct OrderId(String);
 ///

@@ -12,7 +12,8 @@ const LONGEST: Duration = Duration::from_hours(24 * 365);
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_core::Backoff;
+/// # extern crate outbox_core as outbox;
+/// use outbox::Backoff;
 ///
 /// let backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(300));
 /// assert_eq!(backoff.base(1), Duration::from_secs(1));

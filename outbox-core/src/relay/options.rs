@@ -11,7 +11,8 @@ use crate::{
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_core::RelayOptions;
+/// # extern crate outbox_core as outbox;
+/// use outbox::RelayOptions;
 ///
 /// let options = RelayOptions::default().lease_duration(Duration::from_secs(5)).max_attempts(20);
 /// # let _ = options;

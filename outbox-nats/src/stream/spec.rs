@@ -20,7 +20,8 @@ use crate::{
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_nats::StreamSpec;
+/// # extern crate outbox_nats as outbox;
+/// use outbox::StreamSpec;
 ///
 /// let stream = StreamSpec::new("SHOP", ["shop.>"]).replicas(3).max_age(Duration::from_secs(30 * 86_400));
 /// # let _ = stream;

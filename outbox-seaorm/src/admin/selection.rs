@@ -9,7 +9,8 @@ use uuid::Uuid;
 /// Any id that the command or the dashboard shows for a message.
 ///
 /// ```
-/// use outbox_seaorm::admin::MessageRef;
+/// # extern crate outbox_seaorm as outbox;
+/// use outbox::admin::MessageRef;
 ///
 /// let uuid = "01a2539e-1b9b-719f-b4ee-1e406ea84ca8";
 /// for text in ["outbox:17", "consumer:42", uuid, &format!("shipping:{uuid}")] {

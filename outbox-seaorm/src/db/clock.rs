@@ -24,7 +24,8 @@ pub enum Clock {
 ///
 /// ```
 /// use std::time::Duration;
-/// use outbox_seaorm::ManualClock;
+/// # mod outbox { pub use outbox_seaorm as store; }
+/// use outbox::store::ManualClock;
 ///
 /// let clock = ManualClock::default();
 /// let start = clock.now();

@@ -213,7 +213,8 @@ impl SeaOrmBuilder {
     /// blocks writers while it is built.
     ///
     /// ```
-    /// use outbox_seaorm::SeaOrm;
+    /// # extern crate outbox_seaorm as outbox;
+    /// use outbox::SeaOrm;
     /// use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
     ///
     /// /// `MigrationTrait::up` calls this with `manager.get_connection()`.
