@@ -56,7 +56,7 @@ impl PublishOptions {
         self
     }
 
-    /// Names a delayed event, so that [`Bus::cancel`](crate::Bus::cancel) finds it. The event replaces the waiting event of
+    /// Names a delayed event, so that [`Bus::cancel`](struct.Bus.html#method.cancel) finds it. The event replaces the waiting event of
     /// the same name. Without a delay, it cancels that event and is published at once.
     ///
     /// A name belongs to the service, and not to one type of event. It has 1 to 255 bytes without control characters, and
@@ -78,7 +78,7 @@ impl PublishOptions {
         self
     }
 
-    /// The trace context. Default: see [`BusBuilder::trace_context`](crate::BusBuilder::trace_context).
+    /// The trace context. Default: see [`BusBuilder::trace_context`](struct.BusBuilder.html#method.trace_context).
     pub fn trace(mut self, trace: TraceContext) -> Self {
         self.trace = Some(trace);
         self

@@ -13,7 +13,7 @@ use crate::error::PublishError;
 
 /// Writes an event into a transaction when it is awaited.
 ///
-/// Returned by [`Bus::publish`](crate::Bus::publish). A named type gives better compile errors than `impl Future`.
+/// Returned by [`Bus::publish`](struct.Bus.html#method.publish). A named type gives better compile errors than `impl Future`.
 #[must_use = "the event is written when this is awaited"]
 pub struct Publishing<'a, T = Uuid>(BoxFuture<'a, Result<T, PublishError>>);
 

@@ -42,7 +42,7 @@ impl<'a> HandlerCall<'a> {
         self.context
     }
 
-    /// The value of type `T` that was given to [`Runtime::state`](crate::Runtime::state).
+    /// The value of type `T` that was given to [`Runtime::state`](../struct.Runtime.html#method.state).
     ///
     /// # Errors
     ///

@@ -437,12 +437,12 @@ impl Context {
 
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
     ///
-    /// The event gets the correlation id, the trace context and the [forwarded headers](crate::BusBuilder::forward_header)
-    /// of the handled message. Unlike with [`Bus::publish`], this is also true in a task that the handler has spawned.
+    /// The event gets the correlation id, the trace context and the [forwarded headers](struct.BusBuilder.html#method.forward_header)
+    /// of the handled message. Unlike with [`Bus::publish`](struct.Bus.html#method.publish), this is also true in a task that the handler has spawned.
     ///
     /// # Errors
     ///
-    /// As [`Bus::publish`].
+    /// As [`Bus::publish`](struct.Bus.html#method.publish).
     pub fn publish<'a, S: Store, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -455,7 +455,7 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// As [`Bus::publish`].
+    /// As [`Bus::publish`](struct.Bus.html#method.publish).
     pub fn publish_with<'a, S: Store, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<S>,
@@ -493,13 +493,13 @@ impl Context {
         }
     }
 
-    /// Cancels a delayed event of this service in the handler's transaction `tx`, as [`Bus::cancel`] does.
+    /// Cancels a delayed event of this service in the handler's transaction `tx`, as [`Bus::cancel`](struct.Bus.html#method.cancel) does.
     ///
     /// With [`Context::test`], this removes the event from [`published`](Self::published), and is never too late.
     ///
     /// # Errors
     ///
-    /// As [`Bus::cancel`].
+    /// As [`Bus::cancel`](struct.Bus.html#method.cancel).
     pub fn cancel<'a, S: Store>(
         &'a self,
         tx: &'a impl OpenTx<S>,

@@ -117,7 +117,7 @@ pub trait AnyTransaction: Sized + 'static {
 
 impl<T: 'static> AnyTransaction for T {}
 
-/// A handler argument: the value of type `T` that was passed to [`Runtime::state`](crate::Runtime::state).
+/// A handler argument: the value of type `T` that was passed to [`Runtime::state`](struct.Runtime.html#method.state).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct State<T>(pub T);
 

@@ -74,7 +74,7 @@ pub(crate) enum Missing {
 }
 
 impl Requirements {
-    /// Requires a `T` that was passed to [`Runtime::state`](crate::Runtime::state).
+    /// Requires a `T` that was passed to [`Runtime::state`](../struct.Runtime.html#method.state).
     pub fn state<T: 'static>(&mut self) {
         self.state.push((TypeId::of::<T>(), type_name::<T>()));
     }

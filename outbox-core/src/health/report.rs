@@ -70,7 +70,7 @@ pub struct HealthReport {
     pub problems: Vec<Problem>,
     /// The relay, if this runtime has one.
     pub relay: Option<RelayStatus>,
-    /// The relays of [other targets](crate::Runtime::target), by the names of the targets.
+    /// The relays of [other targets](../struct.Runtime.html#method.target), by the names of the targets.
     pub targets: BTreeMap<String, RelayStatus>,
     /// The consumers.
     pub consumers: Vec<ConsumerStatus>,

@@ -9,7 +9,7 @@ use super::headers::Headers;
 /// A message with its id, its source, its headers and its payload.
 ///
 /// `Envelope<E>` holds a decoded event, `Envelope<Bytes>` the payload's bytes. On the wire it is a
-/// CloudEvent in binary mode; the mapping is the table in [`wire`](crate::message::wire).
+/// CloudEvent in binary mode; the guide's page "Wire format" has the mapping.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Envelope<T> {

@@ -103,7 +103,7 @@ impl Delivery {
         &self.consumer
     }
 
-    /// The value of type `T` that was given to [`Runtime::state`](crate::Runtime::state).
+    /// The value of type `T` that was given to [`Runtime::state`](../struct.Runtime.html#method.state).
     #[must_use]
     pub fn state<T: 'static>(&self) -> Option<&T> {
         self.state.get()

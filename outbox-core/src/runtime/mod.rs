@@ -95,13 +95,13 @@ pub enum RuntimeError {
     /// A schedule is not valid.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
-    /// [`Runtime::state`] was called twice with the same type.
+    /// [`Runtime::state`](../struct.Runtime.html#method.state) was called twice with the same type.
     #[error(
         "`.state(..)` was called twice with type `{0}`, and handlers find their state by its type: wrap one value in a \
          new type"
     )]
     StateTwice(&'static str),
-    /// [`Runtime::target`] was called twice with the same target, or with that of the bus.
+    /// [`Runtime::target`](../struct.Runtime.html#method.target) was called twice with the same target, or with that of the bus.
     #[error(
         "the target `{0}` has two brokers: `.target(..)` is for each target besides that of the bus, once"
     )]

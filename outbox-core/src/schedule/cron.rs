@@ -18,7 +18,7 @@ use crate::{
     telemetry::Chain,
 };
 
-/// When a recurring event is published. Pass it to [`Runtime::schedule`](crate::Runtime::schedule).
+/// When a recurring event is published. Pass it to [`Runtime::schedule`](struct.Runtime.html#method.schedule).
 ///
 /// # Daylight saving time
 ///

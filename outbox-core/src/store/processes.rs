@@ -80,9 +80,9 @@ impl Process {
 pub struct ProcessDescription {
     /// Its host and process, such as `web-1, process 17`.
     pub host: String,
-    /// The service's [version](crate::BusBuilder::version).
+    /// The service's [version](../struct.BusBuilder.html#method.version).
     pub version: Option<String>,
-    /// The service's [environment](crate::BusBuilder::environment).
+    /// The service's [environment](../struct.BusBuilder.html#method.environment).
     pub environment: Option<String>,
     /// The version of outbox.
     pub outbox_version: String,

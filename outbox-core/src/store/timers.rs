@@ -39,7 +39,7 @@ impl From<Uuid> for TimerRef {
     }
 }
 
-/// The result of [`Bus::cancel`](crate::Bus::cancel).
+/// The result of [`Bus::cancel`](struct.Bus.html#method.cancel).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cancellation {
