@@ -100,10 +100,8 @@ pub mod rabbitmq;
 
 /// The relay without a runtime.
 pub mod relay {
-    pub use outbox_core::Dispatched;
-
-    /// Publishes the events of one outbox to a broker. A [`Runtime`](crate::Runtime) runs a relay.
-    pub type Relay = outbox_core::Relay<crate::SeaOrm>;
+        pub use outbox_core::Dispatched;
+    pub use outbox_seaorm::Relay;
 }
 
 /// The settings of the tables and their connections.

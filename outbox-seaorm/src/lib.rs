@@ -37,7 +37,7 @@ mod store;
 pub mod testing;
 
 pub use builder::SeaOrmBuilder;
-pub use bus::{Bus, BusBuilder, Runtime};
+pub use bus::{Bus, BusBuilder, Relay, Runtime};
 pub use db::{
     clock::{Clock, ManualClock},
     error::DatabaseError,

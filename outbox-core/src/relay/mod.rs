@@ -37,27 +37,7 @@ pub use status::{RelayState, RelayStatus};
 
 use crate::{broker::PublishingBroker, bus::Bus, store::RelayStore};
 
-/// Publishes the events of one outbox.
-///
-/// A [`Runtime`](crate::Runtime) runs a relay. In tests and scheduled jobs, use
-/// [`dispatch_batch`](Self::dispatch_batch), which publishes one batch of waiting events and returns:
-///
-/// ```no_run
-/// # use outbox_core::{Bus, DispatchError, Relay, broker::PublishingBroker, store::RelayStore};
-/// # async fn example<S: RelayStore>(bus: Bus<S>, broker: impl PublishingBroker) -> Result<(), DispatchError> {
-/// let dispatched = Relay::new(bus, broker).dispatch_batch().await?;
-/// println!("{} events published", dispatched.published);
-/// # Ok(()) }
-/// ```
-///
-/// # What is guaranteed
-///
-/// An event of a committed transaction is published at least once. Its row is deleted only after the broker has
-/// confirmed it. Events of one ordering key are published in the order in which they were written. An event that cannot
-/// be published is kept with the reason.
-///
-/// An event can be published twice: if the process crashes before it deletes the row, if a confirmation is lost, or if
-/// another relay takes over. Both messages have the same id.
+/// The relay for any store. `outbox::relay::Relay` has the documentation of its methods.
 pub struct Relay<S: RelayStore> {
     bus: Bus<S>,
     broker: Box<dyn PublishingBroker>,
