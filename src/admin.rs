@@ -20,10 +20,10 @@
 //! ```
 
 pub use outbox_core::{
-    broker::{ConsumerProgress, DeadLetterId, InvalidDeadLetterId, ServerInfo},
+    broker::{ConsumerProgress, DeadLetterId, InvalidDeadLetterId, ServerInfo, StreamWindow},
     store::{
         Backlog, Component, ConsumerDescription, HandlerDescription, HeldReason, Leader, Process,
-        ProcessDescription, ProcessStatus, Sample, TargetDescription,
+        ProcessDescription, ProcessStatus, Sample, TargetDescription, UnknownHeldReason,
     },
 };
 #[doc(inline)]

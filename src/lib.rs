@@ -50,9 +50,11 @@ pub mod admin;
 #[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
 pub mod kafka;
 
-/// Conversions and descriptions of brokers.
+/// Conversions and descriptions of brokers, and what a relay needs from the broker of a [target](Runtime::target).
 pub mod broker {
-    pub use outbox_core::broker::{BrokerInfo, IntoBroker, StreamPosition};
+    pub use outbox_core::broker::{
+        BrokerInfo, Confirmed, FailureKind, IntoBroker, PublishAck, PublishFailure, Publisher, PublishingBroker, StreamPosition, WireMessage,
+    };
 }
 
 /// The formats of payloads: JSON, Protobuf, and your own.
@@ -69,7 +71,7 @@ pub mod error {
         BrokerConflict, ConsumerError, DispatchError, HandlerErrorKind, MissingVersions,
         RuntimeError, ScheduleError, Unavailable, VersionError,
         broker::{BrokerError, BrokerErrorKind},
-        error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
+        error::{DecodeError, PublishError, PublishErrorKind, StoreError, StoreErrorKind},
     };
     pub use outbox_seaorm::{DatabaseError, NameError};
 }
@@ -106,7 +108,8 @@ pub mod relay {
 
 /// The settings of the tables and their connections.
 pub mod store {
-    pub use outbox_seaorm::{Clock, ManualClock, SeaOrmBuilder};
+        pub use outbox_core::{AsBus, store::{InboxStore, Store}};
+pub use outbox_seaorm::{Clock, ManualClock, SeaOrmBuilder};
 }
 
 #[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]

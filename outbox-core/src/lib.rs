@@ -46,7 +46,7 @@ mod text;
 mod wake;
 
 pub use broker::Broker;
-pub use bus::{Bus, BusBuilder, PublishOptions, Publishing};
+pub use bus::{AsBus, Bus, BusBuilder, PublishOptions, Publishing};
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus};

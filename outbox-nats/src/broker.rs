@@ -203,6 +203,7 @@ impl PublishingBroker for JetStream {
 }
 
 #[async_trait]
+#[doc(hidden)]
 impl SubscribingBroker for JetStream {
     fn owned_by(&self, owner: &Owner) -> Arc<dyn SubscribingBroker> {
         Arc::new(self.with_owner(owner))
@@ -285,6 +286,7 @@ impl SubscribingBroker for JetStream {
 }
 
 #[async_trait]
+#[doc(hidden)]
 impl Inspect for JetStream {
     async fn take_over(&self) -> Result<Vec<String>, BrokerError> {
         ownership::take_over(&self.inner.api, &self.scope, &self.letters).await

@@ -69,6 +69,7 @@ impl KafkaSource {
 }
 
 #[async_trait]
+#[doc(hidden)]
 impl SourceBroker for Kafka {
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         self.topics.validate(spec)

@@ -77,6 +77,7 @@ impl RabbitMq {
 }
 
 #[async_trait]
+#[doc(hidden)]
 impl SourceBroker for RabbitMq {
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);

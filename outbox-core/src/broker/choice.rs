@@ -59,7 +59,7 @@ impl fmt::Debug for Broker {
     }
 }
 
-/// A value that can be the broker of a runtime: a [`Broker`], `JetStream`, or a [`SourceBroker`].
+/// A value that can be the broker of a runtime: a [`Broker`], `JetStream`, `RabbitMq`, `Kafka`, or your own adapter.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a broker",
     label = "not a broker",
@@ -79,6 +79,7 @@ impl IntoBroker for Broker {
     }
 }
 
+#[doc(hidden)]
 #[diagnostic::do_not_recommend]
 impl<T: SourceBroker> IntoBroker for T {
     fn into_broker(self) -> Broker {

@@ -1,5 +1,6 @@
 //! Publishing: an event becomes a row in the caller's own transaction.
 
+mod as_bus;
 mod builder;
 mod encoder;
 mod hooks;
@@ -34,6 +35,7 @@ pub(crate) use self::{
     provenance::Provenance,
 };
 pub(crate) use crate::wake::signal::{Seen, Signal, Written};
+pub use as_bus::AsBus;
 pub use builder::BusBuilder;
 pub use hooks::TestHooks;
 pub use options::PublishOptions;

@@ -61,6 +61,7 @@ pub trait EventArgument: Sized {
     fn take(call: &HandlerCall<'_>) -> Result<Self, HandlerError>;
 }
 
+#[doc(hidden)]
 #[diagnostic::do_not_recommend]
 impl<E: Payload> EventArgument for E {
     type Event = E;
@@ -70,6 +71,7 @@ impl<E: Payload> EventArgument for E {
     }
 }
 
+#[doc(hidden)]
 impl<E: Payload> EventArgument for Envelope<E> {
     type Event = E;
 

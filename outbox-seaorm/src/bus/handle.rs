@@ -218,6 +218,7 @@ impl Bus {
     }
 }
 
+#[doc(hidden)]
 impl AsRef<outbox_core::Bus<SeaOrm>> for Bus {
     fn as_ref(&self) -> &outbox_core::Bus<SeaOrm> {
         &self.0

@@ -39,6 +39,7 @@ const LOOK_UP: &str = "look messages up in the inbox";
 const HANDLED: &str = "look for what a consumer has handled";
 
 #[async_trait]
+#[doc(hidden)]
 impl InboxStore for SeaOrm {
     async fn record(
         &self,

@@ -48,6 +48,7 @@ use crate::{
 };
 
 #[async_trait]
+#[doc(hidden)]
 impl QueueStore for SeaOrm {
     async fn direct_broker(
         &self,

@@ -43,6 +43,7 @@ use crate::{SeaOrm, queue};
 pub(crate) use read::select;
 
 #[async_trait]
+#[doc(hidden)]
 impl RelayStore for SeaOrm {
     async fn read(&self, target: &str, query: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError> {
         let rows = select(self, target, query).await?;

@@ -22,6 +22,7 @@ use crate::{
 };
 
 #[async_trait]
+#[doc(hidden)]
 impl Store for SeaOrm {
     type Tx = DatabaseTransaction;
 

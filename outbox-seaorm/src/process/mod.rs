@@ -26,6 +26,7 @@ use crate::{
 };
 
 #[async_trait]
+#[doc(hidden)]
 impl RuntimeStore for SeaOrm {
     async fn heartbeat(
         &self,

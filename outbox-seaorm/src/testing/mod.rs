@@ -46,6 +46,7 @@ pub struct Unfinished {
     pub next_period: Option<Duration>,
 }
 
+#[doc(hidden)]
 impl SeaOrm {
     /// A store whose tables have a random prefix. They are dropped with its last clone.
     ///

@@ -12,7 +12,7 @@ use tower::{Layer, Service, ServiceExt, service_fn};
 
 use super::{deferred, session::Session, shared, transaction};
 use crate::{
-    bus::{Bus, BusId},
+    bus::{AsBus, Bus, BusId},
     error::BoxError,
     handler::Publisher,
     middleware::{
@@ -40,9 +40,9 @@ pub struct InboxLayer<S: Store> {
 impl<S: InboxStore> InboxLayer<S> {
     /// An inbox in the database of `bus`. The runtime must be created from the same bus, or from a clone.
     #[must_use]
-    pub fn new(bus: &impl AsRef<Bus<S>>) -> Self {
+    pub fn new(bus: &impl AsBus<S>) -> Self {
         Self {
-            bus: bus.as_ref().clone(),
+            bus: bus.as_bus().clone(),
         }
     }
 }
