@@ -1,6 +1,15 @@
 #![doc = include_str!("../docs/crate.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// Without a database the crate is empty.
+// Without a database, the crate is empty, and a dependent package gets this error. Cargo sets the variable only for the
+// packages that a command names, so `cargo build` in a clone and `cargo package` work without features.
+#![cfg_attr(
+    not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
+    doc = env!(
+        "CARGO_PRIMARY_PACKAGE",
+        "outbox needs a database: enable its feature `postgres`, `mysql` or `sqlite`, for example with \
+         `cargo add outbox --features postgres`. For MariaDB, enable `mysql`"
+    )
+)]
 #![cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
 
 // The macros expand to `::outbox::..`, also in this crate's own documentation and tests.
