@@ -62,7 +62,8 @@ pub mod kafka;
 /// Conversions and descriptions of brokers, and what a relay needs from the broker of a [target](Runtime::target).
 pub mod broker {
     pub use outbox_core::broker::{
-        BrokerInfo, Confirmed, FailureKind, IntoBroker, PublishAck, PublishFailure, Publisher, PublishingBroker, StreamPosition, WireMessage,
+        BrokerInfo, Confirmed, FailureKind, IntoBroker, PublishAck, PublishFailure, Publisher,
+        PublishingBroker, StreamPosition, WireMessage,
     };
 }
 
@@ -80,7 +81,10 @@ pub mod error {
         BrokerConflict, ConsumerError, DispatchError, HandlerErrorKind, MissingVersions,
         RuntimeError, ScheduleError, Unavailable, VersionError,
         broker::{BrokerError, BrokerErrorKind},
-        error::{DecodeError, PublishError, PublishErrorKind, StoreError, StoreErrorKind},
+        error::{
+            DecodeError, DecodeErrorKind, PublishError, PublishErrorKind, StoreError,
+            StoreErrorKind,
+        },
     };
     pub use outbox_seaorm::{DatabaseError, NameError};
 }
@@ -111,14 +115,17 @@ pub mod rabbitmq;
 
 /// The relay without a runtime.
 pub mod relay {
-        pub use outbox_core::Dispatched;
+    pub use outbox_core::Dispatched;
     pub use outbox_seaorm::Relay;
 }
 
 /// The settings of the tables and their connections.
 pub mod store {
-        pub use outbox_core::{AsBus, store::{InboxStore, Store}};
-pub use outbox_seaorm::{Clock, ManualClock, SeaOrmBuilder};
+    pub use outbox_core::{
+        AsBus,
+        store::{InboxStore, Store},
+    };
+    pub use outbox_seaorm::{Clock, ManualClock, SeaOrmBuilder};
 }
 
 #[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]

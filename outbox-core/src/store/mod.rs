@@ -35,7 +35,7 @@ mod unit_of_work;
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
-    held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove},
+    held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, UnknownHeldReason},
     inbox::{Aborted, CallFailure, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,
