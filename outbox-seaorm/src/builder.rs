@@ -7,7 +7,7 @@ use std::{
 };
 
 use outbox_core::error::{StoreError, StoreErrorKind};
-use sea_orm::{DatabaseConnection, DatabaseConnectionType, DbBackend};
+use sea_orm::DatabaseConnection;
 
 use crate::{
     db::{
@@ -186,21 +186,12 @@ impl SeaOrmBuilder {
     ///
     /// A name is not allowed, a limit cannot apply, `db` is not connected, or the feature of its database is not enabled.
     pub fn build(self) -> Result<SeaOrm, StoreError> {
-        let tables = Tables::new(&self.names, self.dialect().backend())
+        let tables = Tables::new(&self.names, self.dialect().name_rules())
             .map_err(|error| StoreError::new(StoreErrorKind::Configuration, BUILD, error))?;
         #[cfg(feature = "replication")]
-        if let Some(checked) = &self.replication {
-            let problem = match checked {
-                _ if self.dialect().backend() != DbBackend::Postgres => {
-                    "it needs PostgreSQL, but the store is connected to another database"
-                }
-                Err(problem) => problem,
-                Ok(_) => "",
-            };
-            if !problem.is_empty() {
-                let message = format!("logical replication is not possible: {problem}");
-                return Err(refused(StoreErrorKind::Configuration, BUILD, message));
-            }
+        if let Some(problem) = self.replication_problem() {
+            let message = format!("logical replication is not possible: {problem}");
+            return Err(refused(StoreErrorKind::Configuration, BUILD, message));
         }
         if let Some(problem) = self.ineffective_limit() {
             return Err(refused(StoreErrorKind::Configuration, BUILD, problem));
@@ -212,13 +203,24 @@ impl SeaOrmBuilder {
 
     /// Builds a store whose tables have their default names. That its connection can be used is checked later.
     pub(crate) fn build_default(self) -> SeaOrm {
-        match Tables::new(&TableNaming::default(), self.dialect().backend()) {
+        match Tables::new(&TableNaming::default(), self.dialect().name_rules()) {
             Ok(tables) => self.build_with(tables),
             // Proof: the default names are constants of this crate, and each database accepts them.
             Err(error) => unreachable!("{error}"),
         }
     }
 
+    /// Returns why the logical replication that the user has asked for is not possible.
+    #[cfg(feature = "replication")]
+    fn replication_problem(&self) -> Option<&'static str> {
+        let parsed_url = self.replication.as_ref()?;
+        if !self.dialect().has_logical_replication() {
+            return Some("it needs PostgreSQL, but the store is connected to another database");
+        }
+        parsed_url.as_ref().err().copied()
+    }
+
+    /// Returns the error message for a limit that the store would have to ignore.
     fn ineffective_limit(&self) -> Option<&'static str> {
         let limits = &self.limits;
         if self
@@ -232,7 +234,7 @@ impl SeaOrmBuilder {
             Some(
                 "with `share_connections`, set `max_connections` and `acquire_timeout` in your pool",
             )
-        } else if backend(&self.db) == Some(DbBackend::Sqlite)
+        } else if dialect::of_connection(&self.db).is_some_and(|dialect| !dialect.has_server())
             && limits.statement_timeout != PoolLimits::default().statement_timeout
         {
             Some("SQLite cannot cancel statements: remove `statement_timeout`")
@@ -242,12 +244,11 @@ impl SeaOrmBuilder {
     }
 
     fn dialect(&self) -> &'static dyn Dialect {
-        let known = backend(&self.db).and_then(dialect::of);
-        known.unwrap_or_else(dialect::any)
+        dialect::of_connection(&self.db).unwrap_or_else(dialect::any)
     }
 
     fn build_with(self, tables: Tables) -> SeaOrm {
-        let problem = if backend(&self.db).and_then(dialect::of).is_none() {
+        let problem = if dialect::of_connection(&self.db).is_none() {
             Some(
                 "there is no connection, or the feature of its database (`postgres`, `mysql`, `sqlite`) is not enabled. \
                  SeaORM's `MockDatabase` and proxy connections do not work: in tests, connect to `sqlite::memory:`",
@@ -292,19 +293,6 @@ impl SeaOrmBuilder {
                 limit_warning: Once::new(),
             }),
         }
-    }
-}
-
-/// The connection's own question panics if there is no connection.
-fn backend(db: &DatabaseConnection) -> Option<DbBackend> {
-    match &db.inner {
-        #[cfg(feature = "postgres")]
-        DatabaseConnectionType::SqlxPostgresPoolConnection(_) => Some(DbBackend::Postgres),
-        #[cfg(feature = "mysql")]
-        DatabaseConnectionType::SqlxMySqlPoolConnection(_) => Some(DbBackend::MySql),
-        #[cfg(feature = "sqlite")]
-        DatabaseConnectionType::SqlxSqlitePoolConnection(_) => Some(DbBackend::Sqlite),
-        _ => None,
     }
 }
 

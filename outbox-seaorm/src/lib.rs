@@ -45,5 +45,7 @@ pub use db::{
 };
 pub use outbox::{in_transaction::InTransaction, transaction::Transaction};
 
+#[doc(hidden)]
+pub use schema::catalog::{Catalog, CatalogTable};
 pub use schema::migration_sql;
 pub use store::SeaOrm;

@@ -16,7 +16,6 @@ use outbox_core::{
     store::Lease,
 };
 use parking_lot::Mutex;
-use sea_orm::DbBackend;
 use tokio::sync::OnceCell;
 use uuid::Uuid;
 
@@ -103,14 +102,12 @@ impl SeaOrm {
         return false;
     }
 
-    /// A comment that changes when many more rows are held than before. PostgreSQL keeps a plan for each text, and one
-    /// that was made for an almost empty table reads all of it for each key.
+    /// Returns an SQL comment that changes when many more rows are held than before, so that the database plans anew.
+    ///
+    /// A plan that was made for an almost empty held table would read the whole table for each key.
     pub(crate) fn plan_hint(&self) -> String {
         let held = self.inner.held.load(Ordering::Relaxed);
-        match self.dialect().backend() {
-            DbBackend::Postgres => format!(" /* {} */", held.checked_ilog(8).unwrap_or_default()),
-            _ => String::new(),
-        }
+        self.dialect().replan_comment(held)
     }
 
     /// After a time-out the COMMIT continues in the database, and its outcome is unknown.

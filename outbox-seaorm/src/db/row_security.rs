@@ -1,7 +1,6 @@
 //! Finds PostgreSQL's row-level security on outbox's tables. A policy hides rows without an error, so events would wait unseen.
 
 use outbox_core::error::StoreError;
-use sea_orm::DbBackend;
 
 use crate::db::Db;
 
@@ -9,17 +8,9 @@ const READ: &str = "look for row-level security";
 
 /// Returns the problem if row-level security applies to this user in one of the tables.
 pub(crate) async fn check(db: &Db) -> Result<Option<String>, StoreError> {
-    if db.dialect().backend() != DbBackend::Postgres {
+    let Some(statement) = db.dialect().row_security_query(db.tables()) else {
         return Ok(None);
-    }
-    let sql = "SELECT name FROM unnest(string_to_array(?, ',')) AS name \
-               WHERE row_security_active(to_regclass(name)::oid) LIMIT 1";
-    let names: Vec<_> = db
-        .tables()
-        .all()
-        .map(|(table, _)| table.to_string())
-        .collect();
-    let statement = db.sql(sql, vec![names.join(",").into()]);
+    };
     let table = db.fetch_one(READ, statement, |row| row.get::<String>("name"));
     Ok(table.await?.map(|table| {
         format!(

@@ -1,13 +1,11 @@
-//! The names of the tables, checked once and quoted everywhere.
+//! Builds the names of the tables. Each name is checked once, and is quoted in every statement.
 
 use std::{collections::BTreeMap, fmt};
-
-use sea_orm::DbBackend;
 
 /// The target whose outbox is called `outbox_event`.
 pub(crate) const DEFAULT_TARGET: &str = "default";
 
-/// PostgreSQL cuts names after 63 bytes; the rest is for the suffixes of indexes.
+/// The longest name of a table. PostgreSQL cuts names after 63 bytes, and the name of an index adds a suffix to its table's.
 const MAX_NAME: usize = 48;
 
 /// A name of a table, schema or target is not allowed.
@@ -49,14 +47,14 @@ fn check(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// A table's name, plain and as it stands in statements.
+/// The name of a table. `Display` writes the quoted name, for use in statements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
-    /// The bare name.
+    /// The name without quotes and schema.
     pub(crate) name: String,
     /// The name without prefix and target.
     pub(crate) kind: &'static str,
-    /// Quoted, with its schema in front.
+    /// The quoted name, after the quoted schema if the store has one.
     quoted: String,
 }
 
@@ -66,7 +64,30 @@ impl fmt::Display for Table {
     }
 }
 
-/// The names of the tables.
+/// The rules of one database for the names of tables.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NameRules {
+    /// The character before and after a quoted name.
+    pub(crate) quote_mark: char,
+    pub(crate) has_schemas: bool,
+}
+
+impl NameRules {
+    /// Quotes a name, so that it keeps its case and can be a reserved word. [`check`] has refused names that need escapes.
+    pub(crate) fn quote(self, name: &str) -> String {
+        format!("{mark}{name}{mark}", mark = self.quote_mark)
+    }
+
+    /// Quotes a name, and puts the quoted `schema` before it.
+    pub(crate) fn qualify(self, schema: Option<&str>, name: &str) -> String {
+        match schema {
+            Some(schema) => format!("{}.{}", self.quote(schema), self.quote(name)),
+            None => self.quote(name),
+        }
+    }
+}
+
+/// The user's settings that determine the names of the tables.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TableNaming {
     pub(crate) schema: Option<String>,
@@ -103,10 +124,10 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(names: &TableNaming, backend: DbBackend) -> Result<Self, NameError> {
+    pub(crate) fn new(names: &TableNaming, rules: NameRules) -> Result<Self, NameError> {
         if let Some(schema) = &names.schema {
             check(schema)?;
-            if backend == DbBackend::Sqlite {
+            if !rules.has_schemas {
                 return Err(NameError::new(
                     schema,
                     "SQLite has no schemas; use a prefix",
@@ -116,11 +137,7 @@ impl Tables {
         let with_suffix = |kind: &'static str, suffix: &str| {
             let name = format!("{}{kind}{suffix}", names.prefix);
             check(&name)?;
-            let schema = names.schema.as_deref();
-            let quoted = match schema {
-                Some(schema) => format!("{}.{}", quote(backend, schema), quote(backend, &name)),
-                None => quote(backend, &name),
-            };
+            let quoted = rules.qualify(names.schema.as_deref(), &name);
             Ok(Table { name, kind, quoted })
         };
         let table = |kind| with_suffix(kind, "");
@@ -158,23 +175,23 @@ impl Tables {
             migration: table("outbox_migration")?,
             outboxes,
         };
-        tables.all_differ()?;
+        tables.check_distinct()?;
         Ok(tables)
     }
 
-    /// The outbox of `target`, if the store was built with that target.
+    /// Returns the outbox of `target`, if the store was built with that target.
     pub(crate) fn outbox(&self, target: &str) -> Option<&Table> {
         self.outboxes.get(target)
     }
 
-    /// Every target and its outbox.
+    /// Returns each target with its outbox.
     pub(crate) fn outboxes(&self) -> impl Iterator<Item = (&str, &Table)> {
         self.outboxes
             .iter()
             .map(|(target, table)| (target.as_str(), table))
     }
 
-    /// Every table, and one of its columns that can be written.
+    /// Returns each table with one of its writable columns. The check of privileges names that column in its statements.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&Table, &'static str)> {
         let others = [
             (&self.held, "target"),
@@ -203,14 +220,14 @@ impl Tables {
         outboxes.chain(others)
     }
 
-    /// The names of all tables, as a list of SQL strings.
+    /// Returns the names of all tables, as a list of SQL strings.
     pub(crate) fn literals(&self) -> String {
         let names: Vec<_> = self.all().map(|(table, _)| table.name.as_str()).collect();
         format!("'{}'", names.join("', '"))
     }
 
-    /// MySQL and SQLite may compare names without case.
-    fn all_differ(&self) -> Result<(), NameError> {
+    /// Refuses two tables whose names differ only in case, because MySQL and SQLite may take them for one table.
+    fn check_distinct(&self) -> Result<(), NameError> {
         let mut seen = Vec::new();
         for (table, _) in self.all() {
             let name = table.name.to_ascii_lowercase();
@@ -223,17 +240,18 @@ impl Tables {
     }
 }
 
-/// Quotes a name that [`check`] accepted, so that case is kept and reserved words are names.
-pub(crate) fn quote(backend: DbBackend, name: &str) -> String {
-    match backend {
-        DbBackend::MySql => format!("`{name}`"),
-        _ => format!("\"{name}\""),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const POSTGRES: NameRules = NameRules {
+        quote_mark: '"',
+        has_schemas: true,
+    };
+    const SQLITE: NameRules = NameRules {
+        quote_mark: '"',
+        has_schemas: false,
+    };
 
     #[test]
     fn names_are_checked_and_quoted() {
@@ -242,7 +260,7 @@ mod tests {
             prefix: "Msg".into(),
             ..TableNaming::default()
         };
-        let tables = Tables::new(&names, DbBackend::Postgres).unwrap();
+        let tables = Tables::new(&names, POSTGRES).unwrap();
         assert_eq!(tables.held.to_string(), r#""MySchema"."Msgoutbox_held""#);
         for name in [
             "",
@@ -258,7 +276,7 @@ mod tests {
             assert!(check(name).is_err(), "{name}");
         }
         assert!(
-            Tables::new(&names, DbBackend::Sqlite).is_err(),
+            Tables::new(&names, SQLITE).is_err(),
             "SQLite has no schemas"
         );
     }
@@ -269,6 +287,6 @@ mod tests {
             targets: vec!["partner".into(), "Partner".into()],
             ..TableNaming::default()
         };
-        assert!(Tables::new(&names, DbBackend::Postgres).is_err());
+        assert!(Tables::new(&names, POSTGRES).is_err());
     }
 }

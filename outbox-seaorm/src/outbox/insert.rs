@@ -5,13 +5,13 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{OutboxRecord, OutboxRow},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, ExecResult, Statement};
 
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Column, Items},
+        dialect::{Column, Items, OpenCheck},
         error::{Code, code, failed, refused},
         packet::PacketLimit,
         rows::{Row, read_all},
@@ -21,6 +21,8 @@ use crate::{
 const INSERT: &str = "write to the outbox";
 pub(super) const ENDED: &str = "the database rolled this transaction back after an error, such as a deadlock, and the program \
     ignored that error; begin a new transaction";
+
+const NO_SUCH_SAVEPOINT: Code = Code::MySql(1305);
 
 /// An event grows on its way: a queue adds headers, and a dead letter adds two errors.
 const HEADROOM: usize = 16 << 10;
@@ -112,7 +114,7 @@ pub(super) async fn insert_copy(
         insert_scheduled(store, target, rows, copies)
     })
     .await?;
-    if store.dialect().backend() != DbBackend::Postgres {
+    if store.dialect().reports_inserted_id() {
         return Ok(written.map_or(0, |done| done.last_insert_id().cast_signed()));
     }
     // PostgreSQL does not report the id. Only a name needs it.
@@ -208,33 +210,35 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
     ]
 }
 
-/// `false` if the database has ended the transaction: MySQL at a deadlock, SQLite at a full disk. Each later statement would
-/// commit separately, and publish an event of a transaction that was rolled back.
+/// Returns `false` if the database has ended the transaction, as MySQL does at a deadlock and SQLite at a full disk.
+///
+/// A later INSERT would commit separately, and publish an event of a transaction that was rolled back. Where such an INSERT
+/// fails anyway, this function returns `true` without a round trip.
 pub(super) async fn is_open(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
-    match tx.get_database_backend() {
-        // In a transaction, the first statement fails and the second one does not run.
-        DbBackend::Sqlite => Ok(tx.execute_unprepared("BEGIN; ROLLBACK").await.is_err()),
-        DbBackend::MySql if !is_mariadb(store, tx).await? => {
-            // Outside a transaction, a savepoint ends with its statement.
-            match tx
-                .execute_unprepared("SAVEPOINT outbox_open; RELEASE SAVEPOINT outbox_open")
-                .await
-            {
-                Err(error) if code(&error) == Some(Code::MySql(1305)) => Ok(false),
-                released => released.map(|_| true),
+    match store.dialect().open_check() {
+        OpenCheck::InsertFails => Ok(true),
+        OpenCheck::FailsInside(probe) => Ok(tx.execute_unprepared(probe).await.is_err()),
+        OpenCheck::FailsOutside {
+            probe,
+            detect_mariadb,
+        } => {
+            if is_mariadb(store, tx, detect_mariadb).await? {
+                return Ok(true);
+            }
+            match tx.execute_unprepared(probe).await {
+                Ok(_) => Ok(true),
+                Err(error) if code(&error) == Some(NO_SUCH_SAVEPOINT) => Ok(false),
+                Err(error) => Err(error),
             }
         }
-        // On PostgreSQL and MariaDB the INSERT itself fails, which saves a round trip.
-        _ => Ok(true),
     }
 }
 
-async fn is_mariadb(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+/// Returns whether the server is MariaDB. Only the store's first call runs the query `sql`.
+async fn is_mariadb(store: &SeaOrm, tx: &DatabaseTransaction, sql: &str) -> Result<bool, DbErr> {
     if let Some(known) = store.inner.is_mariadb.get() {
         return Ok(*known);
     }
-    // Only MariaDB runs such a comment, here and in the INSERT.
-    let sql = "SELECT 1 FROM DUAL WHERE FALSE /*M! OR TRUE */";
     let row = tx.query_one_raw(store.sql(sql, vec![])).await?;
     Ok(*store.inner.is_mariadb.get_or_init(|| row.is_some()))
 }

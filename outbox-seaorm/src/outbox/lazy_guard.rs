@@ -15,7 +15,7 @@ use outbox_core::{
     error::StoreError,
     store::{Coverage, PoolKind, Store},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use tokio::sync::OnceCell;
 
 use crate::{
@@ -39,7 +39,7 @@ pub(super) struct LazyGuard {
 impl LazyGuard {
     pub(super) async fn begin(store: &SeaOrm) -> Result<Self, StoreError> {
         let guards_at_once = store.inner.has_lent_handle.load(SeqCst)
-            || store.dialect().backend() == DbBackend::Sqlite;
+            || store.dialect().savepoint_begins_transaction();
         let tx = if guards_at_once {
             store.begin(PoolKind::User).await?
         } else {

@@ -1,15 +1,14 @@
-//! Proving that no row at or below a number can appear any more, on PostgreSQL.
+//! Proves a low watermark on PostgreSQL: a `seq` at or below which no new row can be committed.
 //!
-//! 1. Read the last number that the sequence has given: the candidate.
-//! 2. Take a transaction id afterwards: the marker. Each transaction that has a number up to the
-//!    candidate took its id before the number (see the INSERT), and so before the marker.
-//! 3. Once the oldest running transaction is younger than the marker, all of those have ended. The
-//!    next reads see what they committed, and as far as those have come, up to the candidate, is a low watermark.
+//! 1. The relay reads the last number that the sequence has generated. This number is the *candidate*.
+//! 2. The relay then takes a new transaction id, the *marker*. The INSERT of an event takes its transaction id before its
+//!    number, so each transaction with a number up to the candidate has an id below the marker.
+//! 3. When no running transaction is older than the marker, all those transactions have ended, and the next reads see their
+//!    rows. The low watermark then follows these reads, up to the candidate.
 //!
-//! The horizon counts for all databases of a server: a long transaction elsewhere delays the proof.
+//! Transaction ids count for all databases of a server, so a long transaction in another database delays the proof.
 
 use outbox_core::{error::StoreError, store::WatermarkProbe};
-use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
@@ -21,31 +20,29 @@ use crate::{
 
 const PROBE: &str = "prove a low watermark";
 
+/// Checks whether the `last` probe has passed. Starts a new probe if there is none, or if `last` had already passed.
 pub(super) async fn probe(
     store: &SeaOrm,
     target: &str,
     last: Option<WatermarkProbe>,
 ) -> Result<Option<WatermarkProbe>, StoreError> {
     let table = store.outbox(target, PROBE)?;
-    if store.dialect().backend() != DbBackend::Postgres {
+    let Some(queries) = store.dialect().watermark_queries() else {
         return Ok(None);
-    }
+    };
     if let Some(last) = last.filter(|probe| !probe.passed) {
-        let sql = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest";
-        let oldest = store.fetch_one(PROBE, store.sql(sql, vec![]), |row| row.get("oldest"));
+        let query = store.sql(queries.oldest_transaction_id, vec![]);
+        let oldest = store.fetch_one(PROBE, query, |row| row.get("oldest"));
         let passed = oldest.await? >= Some(last.marker);
         return Ok(Some(WatermarkProbe { passed, ..last }));
     }
-    // Without this number there is no low watermark, and some reads are slower.
+    // A role that may not read the sequence gets no low watermark, which only makes some reads slower.
     let Some(candidate) = last_number(store, table, PROBE).await? else {
         return Ok(None);
     };
-    let marker = store.sql(
-        "SELECT pg_current_xact_id()::text::bigint AS marker",
-        vec![],
-    );
+    let query = store.sql(queries.new_transaction_id, vec![]);
     let Some(marker) = store
-        .fetch_one(PROBE, marker, |row| row.get("marker"))
+        .fetch_one(PROBE, query, |row| row.get("marker"))
         .await?
     else {
         return Ok(None);
@@ -57,17 +54,17 @@ pub(super) async fn probe(
     }))
 }
 
-/// The last number that the sequence has given. `None` without the right to look at it, and on other databases.
+/// Returns the last `seq` that was generated for `table`. `None` if the role may not read the sequence, and on databases
+/// without low watermarks.
 pub(super) async fn last_number(
     store: &SeaOrm,
     table: &Table,
     operation: &'static str,
 ) -> Result<Option<i64>, StoreError> {
-    if store.dialect().backend() != DbBackend::Postgres {
+    let Some(queries) = store.dialect().watermark_queries() else {
         return Ok(None);
-    }
-    let sql = "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(?, 'seq'))), 0) AS seq";
-    let statement = store.sql(sql, vec![table.to_string().into()]);
+    };
+    let statement = store.sql(queries.last_seq, vec![table.to_string().into()]);
     match store
         .fetch_one(operation, statement, |row| row.get("seq"))
         .await

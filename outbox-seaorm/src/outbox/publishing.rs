@@ -8,7 +8,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, Store, TimerRef},
 };
-use sea_orm::{DatabaseTransaction, DbBackend};
+use sea_orm::DatabaseTransaction;
 
 use super::{insert, timers::Timers};
 use crate::{
@@ -117,7 +117,7 @@ impl Store for SeaOrm {
         const TIMEOUT: Duration = Duration::from_secs(5);
         const OPERATION: &str = "reach the database";
         let connections = &self.connections;
-        if connections.shared() || self.dialect().backend() == DbBackend::Sqlite {
+        if connections.shared() || !self.dialect().has_server() {
             let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
             return match tokio::time::timeout(TIMEOUT, answer).await {
                 Ok(answer) => answer.map(|_| self.epoch()),

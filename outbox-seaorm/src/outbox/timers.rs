@@ -13,7 +13,7 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{Cancellation, OutboxRecord, TimerRef},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
 use uuid::Uuid;
 
 use super::{
@@ -175,10 +175,7 @@ impl<'a> Timers<'a> {
         let mut rows: Vec<(i64, Option<String>)> = self.fetch(statement, read).await?;
         // MySQL's snapshot can be older than the timer. Another connection finds the rows, and the transaction can lock them.
         // In a shared pool, the callers could have all connections.
-        if rows.is_empty()
-            && store.dialect().backend() == DbBackend::MySql
-            && !store.connections.shared()
-        {
+        if rows.is_empty() && store.dialect().reads_old_snapshot() && !store.connections.shared() {
             let sql = format!("SELECT id, timer_name {from}");
             let statement = store.sql(&sql, vec![message_id.into()]);
             rows = store.fetch(CHANGE, statement, read).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{error::StoreError, subject};
-use sea_orm::{DbBackend, DbErr, Statement, Value};
+use sea_orm::{DbErr, Statement, Value};
 use tokio::time::Instant;
 
 use crate::db::{
@@ -215,11 +215,9 @@ pub(crate) async fn lock_live(
         store.tables().queue,
         dialect.by_primary_key()
     );
-    let (condition, values) = if dialect.backend() == DbBackend::Postgres && subjects.len() <= FEW {
-        // As a pattern of LIKE, a filter matches all its subjects and few others. The subquery hides the number of
-        // subjects from the planner, which would otherwise plan each run anew.
-        let condition = "EXISTS (SELECT 1 FROM unnest(string_to_array((SELECT ?), chr(10))) AS s, \
-            unnest(string_to_array(subjects, chr(10))) AS f WHERE s LIKE translate(f, '*>', '%%') ESCAPE '')";
+    let (condition, values) = if let Some(condition) = dialect.may_want_subjects()
+        && subjects.len() <= FEW
+    {
         (
             condition.to_owned(),
             vec![Vec::from_iter(subjects.iter().copied()).join("\n").into()],

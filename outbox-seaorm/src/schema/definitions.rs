@@ -1,20 +1,34 @@
-//! The tables in version 1, which is frozen. A change of a table belongs in `upgrades.rs`.
-
-use sea_orm::DbBackend;
+//! Defines the tables of version 1, which is frozen. A change of a table belongs in `upgrades.rs`.
 
 use super::comments;
-use crate::db::dialect::{Dialect, Types};
-use crate::db::tables::{Table, Tables, quote};
+use crate::db::{
+    dialect::{Dialect, IndexPlacement, TableComment, Types},
+    tables::{Table, Tables},
+};
 
 /// A table with its columns and indexes.
 pub(super) struct Definition<'a> {
     pub(super) table: &'a Table,
-    /// One per line.
+    /// The definitions of the columns, one per line.
     columns: String,
     constraint: Option<&'static str>,
-    /// The suffixes of the indexes' names, their columns, and the conditions of partial indexes.
-    indexes: Vec<(&'static str, &'static str, Option<&'static str>)>,
+    indexes: Vec<IndexDefinition>,
     options: &'static str,
+}
+
+struct IndexDefinition {
+    /// The end of the index's name, after the table's name.
+    suffix: &'static str,
+    columns: &'static str,
+    /// The condition of a partial index.
+    condition: Option<&'static str>,
+}
+
+/// The statements that create one table. Each statement can be repeated.
+pub(super) struct CreateStatements {
+    pub(super) table: String,
+    /// The statements for the indexes and the comment, unless `CREATE TABLE` includes those.
+    pub(super) additions: Vec<String>,
 }
 
 impl<'a> Definition<'a> {
@@ -34,18 +48,26 @@ impl<'a> Definition<'a> {
     }
 
     fn index(mut self, suffix: &'static str, columns: &'static str) -> Self {
-        self.indexes.push((suffix, columns, None));
+        self.indexes.push(IndexDefinition {
+            suffix,
+            columns,
+            condition: None,
+        });
         self
     }
 
-    /// MySQL has no partial indexes, and indexes all rows.
+    /// Adds an index of the rows that match `condition`. MySQL has no partial indexes, and indexes all rows.
     fn partial_index(
         mut self,
         suffix: &'static str,
         columns: &'static str,
         condition: &'static str,
     ) -> Self {
-        self.indexes.push((suffix, columns, Some(condition)));
+        self.indexes.push(IndexDefinition {
+            suffix,
+            columns,
+            condition: Some(condition),
+        });
         self
     }
 
@@ -54,35 +76,44 @@ impl<'a> Definition<'a> {
         lines.filter_map(|line| line.split_whitespace().next())
     }
 
-    /// The statement that creates the table, and those that add its indexes and its comment. All can be repeated.
-    pub(super) fn statements(&self, backend: DbBackend) -> (String, Vec<String>) {
+    pub(super) fn statements(&self, dialect: &dyn Dialect) -> CreateStatements {
         let Self { table, options, .. } = self;
         let mut parts = vec![self.columns.clone()];
         parts.extend(self.constraint.map(str::to_owned));
-        let mut indexes = Vec::new();
-        for (suffix, columns, condition) in &self.indexes {
-            let name = quote(backend, &format!("{}_{suffix}", table.name));
+        let mut additions = Vec::new();
+        for IndexDefinition {
+            suffix,
+            columns,
+            condition,
+        } in &self.indexes
+        {
+            let name = dialect
+                .name_rules()
+                .quote(&format!("{}_{suffix}", table.name));
             let create = format!("CREATE INDEX IF NOT EXISTS {name} ON {table} ({columns})");
-            match (backend, condition) {
-                // MySQL cannot create an index only if it is missing.
-                (DbBackend::MySql, _) => parts.push(format!("KEY {name} ({columns})")),
-                (_, Some(condition)) => indexes.push(format!("{create} WHERE {condition}")),
-                _ => indexes.push(create),
+            match (dialect.index_placement(), condition) {
+                (IndexPlacement::InCreateTable, _) => parts.push(format!("KEY {name} ({columns})")),
+                (IndexPlacement::SeparateStatement, Some(condition)) => {
+                    additions.push(format!("{create} WHERE {condition}"))
+                }
+                (IndexPlacement::SeparateStatement, None) => additions.push(create),
             }
         }
         let parts = parts.join(",\n    ");
         let mut create = format!("CREATE TABLE IF NOT EXISTS {table} (\n    {parts}\n){options}");
-        let comment = comments::of(table);
-        match backend {
-            DbBackend::Postgres => indexes.push(format!("COMMENT ON TABLE {table} IS {comment}")),
-            DbBackend::MySql => create.push_str(&format!("\nCOMMENT = {comment}")),
-            _ => {}
+        match dialect.table_comment(table, &comments::of(table)) {
+            Some(TableComment::Clause(clause)) => create.push_str(&clause),
+            Some(TableComment::Statement(statement)) => additions.push(statement),
+            None => {}
         }
-        (create, indexes)
+        CreateStatements {
+            table: create,
+            additions,
+        }
     }
 }
 
-/// All tables. The table of versions is the first.
+/// Returns the definitions of all tables. `outbox_migration` comes first, because it records the version of each table.
 pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> {
     let types = dialect.types();
     let groups = [
@@ -189,7 +220,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     state {state} NOT NULL"
         ))
         .constraint("PRIMARY KEY (service, name)"),
-        // The lowest sequences of a stream are its oldest.
+        // The oldest events of a stream have the lowest `stream_seq`, so pruning needs no index on `confirmed_at`.
         Definition::new(&tables.confirmed, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
@@ -268,10 +299,10 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     ]
 }
 
-/// The columns of a message of the broker in the database.
+/// Returns the columns of a message in the stream, in a queue, or in a dead letter.
 #[rustfmt::skip]
 fn message(types: &Types) -> String {
-    // The subjects of other programs can be longer than ours, and need not be ASCII.
+    // `subject` has the type of headers, because the subjects of other programs can be long, and need not be ASCII.
     let Types { id, headers, payload, time, .. } = types;
     format!(
    "message_id {id},
@@ -341,7 +372,7 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> 
     ]
 }
 
-/// The module `dead_letter` describes the columns.
+/// Defines the table of dead letters. The module `dead_letter` describes the columns.
 #[rustfmt::skip]
 fn dead_letters<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     let Types { serial, number, count, id, time, name, long_name, state, .. } = types;
@@ -383,7 +414,7 @@ fn dead_letters<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
 fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     let Types { serial, number, id, time, name, long_name, state, .. } = types;
     vec![
-        // `request` finds the number of a new entry. The columns from `per_second` on are for a replay with a rate.
+        // The writer of a new entry finds the generated `id` by the unique `request`. The columns from `per_second` on are for a replay with a rate.
         Definition::new(&tables.audit_log, types.table, format!(
    "id {serial},
     request {id} NOT NULL UNIQUE,

@@ -1,10 +1,10 @@
 //! Compares the database with the tables that this build needs.
 
-use sea_orm::{ConnectionTrait, DbBackend, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DbErr, Statement};
 
 use super::{
     definitions,
-    steps::{self, Step},
+    steps::{self, MigrationStep},
     upgrades::Upgrade,
 };
 use crate::db::{
@@ -16,26 +16,32 @@ use crate::db::{
 const OTHER_NAMES: &str =
     "give outbox's tables other names with `SeaOrm::builder(db).prefix(..)` or `.schema(..)`";
 
-/// A column of a table that has one of our names.
-struct Column {
+/// A column of an existing table that has one of outbox's names.
+struct ExistingColumn {
     table: String,
     name: String,
-    /// The table's schema, if the name resolves to another one than that in which new tables are created.
+    /// The table's schema, if the search path finds the table outside the schema in which new tables are created.
     other_schema: Option<String>,
 }
 
-/// The steps that the database lacks. The inner error says why the tables cannot be used.
+/// A row of `outbox_migration`.
+struct AppliedVersion {
+    table: String,
+    version: i64,
+}
+
+/// Returns the steps that the database lacks. The inner error says why the tables cannot be used.
 pub(super) async fn pending<'a>(
     connection: &impl ConnectionTrait,
     dialect: &dyn Dialect,
     tables: &'a Tables,
     upgrades: &[Upgrade],
-) -> Result<Result<Vec<Step<'a>>, String>, DbErr> {
+) -> Result<Result<Vec<MigrationStep<'a>>, String>, DbErr> {
     let found = connection
         .query_all_raw(dialect.list_columns(tables))
         .await?;
     let columns = read_all(&found, |row| {
-        Ok(Column {
+        Ok(ExistingColumn {
             table: row.get("table_name")?,
             name: row.get("column_name")?,
             other_schema: row.get("other_schema")?,
@@ -46,59 +52,74 @@ pub(super) async fn pending<'a>(
     }
     let exists = |table| columns_of(table, &columns).next().is_some();
     let query = |sql| connection.query_all_raw(Statement::from_string(dialect.backend(), sql));
-    let mut applied: Vec<(String, i64)> = Vec::new();
+    let mut applied = Vec::new();
     if exists(&tables.migration) {
-        let found = query(format!(
-            "SELECT table_name, version FROM {}",
-            tables.migration
-        ))
-        .await?;
-        applied = read_all(&found, |row| {
-            Ok((row.get("table_name")?, row.get("version")?))
+        let sql = format!("SELECT table_name, version FROM {}", tables.migration);
+        let rows = query(sql).await?;
+        applied = read_all(&rows, |row| {
+            Ok(AppliedVersion {
+                table: row.get("table_name")?,
+                version: row.get("version")?,
+            })
         })?;
     }
     let installation = &tables.installation;
-    if exists(installation)
-        && query(format!("SELECT id FROM {installation}"))
-            .await?
-            .is_empty()
-    {
-        applied.retain(|(table, _)| *table != installation.name);
+    if exists(installation) {
+        let ids = query(format!("SELECT id FROM {installation}")).await?;
+        // If the row with the installation's id was deleted, the table's steps run again and insert a new id.
+        if ids.is_empty() {
+            applied.retain(|row| row.table != installation.name);
+        }
     }
+    let is_applied = |step: &MigrationStep<'_>| {
+        applied
+            .iter()
+            .any(|row| row.table == step.table.name && row.version == step.version)
+    };
     let mut steps = steps::all(dialect, tables, upgrades);
-    steps.retain(|step| {
-        !exists(step.table) || !applied.contains(&(step.table.name.clone(), step.version))
-    });
+    steps.retain(|step| !exists(step.table) || !is_applied(step));
     Ok(Ok(steps))
 }
 
-/// MySQL and SQLite may compare names without case.
-fn columns_of<'a>(table: &'a Table, all: &'a [Column]) -> impl Iterator<Item = &'a Column> {
+/// Returns the existing columns of `table`. The case of the table's name is ignored, as MySQL and SQLite may ignore it.
+fn columns_of<'a>(
+    table: &'a Table,
+    all: &'a [ExistingColumn],
+) -> impl Iterator<Item = &'a ExistingColumn> {
     all.iter()
         .filter(|column| column.table.eq_ignore_ascii_case(&table.name))
 }
 
-/// Finds a table that has one of our names, and is not of this installation.
+/// Finds a table that has one of outbox's names and does not belong to this installation. Returns the error message.
 ///
-/// A table is ours if it has all our columns, and the table of versions exists. An interrupted migration leaves such tables
-/// without a version.
-fn conflict(dialect: &dyn Dialect, tables: &Tables, columns: &[Column]) -> Option<String> {
-    let has = |table, name: &str| columns_of(table, columns).any(|column| column.name == name);
-    let migration = &tables.migration;
-    definitions::all(dialect, tables).iter().find_map(|definition| {
-        let (table, name) = (definition.table, &definition.table.name);
-        let first = columns_of(table, columns).next()?;
-        if !has(migration, "version") || !definition.column_names().all(|column| has(table, column)) {
+/// A table counts as outbox's if it has all expected columns and `outbox_migration` exists. The table needs no recorded
+/// version, because an interrupted migration can leave it without one.
+fn conflict(dialect: &dyn Dialect, tables: &Tables, columns: &[ExistingColumn]) -> Option<String> {
+    let has_column =
+        |table, name: &str| columns_of(table, columns).any(|column| column.name == name);
+    for definition in definitions::all(dialect, tables) {
+        let table = definition.table;
+        let name = &table.name;
+        let Some(first_column) = columns_of(table, columns).next() else {
+            continue;
+        };
+        let is_complete = definition
+            .column_names()
+            .all(|column| has_column(table, column));
+        if !has_column(&tables.migration, "version") || !is_complete {
             return Some(format!(
                 "the table `{name}` exists, and outbox has not created it. Nothing was changed. Rename it, or {OTHER_NAMES}"
             ));
         }
-        let is_implicit = dialect.backend() == DbBackend::Postgres && tables.schema.is_none();
-        let schema = first.other_schema.as_ref().filter(|_| is_implicit)?;
-        Some(format!(
-            "`search_path` finds the table `{name}` in schema `{schema}`, which is not the first schema of the path, so it \
-             can belong to another installation. Nothing was changed. Name the schema that you mean with \
-             `SeaOrm::builder(db).schema(..)`"
-        ))
-    })
+        if tables.schema.is_none()
+            && let Some(schema) = &first_column.other_schema
+        {
+            return Some(format!(
+                "`search_path` finds the table `{name}` in schema `{schema}`, which is not the first schema of the path, so it \
+                 can belong to another installation. Nothing was changed. Name the schema that you mean with \
+                 `SeaOrm::builder(db).schema(..)`"
+            ));
+        }
+    }
+    None
 }

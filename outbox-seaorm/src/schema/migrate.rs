@@ -11,17 +11,17 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, RuntimeErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr, Statement};
 
 use super::{
     inspect,
-    steps::{self, Step},
-    upgrades::{Sql, UPGRADES, Upgrade},
+    steps::{self, MigrationStep},
+    upgrades::{UPGRADES, Upgrade},
 };
 use crate::{
     SeaOrm, SeaOrmBuilder,
     db::{
-        dialect::{self, Dialect},
+        dialect::{self, Dialect, StepSql},
         error::{failed, refused},
         guard,
         pools::PoolRole,
@@ -37,12 +37,16 @@ const CHECK: &str = "check the tables";
 /// How long a migration waits while the database is busy, for example with another migration.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What one transaction of a migration does.
+/// The work of one transaction of a migration.
 #[derive(Clone, Copy)]
-enum Work<'a> {
-    /// Creates the tables of these steps, in their latest version.
-    Create(&'a [&'a Step<'a>], &'a [Upgrade]),
-    Change(&'a Sql),
+enum MigrationWork<'a> {
+    /// Creates the tables of `steps`, in their latest version.
+    Create {
+        steps: &'a [&'a MigrationStep<'a>],
+        upgrades: &'a [Upgrade],
+    },
+    /// Runs one step on a table that is in use.
+    Change(&'a StepSql),
 }
 
 impl SeaOrm {
@@ -73,25 +77,29 @@ impl SeaOrm {
         if steps.is_empty() {
             return Ok(());
         }
-        // New tables have no other users, so they are completed together.
-        let is_new = |step: &&Step<'_>| {
+        // Nothing uses the new tables yet, so one transaction can run all their steps.
+        let is_for_new_table = |step: &&MigrationStep<'_>| {
             steps
                 .iter()
                 .any(|other| other.version == 1 && other.table == step.table)
         };
-        let (new, changes): (Vec<_>, Vec<_>) = steps.iter().partition(is_new);
+        let (new, changes): (Vec<_>, Vec<_>) = steps.iter().partition(is_for_new_table);
         if !new.is_empty() {
-            self.while_busy(|| self.run_locked(Work::Create(&new, upgrades)))
-                .await?;
+            let work = MigrationWork::Create {
+                steps: &new,
+                upgrades,
+            };
+            self.while_busy(|| self.run_locked(work)).await?;
         }
-        // A transaction that has locked several tables could deadlock with the application.
+        // Each change has its own transaction, because one that has locked several tables could deadlock with the application.
         for step in changes {
-            self.while_busy(|| self.run_locked(Work::Change(&step.sql)))
-                .await?;
+            let work = MigrationWork::Change(&step.sql);
+            self.while_busy(|| self.run_locked(work)).await?;
         }
-        self.is_one_database(MIGRATE).await
+        self.check_one_database(MIGRATE).await
     }
 
+    /// Runs `work`, and repeats it while the database is busy, for up to [`TIMEOUT`].
     async fn while_busy<T, F>(&self, work: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
@@ -100,50 +108,44 @@ impl SeaOrm {
         loop {
             match work().await {
                 Err(error) if error.kind() == StoreErrorKind::Busy && began.elapsed() < TIMEOUT => {
-                    let pause = Duration::from_millis(match self.dialect().backend() {
-                        // SQLite does not wait for others when it changes the mode of a file.
-                        DbBackend::Sqlite => fastrand::u64(5..=50),
-                        _ => fastrand::u64(3000..=5000),
-                    });
-                    tokio::time::sleep(pause).await;
+                    let millis = fastrand::u64(self.dialect().migration_pause_millis());
+                    tokio::time::sleep(Duration::from_millis(millis)).await;
                 }
                 done => return done,
             }
         }
     }
 
-    async fn run_locked(&self, work: Work<'_>) -> Result<(), StoreError> {
-        let (dialect, tables) = (self.dialect(), self.tables());
+    /// Runs `work` in a transaction that holds the lock of migrations.
+    async fn run_locked(&self, work: MigrationWork<'_>) -> Result<(), StoreError> {
+        let dialect = self.dialect();
+        let tables = self.tables();
         let pools = &self.connections;
-        if let Some(prepare) = dialect.migration_setup() {
-            async {
-                pools
-                    .acquire(PoolRole::System)
-                    .await?
-                    .execute_unprepared(prepare)
-                    .await
-            }
-            .await
-            .map_err(|error| failed(MIGRATE, &error))?;
+        if let Some(setup) = dialect.migration_setup() {
+            let set_up = async {
+                let connection = pools.acquire(PoolRole::System).await?;
+                connection.execute_unprepared(setup).await
+            };
+            set_up.await.map_err(|error| failed(MIGRATE, &error))?;
         }
-        // A frozen process loses the migration's lock while the others still wait for it.
+        // The idle limit is shorter than `TIMEOUT`, so a frozen process loses the lock before the other processes give up.
         let settings = dialect.transaction_settings(TIMEOUT / 2, true);
         let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;
-        let migrated = async {
+        let migration = async {
             dialect.lock_migrations(&tx, tables).await?;
             let done = match work {
-                Work::Create(steps, upgrades) => {
+                MigrationWork::Create { steps, upgrades } => {
                     let is_new = |table: &Table| steps.iter().any(|step| step.table == table);
                     apply(&tx, dialect, tables, upgrades, is_new).await
                 }
-                Work::Change(sql) => self.change(&tx, sql).await,
+                MigrationWork::Change(sql) => self.change(&tx, sql).await,
             };
             dialect.unlock_migrations(&tx, tables).await?;
             done
         };
-        let mut migrated = migrated.await;
+        let mut migrated = migration.await;
         if let Some(reset) = dialect.reset_settings() {
             migrated = migrated.and(tx.execute_unprepared(reset).await.map(drop));
         }
@@ -159,7 +161,7 @@ impl SeaOrm {
     }
 
     /// Changes a table that is in use. `tx` holds the lock of migrations.
-    async fn change(&self, tx: &DatabaseTransaction, sql: &Sql) -> Result<(), DbErr> {
+    async fn change(&self, tx: &DatabaseTransaction, sql: &StepSql) -> Result<(), DbErr> {
         if is_done(tx, sql).await? {
             return Ok(());
         }
@@ -169,7 +171,8 @@ impl SeaOrm {
         let outside = self.connections.acquire(PoolRole::Handlers).await?;
         let mut running = pin!(run_upgrade(&outside, &sql.concurrent));
         loop {
-            // The server ends an idle transaction. This also releases the snapshot of its last query, for which the index would wait.
+            // This statement keeps the server from ending `tx` as idle. It also releases the snapshot of the previous query,
+            // for which `CREATE INDEX CONCURRENTLY` would wait.
             tx.execute_unprepared("SELECT 1").await?;
             if let Ok(done) = tokio::time::timeout(TIMEOUT / 6, &mut running).await {
                 return done;
@@ -177,15 +180,17 @@ impl SeaOrm {
         }
     }
 
-    /// The statements that [`migrate`](Self::migrate) runs on an empty database, as a script.
+    /// Returns the statements that [`migrate`](Self::migrate) runs on an empty database, as a script.
     #[must_use]
     pub fn migration_sql(&self) -> String {
         steps::script(self.dialect(), self.tables(), UPGRADES)
     }
 
-    /// With some spellings of a SQLite database in memory each connection has its own.
-    async fn is_one_database(&self, operation: &'static str) -> Result<(), StoreError> {
-        if self.dialect().backend() != DbBackend::Sqlite || self.connections.shared() {
+    /// Checks that the application's pool sees the tables that outbox's own connections see.
+    ///
+    /// With some URLs of an in-memory SQLite database, each connection opens a separate database.
+    async fn check_one_database(&self, operation: &'static str) -> Result<(), StoreError> {
+        if !self.dialect().has_private_databases() || self.connections.shared() {
             return Ok(());
         }
         let pending = inspect::pending(
@@ -194,11 +199,9 @@ impl SeaOrm {
             self.tables(),
             UPGRADES,
         )
-        .await;
-        if pending
-            .map_err(|error| failed(operation, &error))?
-            .is_ok_and(|steps| steps.is_empty())
-        {
+        .await
+        .map_err(|error| failed(operation, &error))?;
+        if pending.is_ok_and(|steps| steps.is_empty()) {
             return Ok(());
         }
         let message = "each connection opens a separate database: use `sqlite::memory:`, which all connections share";
@@ -228,11 +231,9 @@ impl SeaOrmBuilder {
     /// A table of the application has one of outbox's names, the database refused a statement, or its
     /// feature of this crate is not enabled.
     pub async fn migrate_with(&self, connection: &impl ConnectionTrait) -> Result<(), DbErr> {
-        let backend = connection.get_database_backend();
-        let dialect = dialect::of(backend)
-            .ok_or_else(|| refuse(format!("the feature of {backend:?} is not enabled")))?;
-        let tables =
-            Tables::new(self.names(), backend).map_err(|error| refuse(error.to_string()))?;
+        let dialect = dialect::require(connection.get_database_backend())?;
+        let tables = Tables::new(self.names(), dialect.name_rules())
+            .map_err(|error| refuse(error.to_string()))?;
         apply(connection, dialect, &tables, UPGRADES, |_| true).await
     }
 }
@@ -260,7 +261,7 @@ async fn apply(
     Ok(())
 }
 
-async fn is_done(connection: &impl ConnectionTrait, sql: &Sql) -> Result<bool, DbErr> {
+async fn is_done(connection: &impl ConnectionTrait, sql: &StepSql) -> Result<bool, DbErr> {
     let Some(query) = &sql.is_done else {
         return Ok(false);
     };
@@ -279,52 +280,57 @@ async fn run_upgrade(
     Ok(())
 }
 
-/// The steps that are missing. Refuses a table that has one of our names, and is not of this installation.
+/// Returns the missing steps. Fails if a table has one of outbox's names and does not belong to this installation.
 async fn pending<'a>(
     store: &'a SeaOrm,
     operation: &'static str,
     upgrades: &[Upgrade],
-) -> Result<Vec<Step<'a>>, StoreError> {
-    let (dialect, tables) = (store.dialect(), store.tables());
-    // The first question to the database, so its connections may be dead.
-    let found = retried(&store.connections, |db| async move {
+) -> Result<Vec<MigrationStep<'a>>, StoreError> {
+    let dialect = store.dialect();
+    let tables = store.tables();
+    // This is often the store's first query, so the pool can hold connections that the server has closed.
+    let inspection = retried(&store.connections, |db| async move {
         inspect::pending(&db, dialect, tables, upgrades).await
     });
-    let found = found.await.map_err(|error| failed(operation, &error))?;
-    found.map_err(|conflict| refused(StoreErrorKind::Configuration, operation, conflict))
+    let steps = inspection
+        .await
+        .map_err(|error| failed(operation, &error))?;
+    steps.map_err(|conflict| refused(StoreErrorKind::Configuration, operation, conflict))
 }
 
-/// Checks version and server.
+/// Checks that the tables are up to date, and that the server has the version and the settings that outbox needs.
 pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     store.check_connection(CHECK)?;
-    let (dialect, tables) = (store.dialect(), store.tables());
-    // First, because hidden versions would look like missing tables.
+    let tables = store.tables();
+    // Row-level security is checked first, because it can hide the recorded versions. The tables would then seem outdated.
     if let Some(message) = row_security::check(store).await? {
         return Err(refused(StoreErrorKind::Configuration, CHECK, message));
     }
-    if let Some(Step { table, .. }) = pending(store, CHECK, UPGRADES).await?.first() {
-        let what = match **table == tables.migration {
-            true => "the tables are".to_owned(),
-            false => format!("the table {table} is"),
+    if let Some(MigrationStep { table, .. }) = pending(store, CHECK, UPGRADES).await?.first() {
+        let what = if **table == tables.migration {
+            "the tables are".to_owned()
+        } else {
+            format!("the table {table} is")
         };
         let message = format!(
             "{what} missing or older than this build: call `bus.migrate()`. For new tables, you can also run the script of `SeaOrm::migration_sql`"
         );
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
-    store.is_one_database(CHECK).await?;
+    store.check_one_database(CHECK).await?;
     // A catalog that cannot be read must not prevent the start.
     for warning in public_access::warnings(store).await.unwrap_or_default() {
         tracing::warn!("{warning}");
     }
-    let system = store.connections.acquire(PoolRole::System).await;
-    let system = system.map_err(|error| failed(CHECK, &error))?;
-    match dialect
+    let system = store
+        .connections
+        .acquire(PoolRole::System)
+        .await
+        .map_err(|error| failed(CHECK, &error))?;
+    let requirements = store
+        .dialect()
         .check_requirements(&system, tables)
         .await
-        .map_err(|error| failed(CHECK, &error))?
-    {
-        Ok(()) => Ok(()),
-        Err(message) => Err(refused(StoreErrorKind::Configuration, CHECK, message)),
-    }
+        .map_err(|error| failed(CHECK, &error))?;
+    requirements.map_err(|message| refused(StoreErrorKind::Configuration, CHECK, message))
 }

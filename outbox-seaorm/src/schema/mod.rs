@@ -1,5 +1,6 @@
-//! The tables: their names and columns, migrations, and the id of the installation.
+//! Defines the tables, creates and upgrades them, and reads the id of the installation.
 
+pub(crate) mod catalog;
 mod comments;
 mod definitions;
 mod inspect;

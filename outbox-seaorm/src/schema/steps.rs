@@ -1,85 +1,91 @@
-//! The steps of a migration. A step creates a table, changes it, or records its version.
+//! Lists the steps of a migration. A step creates a table, changes it, or records its version.
 
 use sea_orm::DbBackend;
 
 use super::{
     definitions::{self, Definition},
-    upgrades::{Sql, UPGRADES, Upgrade},
+    upgrades::{UPGRADES, Upgrade},
 };
 use crate::db::{
     clock::Clock,
-    dialect::{self, Dialect},
-    tables::{Table, TableNaming, Tables, quote},
+    dialect::{self, Dialect, StepSql},
+    tables::{Table, TableNaming, Tables},
 };
 
-pub(super) struct Step<'a> {
+/// A step that belongs to one version of one table.
+pub(super) struct MigrationStep<'a> {
     pub(super) table: &'a Table,
     pub(super) version: i64,
-    pub(super) sql: Sql,
+    pub(super) sql: StepSql,
 }
 
-/// All steps for an empty database.
+/// Returns all steps for an empty database. The last step of each version records that version.
 pub(super) fn all<'a>(
     dialect: &dyn Dialect,
     tables: &'a Tables,
     upgrades: &[Upgrade],
-) -> Vec<Step<'a>> {
+) -> Vec<MigrationStep<'a>> {
     let mut steps = Vec::new();
     for definition in definitions::all(dialect, tables) {
         let table = definition.table;
-        let later = upgrades
-            .iter()
-            .filter(|upgrade| upgrade.table == table.kind);
-        let later = later.map(|upgrade| {
-            let changes = upgrade.changes.iter();
-            (
-                upgrade.version,
-                changes
-                    .map(|change| change.sql(dialect, tables, table))
-                    .collect(),
-            )
-        });
-        let first = (1, vec![Sql::from(create(dialect, tables, &definition))]);
-        for (version, mut parts) in [first].into_iter().chain(later) {
-            let (name, now) = (&table.name, dialect.now(&Clock::Database));
-            parts.push(Sql::from(vec![insert_missing(
-                dialect,
-                &tables.migration,
-                &format!("(table_name, version, applied_at) SELECT '{name}', {version}, {now}"),
-                &format!("table_name = '{name}' AND version = {version}"),
-            )]));
-            steps.extend(parts.into_iter().map(|sql| Step {
+        let mut add_step = |version, sql| {
+            steps.push(MigrationStep {
                 table,
                 version,
                 sql,
-            }));
+            })
+        };
+        add_step(1, create(dialect, tables, &definition));
+        add_step(1, record_version(dialect, tables, table, 1));
+        for upgrade in upgrades
+            .iter()
+            .filter(|upgrade| upgrade.table == table.kind)
+        {
+            let version = upgrade.version;
+            for change in upgrade.changes {
+                add_step(version, change.sql(dialect, tables, table));
+            }
+            add_step(version, record_version(dialect, tables, table, version));
         }
     }
     steps
 }
 
-fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -> Vec<String> {
+/// Returns the step that creates a table in version 1.
+fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -> StepSql {
     let table = definition.table;
     let mut statements = Vec::new();
-    if *table == tables.migration {
-        statements.extend(create_schema(dialect, tables));
+    if *table == tables.migration
+        && let Some(schema) = &tables.schema
+    {
+        statements.extend(dialect.create_schema(schema));
     }
-    let (create, indexes) = definition.statements(dialect.backend());
-    // A script stops at this query if the application has a table of the name.
+    let create = definition.statements(dialect);
+    // If the application has a table of this name, the query fails and stops a script before the script alters that table.
     let columns: Vec<_> = definition.column_names().collect();
     let check = format!(
         "SELECT t.{} FROM {table} AS t WHERE 1 = 0",
         columns.join(", t.")
     );
-    statements.extend([create, check]);
-    statements.extend(indexes);
+    statements.extend([create.table, check]);
+    statements.extend(create.additions);
     if *table == tables.installation {
         let row = format!("(singleton, id) SELECT 1, {}", dialect.random_id());
         statements.push(insert_missing(dialect, table, &row, "singleton = 1"));
     }
-    statements
+    statements.into()
 }
 
+/// Returns the step that records in `outbox_migration` that `table` has reached `version`.
+fn record_version(dialect: &dyn Dialect, tables: &Tables, table: &Table, version: i64) -> StepSql {
+    let name = &table.name;
+    let now = dialect.now(&Clock::Database);
+    let row = format!("(table_name, version, applied_at) SELECT '{name}', {version}, {now}");
+    let condition = format!("table_name = '{name}' AND version = {version}");
+    vec![insert_missing(dialect, &tables.migration, &row, &condition)].into()
+}
+
+/// Returns an INSERT of `row` that does nothing if a row matches `condition`, so that it can be repeated.
 fn insert_missing(dialect: &dyn Dialect, table: &Table, row: &str, condition: &str) -> String {
     let dual = dialect.dummy_table();
     format!(
@@ -87,24 +93,13 @@ fn insert_missing(dialect: &dyn Dialect, table: &Table, row: &str, condition: &s
     )
 }
 
-/// `CREATE SCHEMA IF NOT EXISTS` asks for the right to create even where the schema exists.
-fn create_schema(dialect: &dyn Dialect, tables: &Tables) -> Option<String> {
-    let schema = tables.schema.as_deref()?;
-    let quoted = quote(DbBackend::Postgres, schema);
-    (dialect.backend() == DbBackend::Postgres).then(|| {
-        format!(
-            "DO $$ BEGIN IF to_regnamespace('{quoted}') IS NULL THEN CREATE SCHEMA {quoted}; END IF; END $$"
-        )
-    })
-}
-
-/// All statements for an empty database.
+/// Returns all statements for an empty database, as one script.
 pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade]) -> String {
     let steps = all(dialect, tables, upgrades).into_iter();
-    let prepare = dialect.migration_setup().map(str::to_owned).into_iter();
-    let statements = prepare.chain(steps.flat_map(|step| step.sql.statements));
-    let statements: Vec<_> = statements.map(|statement| statement + ";\n").collect();
-    statements.join("\n")
+    let setup = dialect.migration_setup().map(str::to_owned).into_iter();
+    let statements = setup.chain(steps.flat_map(|step| step.sql.statements));
+    let terminated: Vec<_> = statements.map(|statement| statement + ";\n").collect();
+    terminated.join("\n")
 }
 
 /// Returns the SQL script that creates the tables with their default names. `None` if the feature of `backend` is not
@@ -115,11 +110,12 @@ pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade
 #[must_use]
 pub fn migration_sql(backend: DbBackend) -> Option<String> {
     let dialect = dialect::of(backend)?;
-    let tables = Tables::new(&TableNaming::default(), backend).ok()?;
+    let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).ok()?;
     Some(script(dialect, &tables, UPGRADES))
 }
 
-#[cfg(all(test, feature = "postgres", feature = "mysql", feature = "sqlite"))]
+#[cfg(all(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+#[cfg(test)]
 mod tests {
     use uuid::Uuid;
 
@@ -146,8 +142,9 @@ mod tests {
                 "1dfe2c1c-cb0e-500f-9aa5-2fa1f4ff028e",
             ),
         ] {
-            let tables = Tables::new(&TableNaming::default(), backend).unwrap();
-            let script = script(dialect::of(backend).unwrap(), &tables, &[]);
+            let dialect = dialect::of(backend).unwrap();
+            let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).unwrap();
+            let script = script(dialect, &tables, &[]);
             assert!(script == frozen, "{backend:?}: {ADVICE}");
             assert_eq!(
                 Uuid::new_v5(&Uuid::nil(), frozen.as_bytes()).to_string(),

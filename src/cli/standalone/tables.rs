@@ -3,7 +3,8 @@
 use std::fmt;
 
 use clap::Args;
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbBackend, DbErr, Statement};
+use outbox_seaorm::{Catalog, CatalogTable};
+use sea_orm::DatabaseConnection;
 
 use crate::{
     SeaOrm,
@@ -48,11 +49,12 @@ impl TableOptions {
 
     /// The only set of tables that fits the flags. `None` if the database has none at all.
     pub(super) async fn find(&self, db: &DatabaseConnection) -> Result<Option<Tables>, Error> {
-        let all = list(db)
+        let catalog = Catalog::read(db)
             .await
             .map_err(|error| Error::new("database", format!("cannot list the tables: {error}")))?;
+        let all = table_sets(&catalog.tables);
         // On MySQL another schema is another database, which can belong to another environment.
-        let any_schema = db.get_database_backend() != DbBackend::MySql;
+        let any_schema = !catalog.schemas_are_databases;
         let fits = |tables: &&Tables| {
             let schema = match &self.schema {
                 Some(_) => tables.schema == self.schema,
@@ -107,41 +109,19 @@ impl fmt::Display for Tables {
     }
 }
 
-async fn list(db: &DatabaseConnection) -> Result<Vec<Tables>, DbErr> {
-    let backend = db.get_database_backend();
-    let sql = match backend {
-        DbBackend::Postgres => {
-            "SELECT schemaname::text AS place, current_schema()::text AS own, tablename::text AS name \
-             FROM pg_catalog.pg_tables WHERE tablename LIKE '%outbox%' ORDER BY 1, 3"
-        }
-        DbBackend::MySql => {
-            "SELECT CAST(table_schema AS CHAR) AS place, CAST(DATABASE() AS CHAR) AS own, CAST(table_name AS CHAR) AS name \
-             FROM information_schema.tables WHERE table_name LIKE '%outbox%' ORDER BY 1, 3"
-        }
-        _ => {
-            "SELECT NULL AS place, NULL AS own, name FROM sqlite_master WHERE type = 'table' ORDER BY 3"
-        }
-    };
-    let mut rows = Vec::new();
-    for row in db
-        .query_all_raw(Statement::from_string(backend, sql))
-        .await?
-    {
-        let schema: Option<String> = row.try_get("", "place")?;
-        let is_default = schema == row.try_get::<Option<String>>("", "own")?;
-        rows.push((schema, is_default, row.try_get::<String>("", "name")?));
-    }
-    let sets = rows.iter().filter_map(|(schema, is_default, name)| {
-        let prefix = name.strip_suffix(MARKER)?;
-        let beside = rows.iter().filter(|(other, ..)| other == schema);
+/// Groups `tables` into sets: one set for each table whose name ends in [`MARKER`].
+fn table_sets(tables: &[CatalogTable]) -> Vec<Tables> {
+    let sets = tables.iter().filter_map(|marker| {
+        let prefix = marker.name.strip_suffix(MARKER)?;
+        let same_schema = tables.iter().filter(|table| table.schema == marker.schema);
         let targets =
-            beside.filter_map(|(.., name)| name.strip_prefix(prefix)?.strip_prefix(TARGET));
+            same_schema.filter_map(|table| table.name.strip_prefix(prefix)?.strip_prefix(TARGET));
         Some(Tables {
-            schema: schema.clone(),
-            is_default_schema: *is_default,
+            schema: marker.schema.clone(),
+            is_default_schema: marker.is_default_schema,
             prefix: prefix.to_owned(),
             targets: targets.map(str::to_owned).collect(),
         })
     });
-    Ok(sets.collect())
+    sets.collect()
 }

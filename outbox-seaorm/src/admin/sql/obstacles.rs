@@ -5,7 +5,6 @@ use std::time::Duration;
 use outbox_core::{
     Problem, ProblemKind, Severity, error::StoreError, periods::Periods, store::Component,
 };
-use sea_orm::DbBackend;
 use uuid::Uuid;
 
 use crate::{
@@ -17,18 +16,11 @@ use crate::{
 };
 
 const LOOK: &str = "look for locks";
-/// A session that has waited for a lock for so many seconds is reported.
-const WAIT_SECONDS: u32 = 5;
-/// Matches the `application_name` of outbox's sessions.
-const OWN: &str = "outbox (handlers|system|monitor)";
 
 /// Reads only the server's own views, so that no lock on a table delays it.
 pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError> {
-    let sql = match store.dialect().backend() {
-        DbBackend::Postgres => postgres(store),
-        DbBackend::MySql => mysql(),
-        // SQLite's errors name both, and it has no view of its locks.
-        _ => return Ok(DatabaseObstacles::default()),
+    let Some(sql) = store.dialect().obstacles_query(store.tables()) else {
+        return Ok(DatabaseObstacles::default());
     };
     let found = store.fetch_one(LOOK, store.sql(&sql, vec![]), |row| {
         let wait = match row.get::<Option<i64>>("waited")? {
@@ -51,23 +43,13 @@ pub(crate) async fn explain_silence(
     store: &SeaOrm,
     process: Uuid,
 ) -> Result<Option<String>, StoreError> {
-    if store.dialect().backend() == DbBackend::Postgres {
-        for sql in [REACHED_LIMIT, &missing_privilege(store)] {
-            let reason = store.fetch_one(LOOK, store.sql(sql, vec![]), |row| row.get("reason"));
-            if let Some(reason) = reason.await? {
-                return Ok(Some(reason));
-            }
+    for sql in store.dialect().silence_queries(store.tables()) {
+        let reason = store.fetch_one(LOOK, store.sql(&sql, vec![]), |row| row.get("reason"));
+        if let Some(reason) = reason.await? {
+            return Ok(Some(reason));
         }
     }
-    let table = &store.tables().process;
-    let sql = match store.dialect().backend() {
-        // It waits neither for the process's own heartbeat nor for a standby.
-        DbBackend::Postgres => format!(
-            "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} WHERE id = ? FOR UPDATE SKIP LOCKED) \
-         AND set_config('synchronous_commit', 'off', true) IS NOT NULL"
-        ),
-        _ => format!("UPDATE {table} SET status = status WHERE id = ?"),
-    };
+    let sql = store.dialect().write_probe(&store.tables().process);
     let written = store
         .execute("write", store.sql(&sql, vec![process.into()]))
         .await;
@@ -77,92 +59,6 @@ pub(crate) async fn explain_silence(
     Ok(failure
         .filter(|error| !is_denied(error))
         .map(|error| format!("a write fails: {error}")))
-}
-
-/// A connection limit that is reached: that of a role with sessions in this database, of the database, or of the server.
-const REACHED_LIMIT: &str = "\
-    WITH s AS (SELECT usename, datname, application_name FROM pg_stat_activity WHERE usename IS NOT NULL AND datname IS NOT NULL), \
-    limits AS (\
-      SELECT 'role ' || rolname AS owner, rolconnlimit AS most, rolname, NULL::name AS datname FROM pg_roles \
-        WHERE rolconnlimit >= 0 AND rolname IN (SELECT usename FROM s WHERE datname = current_database()) \
-      UNION ALL SELECT 'the database', datconnlimit, NULL, datname FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0 \
-      UNION ALL SELECT 'the server', current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, NULL, NULL) \
-    SELECT concat(owner, ' has reached its connection limit of ', most, '; most connections are of `', \
-      mode() WITHIN GROUP (ORDER BY application_name), '`') AS reason FROM limits AS l \
-    JOIN s ON s.usename = COALESCE(l.rolname, s.usename) AND s.datname = COALESCE(l.datname, s.datname) \
-    GROUP BY owner, most HAVING COUNT(*) >= most LIMIT 1";
-
-/// Why a role with sessions of outbox cannot write its heartbeats: a missing privilege, or row-level security.
-///
-/// A role that may not write the table at all is skipped. It can be that of an operator, or of a service with other tables.
-fn missing_privilege(store: &SeaOrm) -> String {
-    format!(
-        "SELECT reason FROM (SELECT CASE \
-           WHEN NOT has_table_privilege(r.oid, c.oid, p.name) \
-             THEN concat('role ', r.rolname, ' lacks the privilege ', p.name, ' on ', c.relname) \
-           WHEN c.relrowsecurity AND NOT (r.rolsuper OR r.rolbypassrls) \
-             AND (c.relforcerowsecurity OR NOT pg_has_role(r.oid, c.relowner, 'USAGE')) \
-             THEN concat('row-level security can hide the rows of ', c.relname, ' from role ', r.rolname) END AS reason \
-         FROM pg_stat_activity AS a JOIN pg_roles AS r ON r.oid = a.usesysid, pg_class AS c, \
-           unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS p(name) \
-         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND has_table_privilege(r.oid, c.oid, 'INSERT, UPDATE, DELETE') \
-           AND c.oid = (SELECT tableoid FROM {} LIMIT 1)) AS reasons WHERE reason IS NOT NULL LIMIT 1",
-        store.tables().process
-    )
-}
-
-/// Finds the longest wait in a session of outbox, or for a table of outbox. Ignores a wait that only outbox's sessions cause.
-/// If there is no such wait, finds the longest
-/// wait of another session of outbox's role.
-/// A commit that waits for a standby keeps its locks, so that wait comes first.
-/// The holder is the end of the chain of waiting sessions. Only a privileged user sees the state of another user's session.
-fn postgres(store: &SeaOrm) -> String {
-    format!(
-        "WITH RECURSIVE sessions AS (\
-           SELECT pid, usename, application_name, state, wait_event, state_change, COALESCE(application_name ~ '{OWN}', false) AS is_own \
-           FROM pg_stat_activity WHERE datname = current_database()\
-         ), standby AS (\
-             SELECT * FROM sessions WHERE wait_event = 'SyncRep' AND state_change < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
-         ), waits AS (\
-           SELECT w.pid, w.waitstart, w.locktype, c.relname, a.usename, a.is_own, \
-             COALESCE(c.relname IN ({tables}), false) AS is_own_table \
-           FROM pg_locks AS w JOIN sessions AS a ON a.pid = w.pid \
-           LEFT JOIN pg_class AS c ON c.oid = COALESCE(w.relation, \
-             (SELECT t.relation FROM pg_locks AS t WHERE t.pid = w.pid AND t.locktype = 'tuple' LIMIT 1)) \
-           WHERE NOT EXISTS (SELECT 1 FROM standby) AND NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
-         ), chain(waiter, pid) AS (\
-           SELECT pid, unnest(pg_blocking_pids(pid)) FROM waits UNION SELECT waiter, unnest(pg_blocking_pids(pid)) FROM chain\
-         ) \
-         SELECT CASE WHEN current_setting('transaction_read_only') = 'on' THEN 1 ELSE 0 END AS is_read_only, l.* \
-         FROM (SELECT 1) AS one LEFT JOIN ((\
-             SELECT (EXTRACT(EPOCH FROM clock_timestamp() - MIN(state_change)) * 1000000)::bigint AS waited, \
-             0 AS blocks_reads, 0 AS in_application, 'a synchronous standby (`SyncRep`)' AS description \
-             FROM standby HAVING COUNT(*) > 0\
-         ) UNION ALL (\
-           SELECT (EXTRACT(EPOCH FROM clock_timestamp() - w.waitstart) * 1000000)::bigint AS waited, \
-             CASE WHEN w.locktype = 'relation' AND w.is_own_table THEN 1 ELSE 0 END AS blocks_reads, \
-             CASE WHEN w.is_own OR w.is_own_table THEN 0 ELSE 1 END AS in_application, \
-             concat('a lock', ' on `' || w.relname || '`', ' that ', \
-             CASE WHEN b.pid = 0 THEN 'a prepared transaction' ELSE concat('session ', b.pid, ' (', concat_ws(', ', \
-               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END, ' has') AS description \
-           FROM waits AS w JOIN chain AS b ON b.waiter = w.pid LEFT JOIN sessions AS h ON h.pid = b.pid \
-           WHERE CASE WHEN w.is_own OR w.is_own_table THEN EXISTS (\
-               SELECT 1 FROM chain WHERE waiter = w.pid AND pid NOT IN (SELECT pid FROM sessions WHERE is_own)) \
-             ELSE w.locktype <> 'advisory' AND w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
-           ORDER BY in_application, cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
-         )) AS l ON true",
-        tables = store.tables().literals(),
-    )
-}
-
-/// Without further privileges, MySQL shows only the waits for table locks, and not their holders.
-fn mysql() -> String {
-    format!(
-        "SELECT CAST(@@global.read_only AS SIGNED) AS is_read_only, CAST(MAX(time) * 1000000 AS SIGNED) AS waited, \
-         1 AS blocks_reads, 0 AS in_application, \
-         CAST(CONCAT('another session (', MAX(state), ')') AS CHAR) AS description \
-         FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for % lock' AND time >= {WAIT_SECONDS}"
-    )
 }
 
 /// Obstacles to the service's work in a database that responds.

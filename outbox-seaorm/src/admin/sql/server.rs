@@ -6,7 +6,6 @@ use outbox_core::{
     broker::ServerInfo,
     error::{StoreError, StoreErrorKind},
 };
-use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
@@ -36,15 +35,15 @@ pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
 /// Settings with which a crash of the server loses commits.
 async fn settings(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     let mut warnings = Vec::new();
-    for (question, safe, advice) in store.dialect().durability_checks() {
+    for check in store.dialect().durability_checks() {
         let value = store
-            .fetch_one(SERVER, store.sql(question, vec![]), |row| {
+            .fetch_one(SERVER, store.sql(check.query, vec![]), |row| {
                 row.get::<String>("value")
                     .or_else(|_| Ok(row.get::<i64>("value")?.to_string()))
             })
             .await?;
-        if value.is_some_and(|value| !safe.contains(&value.as_str())) {
-            warnings.push((*advice).to_owned());
+        if value.is_some_and(|value| !check.safe_values.contains(&value.as_str())) {
+            warnings.push(check.warning.to_owned());
         }
     }
     Ok(warnings)
@@ -77,7 +76,7 @@ async fn clock(store: &SeaOrm) -> Result<Option<String>, StoreError> {
 
 /// `EXPLAIN` needs the right to run a statement, but does not run it.
 pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
-    if store.dialect().backend() == DbBackend::Sqlite {
+    if !store.dialect().has_privileges() {
         return Ok(Vec::new());
     }
     let tables = store.tables();

@@ -1,33 +1,31 @@
 //! The interface of a dialect: fragments of SQL, and the statements that are written for each database.
 
-use std::{pin::Pin, time::Duration};
+use std::time::Duration;
 
-use outbox_core::store::ReadQuery;
-use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, QueryResult, Statement, Value,
-};
+use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
 use super::{
+    diagnostics::DiagnosticSql,
+    outbox::OutboxSql,
     parameters::{Column, Items},
-    types::Types,
+    query::{Query, Task},
+    queues::QueueSql,
+    schema::SchemaSql,
 };
 use crate::db::{
     clock::Clock,
     tables::{Table, Tables},
 };
 
-/// The columns of a message, in the order in which they are written and read, without `seq` and
-/// the time.
-pub(crate) const MESSAGE: &str =
-    "message_id, event_type, event_version, subject, ordering_key, headers, payload";
-
-/// A boxed future, as these methods must be callable through `dyn`.
-pub(crate) type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, DbErr>> + Send + 'a>>;
-
-/// The SQL of one database.
-pub(crate) trait Dialect: Sync {
+/// The SQL and the capabilities of one database. Each supertrait has the methods of one topic.
+pub(crate) trait Dialect: DiagnosticSql + OutboxSql + QueueSql + SchemaSql + Sync {
     fn backend(&self) -> DbBackend;
+
+    /// Returns whether the database runs in a server. Without a server, outbox can neither cancel statements nor monitor outages.
+    fn has_server(&self) -> bool {
+        true
+    }
 
     // ===== Fragments =====
 
@@ -84,9 +82,6 @@ pub(crate) trait Dialect: Sync {
         format!("DELETE FROM {table} WHERE id IN ({list})")
     }
 
-    /// A new id that no other database has.
-    fn random_id(&self) -> &'static str;
-
     /// The name of the database and schema that have the tables. On SQLite, the path of the file.
     fn database_name(&self, tables: &Tables) -> String;
 
@@ -98,16 +93,6 @@ pub(crate) trait Dialect: Sync {
     /// `number`, or an error outside a transaction, on databases that can end a transaction unnoticed.
     fn fail_outside_transaction(&self, number: &str) -> String {
         number.to_owned()
-    }
-
-    /// The expression after `RETURNING` for the number that an INSERT of one row has taken. NULL if the role may not know it.
-    fn inserted_seq(&self, _table: &Table) -> Option<String> {
-        None
-    }
-
-    /// The clause of an INSERT that gives the numbers itself.
-    fn explicit_seq_clause(&self) -> &'static str {
-        ""
     }
 
     /// Rows of parameters as a table `r` with the columns `a`, `b`, `c` and so on. The text is the same for any number of
@@ -124,16 +109,6 @@ pub(crate) trait Dialect: Sync {
         String::new()
     }
 
-    /// The columns of the index that finds the claims of a queue by their state and by when they are due.
-    fn due_claims_index(&self) -> &'static str {
-        "queue, state, due_at"
-    }
-
-    /// The condition for the claims in `state` that matches this index. Its parameter is the queue's name.
-    fn claims_in(&self, state: &str) -> String {
-        format!("queue = ? AND state = '{state}'")
-    }
-
     /// Joins such rows with a table: first the rows, then the table by its primary key.
     fn rows_first_join(&self) -> &'static str;
 
@@ -141,12 +116,6 @@ pub(crate) trait Dialect: Sync {
 
     /// Inserts `rows` rows in their order.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
-
-    /// Reads the outbox.
-    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement;
-
-    /// Deletes rows of an outbox by number and id.
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
 
     /// Deletes the `found` rows of `table`, given by message id and consumer, if their `column` is still older than
     /// `age`: another process may have pruned one since, and it was written again.
@@ -174,50 +143,6 @@ pub(crate) trait Dialect: Sync {
         Box::pin(async { Ok(None) })
     }
 
-    // ===== The schema =====
-
-    /// The preparation that runs once, outside a transaction.
-    fn migration_setup(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// The types of columns, and the options of tables.
-    fn types(&self) -> &'static Types;
-
-    /// Lists the columns of the existing tables that have our names, as `table_name` and `column_name`. `other_schema` is
-    /// the table's schema if that is not the connection's default one.
-    fn list_columns(&self, tables: &Tables) -> Statement;
-
-    /// Takes the lock that keeps migrations apart, on the transaction's connection. Also limits the wait for other locks.
-    fn lock_migrations<'a>(
-        &'a self,
-        connection: &'a DatabaseTransaction,
-        tables: &'a Tables,
-    ) -> Task<'a, ()>;
-
-    /// Undoes [`lock_migrations`](Self::lock_migrations), if that does not happen with the end of the transaction.
-    fn unlock_migrations<'a>(
-        &'a self,
-        _connection: &'a DatabaseTransaction,
-        _tables: &'a Tables,
-    ) -> Task<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
-    /// Looks for what the server lacks. The answer is what to do about it.
-    fn check_requirements<'a>(
-        &'a self,
-        connection: &'a dyn Query,
-        tables: &'a Tables,
-    ) -> Task<'a, Result<(), String>>;
-
-    /// Reads the product and its version.
-    fn version_query(&self) -> &'static str;
-
-    /// Queries for settings of the server, each with the values that are safe, and what to do about another one.
-    fn durability_checks(&self)
-    -> &'static [(&'static str, &'static [&'static str], &'static str)];
-
     // ===== Transactions =====
 
     /// The statement that guards a transaction, right after its beginning.
@@ -241,16 +166,5 @@ pub(crate) trait Dialect: Sync {
     /// Undoes those settings and that limit, if they outlast the transaction.
     fn reset_settings(&self) -> Option<&'static str> {
         None
-    }
-}
-
-/// A connection that answers queries, as a trait object.
-pub(crate) trait Query: Sync {
-    fn row<'a>(&'a self, statement: Statement) -> Task<'a, Option<QueryResult>>;
-}
-
-impl<C: ConnectionTrait> Query for C {
-    fn row<'a>(&'a self, statement: Statement) -> Task<'a, Option<QueryResult>> {
-        Box::pin(async move { self.query_one_raw(statement).await })
     }
 }

@@ -1,29 +1,40 @@
-//! SQL that differs by database.
+//! Contains all SQL and all behaviour that differs by database.
 //!
-//! A statement stands once, beside its use in [`crate::outbox`] and [`crate::inbox`], with `?` for parameters. Where the
-//! databases differ, it contains a fragment from here. Only reading the outbox and deleting rows are whole statements of
-//! each database, since their speed rests on them.
+//! Most statements are written once, beside their use, with `?` for parameters. Where the databases differ, a statement
+//! contains a fragment from [`Dialect`]. A statement that differs throughout, such as the relay's read, is written once per
+//! database.
+//!
+//! The files of this folder declare the methods, one trait per topic. The files of the same names in `postgres`, `mysql`
+//! and `sqlite` implement them.
 
+mod diagnostics;
 mod interface;
 pub(crate) mod literal;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod outbox;
 mod parameters;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod query;
+mod queues;
+mod schema;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 mod statement;
 mod types;
 
-use sea_orm::DbBackend;
+use sea_orm::{DatabaseConnection, DatabaseConnectionType, DbBackend, DbErr, RuntimeErr};
 
-pub(crate) use interface::{Dialect, MESSAGE, Query, Task};
+pub(crate) use interface::Dialect;
+pub(crate) use outbox::{MESSAGE, OpenCheck};
 pub(crate) use parameters::{Column, Items, binds, padded};
+pub(crate) use query::{Query, Task};
+pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use statement::{portable, together};
 pub(crate) use types::Types;
 
-/// The dialect of `backend`, if its feature is enabled.
+/// Returns the dialect of `backend`, if its feature is enabled.
 pub(crate) fn of(backend: DbBackend) -> Option<&'static dyn Dialect> {
     match backend {
         #[cfg(feature = "postgres")]
@@ -37,7 +48,29 @@ pub(crate) fn of(backend: DbBackend) -> Option<&'static dyn Dialect> {
     }
 }
 
-/// A dialect whose feature is enabled, to build a store with that only returns errors.
+/// Returns the dialect of `backend`, or an error if its feature is not enabled.
+pub(crate) fn require(backend: DbBackend) -> Result<&'static dyn Dialect, DbErr> {
+    of(backend).ok_or_else(|| {
+        let message = format!("the feature of {backend:?} is not enabled");
+        DbErr::Exec(RuntimeErr::Internal(message))
+    })
+}
+
+/// Returns the dialect of a connection. `None` unless `db` is a pool of a database whose feature is enabled.
+pub(crate) fn of_connection(db: &DatabaseConnection) -> Option<&'static dyn Dialect> {
+    // SeaORM's `get_database_backend` panics if `db` is not connected.
+    match &db.inner {
+        #[cfg(feature = "postgres")]
+        DatabaseConnectionType::SqlxPostgresPoolConnection(_) => Some(&postgres::Postgres),
+        #[cfg(feature = "mysql")]
+        DatabaseConnectionType::SqlxMySqlPoolConnection(_) => Some(&mysql::MySql),
+        #[cfg(feature = "sqlite")]
+        DatabaseConnectionType::SqlxSqlitePoolConnection(_) => Some(&sqlite::Sqlite),
+        _ => None,
+    }
+}
+
+/// Returns any enabled dialect. A store without a usable connection needs one, although all its methods return errors.
 pub(crate) fn any() -> &'static dyn Dialect {
     #[cfg(feature = "sqlite")]
     return &sqlite::Sqlite;

@@ -1,7 +1,6 @@
 //! The row that numbers the messages of the stream.
 
 use outbox_core::error::{StoreError, StoreErrorKind};
-use sea_orm::DbBackend;
 
 use crate::{
     SeaOrm,
@@ -33,16 +32,7 @@ pub(crate) async fn lock<'a>(
         "last_seq, pruned_seq, {} AS read_at",
         dialect.micros(&store.now())
     );
-    let sql = match dialect.backend() {
-        // The new version of the row tells the short path that its snapshot is too old.
-        DbBackend::Postgres => format!(
-            "UPDATE {table} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}"
-        ),
-        _ => format!(
-            "SELECT {columns} FROM {table} WHERE singleton = 1{}",
-            dialect.for_update()
-        ),
-    };
+    let sql = dialect.lock_stream(table, &columns);
     for _ in 0..2 {
         let tx = SystemTransaction::begin(store, operation).await?;
         let found = tx.fetch(store.sql(&sql, vec![]), |row| {

@@ -1,19 +1,22 @@
 //! MySQL 8.0 or newer, and MariaDB 10.6 or newer.
 
+mod diagnostics;
+mod outbox;
+mod queues;
 mod read;
+mod schema;
 mod server;
 
 use std::time::Duration;
 
-use outbox_core::store::ReadQuery;
-use sea_orm::{DatabaseTransaction, DbBackend, Statement, Value};
+use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
 use super::{
-    interface::{Dialect, Query, Task},
-    parameters::{self, Column, Items, binds, insert_values, json, names, padded, tuples},
+    interface::Dialect,
+    parameters::{self, Column, Items, insert_values, json, names, padded},
+    query::{Query, Task},
     statement::mysql as statement,
-    types::Types,
 };
 use crate::db::{
     clock::{Clock, duration_micros},
@@ -22,33 +25,6 @@ use crate::db::{
 
 #[derive(Debug)]
 pub(crate) struct MySql;
-
-/// The tables set their character set, so that the server's default does not matter.
-const TABLE: &str =
-    " ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin";
-
-const TYPES: Types = Types {
-    serial: "BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY",
-    number: "BIGINT",
-    count: "INT",
-    id: "BINARY(16)",
-    time: "DATETIME(6)",
-    name: "VARCHAR(64)",
-    long_name: "VARCHAR(255)",
-    state: "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin",
-    message_id: "BINARY(16) NOT NULL",
-    event_type: "VARCHAR(255)",
-    subject: "VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin",
-    // Binary, as the text collations that both MySQL and MariaDB have ignore blanks at the end.
-    key: "VARBINARY(255)",
-    headers: "MEDIUMTEXT",
-    // InnoDB keeps long payloads on separate pages, and would read those for their size.
-    payload: "LONGBLOB NOT NULL,
-    payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED",
-    table: TABLE,
-    keyed_table: TABLE,
-    queue: TABLE,
-};
 
 impl Dialect for MySql {
     fn backend(&self) -> DbBackend {
@@ -97,10 +73,6 @@ impl Dialect for MySql {
         format!(
             "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE id IN ({list}) AND {always}"
         )
-    }
-
-    fn random_id(&self) -> &'static str {
-        "UNHEX(REPLACE(UUID(), '-', ''))"
     }
 
     fn database_name(&self, tables: &Tables) -> String {
@@ -158,24 +130,6 @@ impl Dialect for MySql {
         statement(sql, values)
     }
 
-    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
-        read::read(table, query, &self.micros("o.occurred_at"))
-    }
-
-    /// Point by point through the primary key: a scan would wait for rows that others are inserting.
-    /// The form with a join's syntax is the one in which an index can be forced.
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
-        let count = padded(rows).count();
-        let sql = format!(
-            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq IN ({}) AND (t.seq, t.message_id) IN ({})",
-            binds(count),
-            tuples(count, 2)
-        );
-        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
-        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
-        statement(sql, values)
-    }
-
     /// Finds each row by the primary key.
     fn prune(
         &self,
@@ -210,44 +164,6 @@ impl Dialect for MySql {
         })
     }
 
-    fn types(&self) -> &'static Types {
-        &TYPES
-    }
-
-    fn list_columns(&self, tables: &Tables) -> Statement {
-        let sql = format!(
-            "SELECT table_name AS table_name, column_name AS column_name, NULL AS other_schema \
-             FROM information_schema.columns WHERE table_schema = {} AND table_name IN ({})",
-            self.database_name(tables),
-            tables.literals()
-        );
-        statement(sql, vec![])
-    }
-
-    fn lock_migrations<'a>(
-        &'a self,
-        connection: &'a DatabaseTransaction,
-        tables: &'a Tables,
-    ) -> Task<'a, ()> {
-        Box::pin(server::lock(connection, tables))
-    }
-
-    fn unlock_migrations<'a>(
-        &'a self,
-        connection: &'a DatabaseTransaction,
-        tables: &'a Tables,
-    ) -> Task<'a, ()> {
-        Box::pin(server::unlock(connection, tables))
-    }
-
-    fn check_requirements<'a>(
-        &'a self,
-        connection: &'a dyn Query,
-        _tables: &'a Tables,
-    ) -> Task<'a, Result<(), String>> {
-        Box::pin(server::requirements(connection))
-    }
-
     /// A deadlock ends the transaction. On our own connections what follows must not be committed
     /// statement by statement then.
     fn guard(&self, own: bool) -> &'static str {
@@ -256,21 +172,6 @@ impl Dialect for MySql {
         } else {
             "SAVEPOINT outbox_guard"
         }
-    }
-
-    fn version_query(&self) -> &'static str {
-        "SELECT CAST(CASE WHEN VERSION() LIKE '%Maria%' THEN VERSION() ELSE CONCAT('MySQL ', VERSION()) END AS CHAR) AS value"
-    }
-
-    fn durability_checks(
-        &self,
-    ) -> &'static [(&'static str, &'static [&'static str], &'static str)] {
-        &[(
-            "SELECT CAST(@@innodb_flush_log_at_trx_commit AS SIGNED) AS value",
-            &["1"],
-            "the server has `innodb_flush_log_at_trx_commit` other than 1: a crash can lose committed transactions whose events \
-             were published. Set it to 1",
-        )]
     }
 
     /// MySQL has no limit for idle transactions, only one for idle sessions.

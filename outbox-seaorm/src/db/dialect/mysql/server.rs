@@ -2,7 +2,7 @@
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr};
 
-use super::super::{interface::Query, statement::mysql as statement};
+use super::super::{query::Query, statement::mysql as statement};
 use crate::db::tables::Tables;
 
 /// How long to wait for another process's migration.

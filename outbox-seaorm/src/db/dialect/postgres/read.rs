@@ -4,7 +4,7 @@ use outbox_core::store::{ReadQuery, SeqRuns};
 use sea_orm::{Statement, sea_query::ArrayType};
 
 use super::{
-    super::{interface::MESSAGE, statement::postgres as statement},
+    super::{outbox::MESSAGE, statement::postgres as statement},
     array::array,
 };
 use crate::db::tables::Table;

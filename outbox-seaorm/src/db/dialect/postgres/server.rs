@@ -2,7 +2,7 @@
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 
-use super::super::{interface::Query, statement::postgres as statement};
+use super::super::{query::Query, statement::postgres as statement};
 use crate::db::tables::Tables;
 
 /// The least version that knows multiranges.

@@ -3,7 +3,7 @@
 use outbox_core::store::ReadQuery;
 use sea_orm::Statement;
 
-use super::super::{interface::MESSAGE, parameters::gaps, statement::sqlite as statement};
+use super::super::{outbox::MESSAGE, parameters::gaps, statement::sqlite as statement};
 use crate::db::tables::Table;
 
 /// The read covers the gaps between the runs, and all numbers after the last one. The

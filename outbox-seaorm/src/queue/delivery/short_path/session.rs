@@ -1,6 +1,6 @@
 //! What the statements of the short path have in common.
 
-use sea_orm::{DbBackend, Statement, Value};
+use sea_orm::{Statement, Value};
 
 use crate::db::Db;
 
@@ -9,7 +9,7 @@ pub(super) const NO_FLUSH: &str = "set_config('synchronous_commit', 'off', true)
 
 /// Whether the system's sessions can have the settings that the statements need. Each statement checks its session, too.
 pub(super) fn may_fit(db: &Db) -> bool {
-    db.dialect().backend() == DbBackend::Postgres && !db.connections.shares_sessions()
+    db.dialect().has_short_path() && !db.connections.shares_sessions()
 }
 
 /// A statement with `?` for parameters. Subqueries hide the values from the planner, which would otherwise plan each run anew.

@@ -1,0 +1,62 @@
+//! The part of a dialect that asks the server about its settings, privileges and locks, to explain problems to operators.
+
+use sea_orm::Statement;
+
+use crate::db::tables::{Table, Tables};
+
+/// A session that has waited for a lock for this many seconds is reported.
+pub(super) const WAIT_SECONDS: u32 = 5;
+
+/// The SQL of health checks and warnings.
+pub(crate) trait DiagnosticSql {
+    /// Returns the query for the server's product and version, as the column `value`.
+    fn version_query(&self) -> &'static str;
+
+    /// Returns the checks for settings with which a crash of the server loses commits.
+    fn durability_checks(&self) -> &'static [SettingCheck];
+
+    /// Returns whether the database has users whose privileges can be missing.
+    fn has_privileges(&self) -> bool {
+        true
+    }
+
+    /// Returns the query for the read-only mode and for the longest wait. `None` if the database has no view of its locks.
+    ///
+    /// The only row has `is_read_only` and `waited`, in microseconds. Unless `waited` is NULL, the row also has
+    /// `description`, `blocks_reads` and `in_application`. The query reads only the server's own views, so that no lock on
+    /// a table delays it.
+    fn obstacles_query(&self, _tables: &Tables) -> Option<String> {
+        None
+    }
+
+    /// Returns the queries that can explain why another process writes no heartbeats. Each returns a `reason`, or no row.
+    fn silence_queries(&self, _tables: &Tables) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns an UPDATE that changes nothing, to find out whether writes fail. Its parameter is the id of a process.
+    fn write_probe(&self, processes: &Table) -> String {
+        format!("UPDATE {processes} SET status = status WHERE id = ?")
+    }
+
+    /// Returns the query for the privileges that `PUBLIC` and anonymous roles have on outbox's tables.
+    ///
+    /// Each row has a `grantee`, and the `target` from which to revoke the privileges.
+    fn public_grants_query(&self, _tables: &Tables) -> Option<Statement> {
+        None
+    }
+
+    /// Returns the query for the `name` of a table in which row-level security applies to the current user.
+    fn row_security_query(&self, _tables: &Tables) -> Option<Statement> {
+        None
+    }
+}
+
+/// A setting of the server that has unsafe values.
+pub(crate) struct SettingCheck {
+    /// The query that returns the setting as the column `value`.
+    pub(crate) query: &'static str,
+    pub(crate) safe_values: &'static [&'static str],
+    /// The warning about any other value, with the remedy.
+    pub(crate) warning: &'static str,
+}

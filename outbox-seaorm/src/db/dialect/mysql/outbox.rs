@@ -1,0 +1,51 @@
+//! Writes, reads and deletes the rows of an outbox on MySQL and MariaDB.
+
+use outbox_core::store::ReadQuery;
+use sea_orm::{Statement, Value};
+use uuid::Uuid;
+
+use super::{MySql, read};
+use crate::db::{
+    dialect::{
+        interface::Dialect,
+        outbox::{OpenCheck, OutboxSql},
+        parameters::{binds, padded, tuples},
+        statement::mysql as statement,
+    },
+    tables::Table,
+};
+
+impl OutboxSql for MySql {
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
+        read::read(table, query, &self.micros("o.occurred_at"))
+    }
+
+    /// Point by point through the primary key: a scan would wait for rows that others are inserting.
+    /// The form with a join's syntax is the one in which an index can be forced.
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+        let count = padded(rows).count();
+        let sql = format!(
+            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq IN ({}) AND (t.seq, t.message_id) IN ({})",
+            binds(count),
+            tuples(count, 2)
+        );
+        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
+        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
+        statement(sql, values)
+    }
+
+    /// A deadlock ends the transaction, and each later statement commits separately.
+    fn open_check(&self) -> OpenCheck {
+        OpenCheck::FailsOutside {
+            // Outside a transaction, a savepoint ends with its statement, so the `RELEASE` does not find it.
+            probe: "SAVEPOINT outbox_open; RELEASE SAVEPOINT outbox_open",
+            // Only MariaDB runs the text in a `/*M! */` comment. `fail_outside_transaction` relies on such a comment, too.
+            detect_mariadb: "SELECT 1 FROM DUAL WHERE FALSE /*M! OR TRUE */",
+        }
+    }
+
+    /// The default isolation level is REPEATABLE READ.
+    fn reads_old_snapshot(&self) -> bool {
+        true
+    }
+}

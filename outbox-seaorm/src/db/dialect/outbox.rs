@@ -1,0 +1,90 @@
+//! The part of a dialect that writes, reads and deletes the rows of an outbox.
+
+use outbox_core::store::ReadQuery;
+use sea_orm::Statement;
+use uuid::Uuid;
+
+use crate::db::tables::Table;
+
+/// The columns of a message without `seq` and the time, in the order in which statements write and read them.
+pub(crate) const MESSAGE: &str =
+    "message_id, event_type, event_version, subject, ordering_key, headers, payload";
+
+/// The SQL of publishers and of the relay.
+pub(crate) trait OutboxSql {
+    /// Returns the relay's query for the next rows of the outbox `table`.
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement;
+
+    /// Returns the statement that deletes `rows` from the outbox `table`. A row must match in `seq` and in `message_id`.
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
+
+    /// Returns the expression after `RETURNING` for the `seq` of a single inserted row.
+    ///
+    /// The expression is NULL if the role may not read the sequence.
+    fn inserted_seq(&self, _table: &Table) -> Option<String> {
+        None
+    }
+
+    /// Returns whether the result of an INSERT contains the generated id.
+    fn reports_inserted_id(&self) -> bool {
+        true
+    }
+
+    /// Returns the clause that an INSERT needs to set `seq` instead of generating it.
+    fn explicit_seq_clause(&self) -> &'static str {
+        ""
+    }
+
+    /// Returns how a publisher finds out that the database has ended its transaction.
+    fn open_check(&self) -> OpenCheck;
+
+    /// Returns whether a savepoint outside a transaction begins a new transaction.
+    fn savepoint_begins_transaction(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a query in the application's transaction can, by default, miss rows that were committed before the query.
+    fn reads_old_snapshot(&self) -> bool {
+        false
+    }
+
+    /// Returns the queries that prove a low watermark. `None` if the database does not show its running transactions.
+    fn watermark_queries(&self) -> Option<&'static WatermarkQueries> {
+        None
+    }
+
+    /// Returns a comment for the end of a statement, which makes the database plan anew when a table has grown to `rows` rows.
+    fn replan_comment(&self, _rows: u64) -> String {
+        String::new()
+    }
+
+    /// Returns whether the relay can receive new rows by logical replication.
+    fn has_logical_replication(&self) -> bool {
+        false
+    }
+}
+
+/// The way to find out whether a transaction is still open.
+#[derive(Clone, Copy)]
+pub(crate) enum OpenCheck {
+    /// No check is needed, because an INSERT fails in a transaction that has ended.
+    InsertFails,
+    /// The statement fails inside a transaction, and succeeds outside.
+    FailsInside(&'static str),
+    /// The statement `probe` fails with error 1305 outside a transaction. MariaDB needs no probe, because its INSERT fails.
+    FailsOutside {
+        probe: &'static str,
+        /// A query that returns a row only on MariaDB.
+        detect_mariadb: &'static str,
+    },
+}
+
+/// The queries with which `outbox::low_watermark` proves that no row with a low `seq` can still be committed.
+pub(crate) struct WatermarkQueries {
+    /// The query for the last `seq` that was generated. Its parameter is the table's quoted name.
+    pub(crate) last_seq: &'static str,
+    /// The query that takes a new transaction id, as `marker`.
+    pub(crate) new_transaction_id: &'static str,
+    /// The query for the id of the `oldest` running transaction.
+    pub(crate) oldest_transaction_id: &'static str,
+}

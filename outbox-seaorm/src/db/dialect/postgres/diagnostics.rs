@@ -1,0 +1,166 @@
+//! Asks PostgreSQL about its settings, privileges and locks.
+
+use sea_orm::{DbBackend, Statement, Value};
+
+use super::Postgres;
+use crate::db::{
+    dialect::{
+        diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
+        statement::portable,
+    },
+    tables::{Table, Tables},
+};
+
+/// The pattern that matches the `application_name` of outbox's sessions.
+const OWN: &str = "outbox (handlers|system|monitor)";
+
+impl DiagnosticSql for Postgres {
+    fn version_query(&self) -> &'static str {
+        "SELECT 'PostgreSQL ' || current_setting('server_version') AS value"
+    }
+
+    fn durability_checks(&self) -> &'static [SettingCheck] {
+        &[
+            SettingCheck {
+                query: "SELECT current_setting('fsync') AS value",
+                safe_values: &["on"],
+                warning: "PostgreSQL has `fsync = off`: a crash of its host can destroy the database. Set it to `on`",
+            },
+            SettingCheck {
+                query: "SELECT reset_val AS value FROM pg_settings WHERE name = 'synchronous_commit'",
+                safe_values: &["on", "remote_apply", "remote_write", "local"],
+                warning: "PostgreSQL has `synchronous_commit = off`: a crash can lose committed transactions whose events were published. \
+                 Set it to `on`",
+            },
+        ]
+    }
+
+    fn obstacles_query(&self, tables: &Tables) -> Option<String> {
+        Some(obstacles(tables))
+    }
+
+    fn silence_queries(&self, tables: &Tables) -> Vec<String> {
+        vec![REACHED_LIMIT.to_owned(), missing_privilege(tables)]
+    }
+
+    /// The UPDATE skips a row that the process has locked for its heartbeat, and its commit does not wait for a standby.
+    fn write_probe(&self, table: &Table) -> String {
+        format!(
+            "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} WHERE id = ? FOR UPDATE SKIP LOCKED) \
+             AND set_config('synchronous_commit', 'off', true) IS NOT NULL"
+        )
+    }
+
+    fn public_grants_query(&self, tables: &Tables) -> Option<Statement> {
+        Some(portable(
+            DbBackend::Postgres,
+            PUBLIC_GRANTS,
+            vec![table_list(tables)],
+        ))
+    }
+
+    fn row_security_query(&self, tables: &Tables) -> Option<Statement> {
+        let sql = "SELECT name FROM unnest(string_to_array(?, ',')) AS name \
+                   WHERE row_security_active(to_regclass(name)::oid) LIMIT 1";
+        Some(portable(DbBackend::Postgres, sql, vec![table_list(tables)]))
+    }
+}
+
+/// Returns the quoted names of all tables as one parameter, separated by commas.
+fn table_list(tables: &Tables) -> Value {
+    let names: Vec<_> = tables.all().map(|(table, _)| table.to_string()).collect();
+    names.join(",").into()
+}
+
+/// The query for the tables that `PUBLIC` or an anonymous role can use.
+///
+/// PostgreSQL does not mark a role as anonymous. The query matches the names that PostgREST, Supabase and Neon give to the
+/// roles of web clients.
+const PUBLIC_GRANTS: &str = "SELECT grantee, string_agg(c.oid::regclass::text, ', ') AS target FROM (\
+    SELECT 'public'::text AS grantee UNION SELECT rolname::text FROM pg_roles \
+    WHERE (rolname ~ '(^|_)anon(ymous)*($|_)' OR rolname = 'authenticated') AND rolname <> current_user) AS r, \
+    unnest(string_to_array(?, ',')) AS name JOIN pg_class AS c ON c.oid = to_regclass(name) \
+    WHERE has_schema_privilege(grantee::name, c.relnamespace, 'USAGE') \
+    AND (has_any_column_privilege(grantee::name, c.oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege(grantee::name, c.oid, 'DELETE')) \
+    AND (NOT c.relrowsecurity OR EXISTS (SELECT 1 FROM pg_policy WHERE polrelid = c.oid)) GROUP BY grantee";
+
+/// The query for a connection limit that is reached: of a role with sessions in this database, of the database, or of the server.
+const REACHED_LIMIT: &str = "\
+    WITH s AS (SELECT usename, datname, application_name FROM pg_stat_activity WHERE usename IS NOT NULL AND datname IS NOT NULL), \
+    limits AS (\
+      SELECT 'role ' || rolname AS owner, rolconnlimit AS most, rolname, NULL::name AS datname FROM pg_roles \
+        WHERE rolconnlimit >= 0 AND rolname IN (SELECT usename FROM s WHERE datname = current_database()) \
+      UNION ALL SELECT 'the database', datconnlimit, NULL, datname FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0 \
+      UNION ALL SELECT 'the server', current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, NULL, NULL) \
+    SELECT concat(owner, ' has reached its connection limit of ', most, '; most connections are of `', \
+      mode() WITHIN GROUP (ORDER BY application_name), '`') AS reason FROM limits AS l \
+    JOIN s ON s.usename = COALESCE(l.rolname, s.usename) AND s.datname = COALESCE(l.datname, s.datname) \
+    GROUP BY owner, most HAVING COUNT(*) >= most LIMIT 1";
+
+/// Returns the query for a role of outbox's sessions that cannot write heartbeats, for lack of a privilege or because of
+/// row-level security.
+///
+/// The query skips a role that may not write the table at all. Such a role can belong to an operator, or to a service with
+/// other tables.
+fn missing_privilege(tables: &Tables) -> String {
+    format!(
+        "SELECT reason FROM (SELECT CASE \
+           WHEN NOT has_table_privilege(r.oid, c.oid, p.name) \
+             THEN concat('role ', r.rolname, ' lacks the privilege ', p.name, ' on ', c.relname) \
+           WHEN c.relrowsecurity AND NOT (r.rolsuper OR r.rolbypassrls) \
+             AND (c.relforcerowsecurity OR NOT pg_has_role(r.oid, c.relowner, 'USAGE')) \
+             THEN concat('row-level security can hide the rows of ', c.relname, ' from role ', r.rolname) END AS reason \
+         FROM pg_stat_activity AS a JOIN pg_roles AS r ON r.oid = a.usesysid, pg_class AS c, \
+           unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS p(name) \
+         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND has_table_privilege(r.oid, c.oid, 'INSERT, UPDATE, DELETE') \
+           AND c.oid = (SELECT tableoid FROM {} LIMIT 1)) AS reasons WHERE reason IS NOT NULL LIMIT 1",
+        tables.process
+    )
+}
+
+/// Returns the query for the read-only mode and for one long wait. The query prefers, in this order:
+///
+/// 1. A commit that waits for a standby, because such a commit keeps its locks.
+/// 2. The longest wait in a session of outbox, or for a table of outbox, unless only outbox's sessions cause the wait.
+/// 3. The longest wait of another session of outbox's role.
+///
+/// The description names the session at the end of the chain of waiting sessions. Only a privileged user sees the state of
+/// another user's session.
+fn obstacles(tables: &Tables) -> String {
+    format!(
+        "WITH RECURSIVE sessions AS (\
+           SELECT pid, usename, application_name, state, wait_event, state_change, COALESCE(application_name ~ '{OWN}', false) AS is_own \
+           FROM pg_stat_activity WHERE datname = current_database()\
+         ), standby AS (\
+             SELECT * FROM sessions WHERE wait_event = 'SyncRep' AND state_change < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+         ), waits AS (\
+           SELECT w.pid, w.waitstart, w.locktype, c.relname, a.usename, a.is_own, \
+             COALESCE(c.relname IN ({tables}), false) AS is_own_table \
+           FROM pg_locks AS w JOIN sessions AS a ON a.pid = w.pid \
+           LEFT JOIN pg_class AS c ON c.oid = COALESCE(w.relation, \
+             (SELECT t.relation FROM pg_locks AS t WHERE t.pid = w.pid AND t.locktype = 'tuple' LIMIT 1)) \
+           WHERE NOT EXISTS (SELECT 1 FROM standby) AND NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+         ), chain(waiter, pid) AS (\
+           SELECT pid, unnest(pg_blocking_pids(pid)) FROM waits UNION SELECT waiter, unnest(pg_blocking_pids(pid)) FROM chain\
+         ) \
+         SELECT CASE WHEN current_setting('transaction_read_only') = 'on' THEN 1 ELSE 0 END AS is_read_only, l.* \
+         FROM (SELECT 1) AS one LEFT JOIN ((\
+             SELECT (EXTRACT(EPOCH FROM clock_timestamp() - MIN(state_change)) * 1000000)::bigint AS waited, \
+             0 AS blocks_reads, 0 AS in_application, 'a synchronous standby (`SyncRep`)' AS description \
+             FROM standby HAVING COUNT(*) > 0\
+         ) UNION ALL (\
+           SELECT (EXTRACT(EPOCH FROM clock_timestamp() - w.waitstart) * 1000000)::bigint AS waited, \
+             CASE WHEN w.locktype = 'relation' AND w.is_own_table THEN 1 ELSE 0 END AS blocks_reads, \
+             CASE WHEN w.is_own OR w.is_own_table THEN 0 ELSE 1 END AS in_application, \
+             concat('a lock', ' on `' || w.relname || '`', ' that ', \
+             CASE WHEN b.pid = 0 THEN 'a prepared transaction' ELSE concat('session ', b.pid, ' (', concat_ws(', ', \
+               NULLIF(h.application_name, ''), 'user ' || h.usename, h.state), ')') END, ' has') AS description \
+           FROM waits AS w JOIN chain AS b ON b.waiter = w.pid LEFT JOIN sessions AS h ON h.pid = b.pid \
+           WHERE CASE WHEN w.is_own OR w.is_own_table THEN EXISTS (\
+               SELECT 1 FROM chain WHERE waiter = w.pid AND pid NOT IN (SELECT pid FROM sessions WHERE is_own)) \
+             ELSE w.locktype <> 'advisory' AND w.usename IN (SELECT usename FROM sessions WHERE is_own) END \
+           ORDER BY in_application, cardinality(pg_blocking_pids(b.pid)) > 0, w.waitstart LIMIT 1\
+         )) AS l ON true",
+        tables = tables.literals(),
+    )
+}

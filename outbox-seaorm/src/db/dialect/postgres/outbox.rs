@@ -1,0 +1,77 @@
+//! Writes, reads and deletes the rows of an outbox on PostgreSQL.
+
+use outbox_core::store::ReadQuery;
+use sea_orm::{DbBackend, Statement, Value};
+use uuid::Uuid;
+
+use super::{Postgres, read};
+use crate::db::{
+    dialect::{
+        interface::Dialect,
+        literal,
+        outbox::{OpenCheck, OutboxSql, WatermarkQueries},
+        parameters::Items,
+        statement::portable,
+    },
+    tables::Table,
+};
+
+const WATERMARK_QUERIES: WatermarkQueries = WatermarkQueries {
+    last_seq: "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(?, 'seq'))), 0) AS seq",
+    new_transaction_id: "SELECT pg_current_xact_id()::text::bigint AS marker",
+    oldest_transaction_id: "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest",
+};
+
+impl OutboxSql for Postgres {
+    /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such roles.
+    fn inserted_seq(&self, table: &Table) -> Option<String> {
+        let table = literal::text(DbBackend::Postgres, &table.to_string());
+        Some(format!(
+            "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
+        ))
+    }
+
+    fn explicit_seq_clause(&self) -> &'static str {
+        "OVERRIDING SYSTEM VALUE"
+    }
+
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
+        read::read(table, query, &self.micros("occurred_at"))
+    }
+
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+        let (numbers, ids): (Vec<i64>, Vec<Uuid>) = rows.iter().copied().unzip();
+        // Without the range, PostgreSQL reads all deleted rows if its statistics say that the table is empty.
+        let range =
+            [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
+        let (rows, mut values) = self.parameter_rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        values.extend(range);
+        let sql = format!(
+            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b AND t.seq BETWEEN ? AND ?"
+        );
+        portable(DbBackend::Postgres, &sql, values)
+    }
+
+    fn reports_inserted_id(&self) -> bool {
+        false
+    }
+
+    /// After an error, PostgreSQL refuses each statement until the transaction is rolled back.
+    fn open_check(&self) -> OpenCheck {
+        OpenCheck::InsertFails
+    }
+
+    fn watermark_queries(&self) -> Option<&'static WatermarkQueries> {
+        Some(&WATERMARK_QUERIES)
+    }
+
+    /// PostgreSQL keeps one plan per text, and a plan for an almost empty table reads the whole table. The comment changes
+    /// each time that the table grows eightfold.
+    fn replan_comment(&self, rows: u64) -> String {
+        format!(" /* {} */", rows.checked_ilog(8).unwrap_or_default())
+    }
+
+    fn has_logical_replication(&self) -> bool {
+        true
+    }
+}

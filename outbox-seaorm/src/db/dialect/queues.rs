@@ -1,0 +1,32 @@
+//! The part of a dialect that serves the broker in the database.
+
+use crate::db::tables::Table;
+
+/// The SQL of the stream and the queues.
+pub(crate) trait QueueSql {
+    /// Returns whether the database can run the short path, which stores, fetches or settles messages in a single statement.
+    fn has_short_path(&self) -> bool {
+        false
+    }
+
+    /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
+    fn lock_stream(&self, stream: &Table, columns: &str) -> String;
+
+    /// Returns the condition for the queues that may want one of some subjects. `None` if the caller must compare the subjects.
+    ///
+    /// The parameter has one subject per line. The condition can match too many queues, but never too few.
+    fn may_want_subjects(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Returns the columns of the index that finds the claims of a queue by their state and their due time.
+    fn due_claims_index(&self) -> &'static str {
+        "queue, state, due_at"
+    }
+
+    /// Returns the condition for a queue's claims in `state`, in the form that can use the
+    /// [index of due claims](Self::due_claims_index). Its parameter is the queue's name.
+    fn claims_in(&self, state: &str) -> String {
+        format!("queue = ? AND state = '{state}'")
+    }
+}

@@ -1,0 +1,43 @@
+//! Writes, reads and deletes the rows of an outbox on SQLite.
+
+use outbox_core::store::ReadQuery;
+use sea_orm::{Statement, Value};
+use uuid::Uuid;
+
+use super::{Sqlite, read};
+use crate::db::{
+    dialect::{
+        outbox::{OpenCheck, OutboxSql},
+        parameters::{binds, padded, tuples},
+        statement::sqlite as statement,
+    },
+    tables::Table,
+};
+
+impl OutboxSql for Sqlite {
+    fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
+        read::read(table, query)
+    }
+
+    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+        let count = padded(rows).count();
+        let sql = format!(
+            "DELETE FROM {table} WHERE seq IN ({}) AND (seq, message_id) IN (VALUES {})",
+            binds(count),
+            tuples(count, 2)
+        );
+        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
+        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
+        statement(sql, values)
+    }
+
+    /// A full disk ends the transaction, and each later statement commits separately.
+    fn open_check(&self) -> OpenCheck {
+        // Inside a transaction, `BEGIN` fails, so `ROLLBACK` does not run.
+        OpenCheck::FailsInside("BEGIN; ROLLBACK")
+    }
+
+    fn savepoint_begins_transaction(&self) -> bool {
+        true
+    }
+}
