@@ -1,4 +1,4 @@
-//! The broker of a service, as one type.
+//! This module has [`Broker`], which holds any kind of broker in one type.
 
 use std::{fmt, sync::Arc};
 
@@ -16,10 +16,10 @@ pub enum Broker {
     /// The queues in the service's database.
     #[doc(hidden)]
     Database(Arc<dyn PublishingBroker>),
-    /// It delivers to the handlers.
+    /// A broker that delivers its messages directly to the consumers, as JetStream does.
     #[doc(hidden)]
     Direct(Arc<dyn SubscribingBroker>),
-    /// Its messages are moved into the queues in the database.
+    /// A broker whose messages are first moved into the queues in the database, as those of RabbitMQ and Kafka are.
     #[doc(hidden)]
     Source(Arc<dyn SourceBroker>),
 }
@@ -68,7 +68,7 @@ impl fmt::Debug for Broker {
     note = "for the broker in the database, leave out `.broker(..)`"
 )]
 pub trait IntoBroker {
-    /// Converts the value. Does not ask a server.
+    /// Converts the value into a [`Broker`], without a request to a server.
     fn into_broker(self) -> Broker;
 }
 

@@ -1,4 +1,4 @@
-//! The id of a dead letter.
+//! This module defines the id of a dead letter, and the id's text form.
 
 use std::{fmt, str::FromStr};
 
@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum DeadLetterId {
-    /// An event that could not be published, or another held event: its id in the held table.
+    /// An event that could not be published, or another held event. The value is the event's id in the held table.
     Outbox(i64),
-    /// A message that a consumer could not handle: its number among the dead letters.
+    /// A message that a consumer could not handle. The value is the number of its dead letter.
     Consumer(u64),
 }
 

@@ -1,4 +1,4 @@
-//! Dead letters: the messages that a consumer could not handle.
+//! This module describes dead letters, which are the messages that a consumer could not handle.
 
 use std::{fmt, time::SystemTime};
 
@@ -9,42 +9,42 @@ use crate::message::wire_message::{StreamPosition, WireMessage};
 pub struct Replayed {
     /// The dead letter's number.
     pub number: u64,
-    /// How often it has been replayed, including this time.
+    /// The number of replays of the dead letter, including this replay.
     pub count: u32,
-    /// Why it was a dead letter.
+    /// The reason for which the message became a dead letter.
     pub reason: DeadReason,
     /// The [fingerprint](crate::store::MessageKey::fingerprint) of the original message, from before any edit.
     pub fingerprint: uuid::Uuid,
 }
 
-/// A message that a consumer gave up, with all that is needed to understand and replay it.
+/// A message that a consumer could not handle, with the facts that an operator needs to understand and replay it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The consumer that gave it up.
+    /// The name of the consumer that could not handle the message.
     pub consumer: String,
-    /// Where the original is stored.
+    /// The position of the original message in its stream.
     pub origin: StreamPosition,
     /// The original message.
     pub message: WireMessage,
-    /// Why.
+    /// The reason for which the message became a dead letter.
     pub reason: DeadReason,
     /// The last error's text.
     pub error: String,
-    /// The first error's text, if another.
+    /// The first error's text, if it differs from the last error's text.
     pub first_error: Option<String>,
-    /// Counted attempts.
+    /// The number of failures that counted as attempts.
     pub attempts: u32,
-    /// Deliveries.
+    /// The number of deliveries, including those that did not count as attempts.
     pub deliveries: u64,
-    /// How often it had been replayed before.
+    /// The number of earlier replays of the message.
     pub replays: u32,
-    /// When the first failure was recorded.
+    /// The time at which the first failure was recorded.
     pub first_failed_at: Option<SystemTime>,
-    /// When it was given up.
+    /// The time at which the message became a dead letter.
     pub dead_at: SystemTime,
 }
 
-/// Why a consumer gave a message up.
+/// The reason for which a message became a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DeadReason {
@@ -52,33 +52,36 @@ pub enum DeadReason {
     Undecodable,
     /// No handler of this consumer takes an event of this type.
     UnknownType,
-    /// The version is newer than this build knows.
+    /// The event's version is newer than the versions that this build knows.
     NewerVersion,
-    /// The handler rejected it.
+    /// The handler has rejected the message.
     Rejected,
-    /// It failed as often as allowed.
+    /// The message has used all its attempts.
     OutOfAttempts,
-    /// It crashed its process as often as allowed.
+    /// The message has crashed its process as often as the handler's options allow.
     Crashed,
     /// The handler ended the transaction itself, so its effect may be half done.
     TransactionEnded,
     /// Another message of the same source was handled with the same id.
     ReusedId,
-    /// It has waited as long as allowed for another service or for an earlier version.
+    /// The message has waited as long as allowed for another service, or for an earlier version of its entity.
     Unavailable,
-    /// An operator has ended its retries.
+    /// An operator has ended the message's retries.
     Operator,
 
-    /// No running build has its handler. A process with the handler replays it.
+    /// No running build has the message's handler. A process with the handler replays the message.
     HandlerRemoved,
-    /// Its handler has moved to another consumer. Only an operator replays it, because that consumer may have handled it.
+    /// The message's handler has moved to another consumer. Only an operator replays the message, because that consumer
+    /// may have handled it.
     HandlerMoved,
-    /// The consumer's `subjects` leave it out. Only an operator replays it, because another database may have handled it.
+    /// The consumer's `subjects` exclude the message. Only an operator replays the message, because another database
+    /// may have handled it.
     SubjectExcluded,
 }
 
 impl DeadReason {
-    /// Whether no handler has seen the message. A deploy can cause many such letters, so they get no copy in the DLQ.
+    /// Returns whether the reason is a missing handler. A deploy can cause many such dead letters, so they get no copy
+    /// in the DLQ.
     #[must_use]
     pub const fn is_missing_handler(self) -> bool {
         matches!(
@@ -103,7 +106,7 @@ impl DeadReason {
         Self::Operator,
     ];
 
-    /// The name in headers and metrics.
+    /// Returns the name that the reason has in headers and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -123,7 +126,7 @@ impl DeadReason {
         }
     }
 
-    /// The reason of this name.
+    /// Returns the reason whose [`as_str`](Self::as_str) is `name`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.as_str() == name)

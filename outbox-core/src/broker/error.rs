@@ -1,4 +1,4 @@
-//! Errors of a broker.
+//! This module defines the error that brokers return.
 
 use std::fmt;
 
@@ -24,15 +24,16 @@ pub enum BrokerErrorKind {
     Configuration,
     /// The broker refused this message, for example because it is too large. Trying again does not help.
     Refused,
-    /// The broker has no position for the consumer: the consumer is new, or its position was lost.
-    /// [`ConsumerSpec::history`](super::ConsumerSpec::history) has to tell which.
+    /// The broker has no position for the consumer. Either the consumer is new, or its position was lost. The caller
+    /// subscribes again with [`ConsumerSpec::history`](super::ConsumerSpec::history), which distinguishes the two
+    /// cases.
     PositionLost,
-    /// Anything else.
+    /// The error has none of the other kinds.
     Other,
 }
 
 impl BrokerError {
-    /// An error with its text.
+    /// Creates an error with a kind and a text.
     pub fn new(kind: BrokerErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -41,12 +42,12 @@ impl BrokerError {
         }
     }
 
-    /// An error of the kind [`Unavailable`](BrokerErrorKind::Unavailable).
+    /// Creates an error of the kind [`Unavailable`](BrokerErrorKind::Unavailable).
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(BrokerErrorKind::Unavailable, message)
     }
 
-    /// An error of the kind [`Configuration`](BrokerErrorKind::Configuration).
+    /// Creates an error of the kind [`Configuration`](BrokerErrorKind::Configuration).
     pub fn configuration(message: impl Into<String>) -> Self {
         Self::new(BrokerErrorKind::Configuration, message)
     }
@@ -58,7 +59,7 @@ impl BrokerError {
         self
     }
 
-    /// The kind of the error.
+    /// Returns the kind of the error.
     #[must_use]
     pub const fn kind(&self) -> BrokerErrorKind {
         self.kind

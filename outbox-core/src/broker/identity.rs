@@ -1,4 +1,4 @@
-//! Who uses a broker, and which broker it is.
+//! This module identifies a broker, and the service that owns consumers in the broker.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -45,13 +45,14 @@ pub struct BrokerInfo {
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
 
-    /// Whether all its messages go through the queues in the database, as those of RabbitMQ and Kafka do. The runtime sets this.
+    /// Whether all messages of the broker go through the queues in the database, as those of RabbitMQ and Kafka do. The
+    /// runtime sets this field.
     #[serde(default)]
     pub is_source: bool,
 }
 
 impl BrokerInfo {
-    /// A broker without addresses and without a namespace.
+    /// Describes a broker without addresses and without a namespace.
     pub fn new(kind: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
@@ -62,19 +63,20 @@ impl BrokerInfo {
         }
     }
 
-    /// The broker in the database.
+    /// Describes the broker in the database.
     #[must_use]
     pub fn database() -> Self {
         Self::new(DATABASE)
     }
 
-    /// Whether this is the broker in the database.
+    /// Returns whether this value describes the broker in the database.
     #[must_use]
     pub fn is_database(&self) -> bool {
         self.kind == DATABASE
     }
 
-    /// Whether both have the same kind and namespace, and a common address or no addresses.
+    /// Returns whether `self` and `other` describe one broker. They must have the same kind and namespace, and either a
+    /// common address or no addresses.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         let is_common = |address| other.addresses.contains(address);

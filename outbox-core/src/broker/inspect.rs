@@ -1,4 +1,4 @@
-//! Queries of operators: the broker's server, and its stored messages.
+//! This module has the requests that operators and health checks send to a broker.
 
 use async_trait::async_trait;
 use serde::Serialize;
@@ -28,7 +28,7 @@ impl ServerInfo {
     }
 }
 
-/// Which messages to look for.
+/// The criterion of a search for messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MessageQuery {
     /// The message with this id.
@@ -38,7 +38,8 @@ pub enum MessageQuery {
 }
 
 impl MessageQuery {
-    /// The header of messages with this key: its name and value. `None` for an id.
+    /// Returns the name and the value of the header that messages with this key have. A search by id has no such
+    /// header.
     #[must_use]
     pub fn header(&self) -> Option<(&'static str, String)> {
         match self {
@@ -51,32 +52,33 @@ impl MessageQuery {
 /// A message that a broker stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundMessage {
-    /// Its id.
+    /// The message's id.
     pub id: Uuid,
-    /// The name of the program that published it.
+    /// The name of the program that published the message.
     pub source: String,
     /// The event's stable name.
     pub event_type: String,
     /// The ordering key.
     pub key: Option<String>,
-    /// Where it is stored.
+    /// The position of the message in its stream.
     pub origin: StreamPosition,
-    /// The consumers that may not have handled it yet.
+    /// The consumers that may not have handled the message yet.
     pub waits_for: Vec<String>,
 }
 
-/// What operators and health ask of a broker that has its own consumers.
+/// The requests that operators and health checks send to a broker that has its own consumers.
 #[async_trait]
 pub trait Inspect: Send + Sync {
-    /// Records the [owner](super::SubscribingBroker::owned_by)'s installation in its service's consumers and dead letters. Returns the names of
-    /// those that had another one, or none.
+    /// Records the [owner](super::SubscribingBroker::owned_by)'s installation in its service's consumers and dead
+    /// letters. Returns the names of the objects that had another installation, or no installation.
     ///
     /// # Errors
     ///
     /// A process of another installation reads one of the consumers, or the broker is unavailable.
     async fn take_over(&self) -> Result<Vec<String>, BrokerError>;
 
-    /// Deletes a consumer with its position. Its dead letters stay. `false` if it does not exist.
+    /// Deletes a consumer with its position. The consumer's dead letters stay. Returns `false` if the consumer does not
+    /// exist.
     ///
     /// # Errors
     ///
@@ -87,18 +89,21 @@ pub trait Inspect: Send + Sync {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError>;
 
-    /// Whether a consumer of any service reads `subject`.
+    /// Returns whether a consumer of any service reads `subject`.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or does not permit listing consumers.
     async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError>;
 
-    /// The progress of one consumer that handles these subjects. `None` if the broker does not have it. A runtime calls this
-    /// for its own consumers, so it should need only their permissions. Replayed dead letters need not count.
+    /// Returns the progress of a consumer that handles `subjects`, or `None` if the broker does not have the consumer.
+    /// Replayed dead letters need not count.
+    ///
+    /// A runtime calls this method for its own consumers, so the method should need only the permissions of those
+    /// consumers.
     ///
     /// # Errors
     ///
@@ -109,35 +114,39 @@ pub trait Inspect: Send + Sync {
         subjects: &[String],
     ) -> Result<Option<ConsumerProgress>, BrokerError>;
 
-    /// Ends the delay of a [`nak`](super::DeliveryHandle::nak), in any process. `receipt` is [that](super::DeliveryHandle::receipt) of the
-    /// delivery. Returns `false` if the broker cannot do this.
+    /// Ends the delay of a [`nak`](super::DeliveryHandle::nak) that any process has sent. `receipt` is the delivery's
+    /// [receipt](super::DeliveryHandle::receipt). Returns `false` if the broker cannot end a delay.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or the permission to acknowledge the consumer's messages is missing.
     async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError>;
 
-    /// Looks for messages among those that the broker stores. Of a large stream, only a part is searched: for an id the messages
-    /// that were stored after the id was created, and for a key the latest ones.
+    /// Searches the messages that the broker stores.
+    ///
+    /// The search covers only a part of a large stream. For an id, it covers the messages that were stored after the id
+    /// was created. For a key, it covers the latest messages.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     async fn find(&self, wanted: &MessageQuery) -> Result<Vec<FoundMessage>, BrokerError>;
 
     /// Describes the server: its version, and dangerous settings.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     async fn server(&self) -> Result<ServerInfo, BrokerError>;
 
-    /// Checks whether the broker's user can publish to the subjects in `publishes`, and read those in `reads`, each with the name of
-    /// its consumer. Each missing permission is a sentence. Nothing is stored or delivered.
+    /// Checks whether the broker's user can publish to the subjects in `publishes`, and read the subjects in `reads`.
+    /// Each entry of `reads` also has the name of its consumer.
+    ///
+    /// Returns one sentence per missing permission. The check stores and delivers nothing.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     async fn check_permissions(
         &self,
         publishes: &[String],
@@ -148,6 +157,6 @@ pub trait Inspect: Send + Sync {
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable.
+    /// The broker is unavailable.
     async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError>;
 }

@@ -1,4 +1,4 @@
-//! The progress of a consumer, as the broker knows it.
+//! This module describes the progress of a consumer, as the broker reports it.
 
 use std::time::Duration;
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::serde_time;
 
-/// How far a consumer is, in all of its processes.
+/// The progress of a consumer across all its processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ConsumerProgress {
     /// The consumer's name.
     pub name: String,
-    /// The stream that it reads. The names of several streams are separated by `, `.
+    /// The stream that the consumer reads. The names of several streams are separated by `, `.
     pub stream: String,
-    /// The subjects of the events that it handles.
+    /// The subjects of the events that the consumer handles.
     pub subjects: Vec<String>,
     /// Messages that are not delivered yet.
     pub pending: u64,
     /// Messages that are delivered and not acknowledged: they run, or wait for a retry.
     pub ack_pending: u64,
-    /// Of these, the messages that were delivered more than once.
+    /// The number of unacknowledged messages that were delivered more than once.
     pub redelivered: u64,
     /// Ordering keys that a dead letter blocks.
     pub blocked_keys: u64,
@@ -29,10 +29,12 @@ pub struct ConsumerProgress {
     pub oldest: Option<Duration>,
     /// Whether a process asks for messages. `None` if that is not known.
     pub read: Option<bool>,
-    /// Whether a stream stores messages under other subjects. `subjects` then has those.
+    /// Whether a stream rewrites the subjects of the messages that it stores. `subjects` then has the rewritten
+    /// subjects.
     #[serde(skip)]
     pub is_transformed: bool,
-    /// One per stream. Empty if the broker keeps each message until the consumer has acknowledged it.
+    /// The consumer's backlog in each of its streams. The list is empty if the broker keeps each message until the
+    /// consumer has acknowledged it.
     #[serde(skip)]
     pub windows: Vec<StreamWindow>,
 }
@@ -45,9 +47,10 @@ pub struct StreamWindow {
     pub stream: String,
     /// When the stream was created, in microseconds since 1970 by the server's clock.
     pub created: i64,
-    /// When its last message was stored, in the same unit.
+    /// The time at which the last message was stored, in microseconds since 1970 by the server's clock.
     pub last_stored: i64,
-    /// Changes when the counts of two windows cannot be compared: the consumer was created again, or has other subjects.
+    /// A value that changes when the consumer is created again or gets other subjects. The counts of two windows can be
+    /// compared only if their generations are equal.
     pub generation: String,
     /// After this time the stream deletes a message. `None` if it has no age limit.
     pub max_age: Option<Duration>,
@@ -57,7 +60,7 @@ pub struct StreamWindow {
     pub deletes_handled: bool,
     /// The sequence of the stream's first message.
     pub first_sequence: u64,
-    /// The last sequence that the stream has given.
+    /// The last sequence that the stream has assigned to a message.
     pub last_sequence: u64,
     /// How many messages the stream has, of all subjects.
     pub messages: u64,
@@ -77,15 +80,15 @@ pub struct StreamWindow {
     pub ack_pending: u64,
 }
 
-/// What has become of the stream of an earlier [`StreamWindow`].
+/// The change of a stream since an earlier [`StreamWindow`] was observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamChange {
-    /// It continues with the messages that it had.
+    /// The stream continues with the messages that it had.
     Continued,
-    /// The server does not find it. A server that starts can give this answer, too.
+    /// The server does not find the stream. A server that is still starting can give this answer, too.
     Missing,
-    /// It was created again.
+    /// The stream was deleted and created again.
     Recreated,
-    /// It has lost its last messages.
+    /// The stream has lost its last messages.
     Truncated,
 }

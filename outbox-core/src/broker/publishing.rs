@@ -1,4 +1,4 @@
-//! Publishing: a broker stores messages and confirms them.
+//! This module has the traits through which the relay publishes. A broker stores each message, and then confirms it.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -12,16 +12,16 @@ use crate::message::wire_message::WireMessage;
 /// A broker that a relay can publish to.
 #[async_trait]
 pub trait PublishingBroker: Send + Sync + 'static {
-    /// A publisher with a separate connection. Dropping it closes that connection, so that
-    /// nothing that it still had queued is sent later.
+    /// Creates a publisher with a separate connection. Dropping the publisher closes that connection, so that a message
+    /// that was still queued cannot be sent later.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the configuration is wrong; an unavailable broker is no error.
+    /// Returns a [`BrokerError`] if the configuration is wrong. An unavailable broker is not an error.
     async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError>;
 
-    /// Identifies the broker, so that services with different brokers for one outbox are refused. Does not ask the server.
-    /// The default has only the name of the type.
+    /// Identifies the broker, without a request to the server. The runtime refuses to start if another service uses a
+    /// different broker for the same outbox. The default has only the name of the type.
     fn describe(&self) -> BrokerInfo {
         BrokerInfo::new(std::any::type_name::<Self>())
     }
@@ -30,36 +30,43 @@ pub trait PublishingBroker: Send + Sync + 'static {
 /// The publishing side of a broker.
 #[async_trait]
 pub trait Publisher: Any + fmt::Debug + Send + Sync {
-    /// Publishes one message; resolves when the broker has confirmed or refused it, or after a
-    /// time-out. The message is handed over at the first poll.
+    /// Publishes one message. The future resolves when the broker has confirmed or refused the message, or after a
+    /// time-out. The message is passed to the connection when the future is first polled.
     fn publish(
         &self,
         message: WireMessage,
     ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>>;
 
-    /// The number of the present connection; `None` while there is none. Each connection has another number.
+    /// Returns the number of the current connection, or `None` while there is no connection. Each reconnect changes the
+    /// number.
     fn connection(&self) -> Option<u64>;
 
-    /// Whether a stream has lost a message that it had confirmed. A message that the stream removed by its own rules is not
-    /// lost: it was too old, or was handled, or a later one took its place. The default suits brokers that lose nothing.
+    /// Returns whether a stream has lost a message that the stream had confirmed. The default suits brokers that lose
+    /// nothing.
+    ///
+    /// A message that the stream has removed by its own rules is not lost. Such a message was too old, was handled, or
+    /// was replaced by a later message.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`]: it is not known now.
+    /// Returns a [`BrokerError`] if the broker cannot answer the question now.
     async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
         let _ = message;
         Ok(false)
     }
 
-    /// The stream that would store a message with this subject. `None` if there is none, or if it is unknown now.
+    /// Returns the stream that would store a message with `subject`. Returns `None` if there is no such stream, or if
+    /// the stream is unknown now.
     ///
-    /// While [`has_lost`](Self::has_lost) fails for one stream, the relay uses this to continue with other streams.
+    /// While [`has_lost`](Self::has_lost) fails for one stream, the relay uses this method to continue with the other
+    /// streams.
     async fn stream_of(&self, subject: &str) -> Option<String> {
         let _ = subject;
         None
     }
 
-    /// Why there is no [connection](Self::connection), in the words of the client or the server. The default is `None`.
+    /// Returns the reason why there is no [connection](Self::connection), in the words of the client or the server. The
+    /// default is `None`.
     fn outage(&self) -> Option<PublishFailure> {
         None
     }
@@ -68,11 +75,11 @@ pub trait Publisher: Any + fmt::Debug + Send + Sync {
 /// The broker's confirmation that it has stored a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishAck {
-    /// The stream that stored it.
+    /// The stream that has stored the message.
     pub stream: Arc<str>,
-    /// Its sequence there.
+    /// The message's sequence in the stream.
     pub sequence: u64,
-    /// The broker had it already.
+    /// Whether the broker already had the message, and so has not stored it again.
     pub duplicate: bool,
 }
 
@@ -81,39 +88,42 @@ pub struct PublishAck {
 pub struct Confirmed {
     /// The message's id.
     pub id: Uuid,
-    /// The stream.
+    /// The stream that has confirmed the message.
     pub stream: String,
     /// The message's sequence in the stream.
     pub sequence: u64,
 }
 
-/// A message was not confirmed.
+/// The error for a message that the broker has not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishFailure {
     kind: FailureKind,
     message: String,
 }
 
-/// Why a message was not confirmed, as far as the broker tells.
+/// The reason why a message was not confirmed, as far as the broker reports one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FailureKind {
-    /// The connection is down. Says nothing about the message.
+    /// The connection is down. The failure does not show that the message is at fault.
     Disconnected,
-    /// The stream is full, has no leader, or is otherwise not able. Says nothing about the message.
+    /// The stream takes no messages, for example because it is full or has no leader. The failure does not show that
+    /// the message is at fault.
     Unavailable,
-    /// No stream carries the subject (or none answers for it).
+    /// No stream carries the subject, or no stream answers for the subject.
     NoStream,
     /// The broker has no queue or topic for the subject. The relay holds the event with this reason, and counts no attempt.
     Unroutable,
-    /// No answer in time: it may have been stored.
+    /// The broker has not answered in time. It may have stored the message.
     TimedOut,
-    /// This message or its subject was refused: too large, not permitted, ...
+    /// The broker has refused this message or its subject, for example because the message is too large or a permission
+    /// is missing.
     Rejected,
 }
 
 impl PublishFailure {
-    /// A failure with a text that names the subject or stream and the broker's code, never the payload.
+    /// Creates a failure. The text names the subject or the stream, and the broker's error code. It must never contain
+    /// the payload.
     #[must_use]
     pub fn new(kind: FailureKind, message: impl Into<String>) -> Self {
         Self {
@@ -122,7 +132,7 @@ impl PublishFailure {
         }
     }
 
-    /// Why.
+    /// Returns the kind of the failure.
     #[must_use]
     pub const fn kind(&self) -> FailureKind {
         self.kind

@@ -1,4 +1,6 @@
-//! A publisher for adapters whose client does not report and renew its connection.
+//! This module has a publisher for adapters whose client neither reports nor renews its connection.
+//!
+//! A task opens one [`Session`] after another. Between two sessions, each request fails at once.
 
 use std::{
     future::Future,
@@ -27,14 +29,14 @@ const RETRY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration:
 
 /// One connection that publishes. A [`ReconnectingPublisher`] opens the next session when this one ends.
 pub trait Session: Send + 'static {
-    /// After this time, a request without an answer fails as [`TimedOut`](FailureKind::TimedOut). Use [`Duration::MAX`] if the client
-    /// answers each request in time.
+    /// After this time, a request without an answer fails as [`TimedOut`](FailureKind::TimedOut). Use [`Duration::MAX`]
+    /// if the client answers each request in time.
     const TIMEOUT: Duration;
 
     /// Publishes the requests in their order, without waiting for earlier answers. Returns why the connection has ended.
     ///
-    /// Drop unanswered requests only when you return. They fail as [`Disconnected`](FailureKind::Disconnected), with the returned reason.
-    /// A session that is dropped must send nothing more.
+    /// Drop unanswered requests only when you return. They fail as [`Disconnected`](FailureKind::Disconnected), with
+    /// the returned reason. A session that is dropped must send nothing more.
     fn run(self, requests: &mut PublishRequests) -> impl Future<Output = BrokerError> + Send;
 }
 
@@ -52,7 +54,7 @@ pub struct PublishRequest {
 impl PublishRequest {
     /// Answers that the broker has stored the message in this stream, topic or exchange.
     pub fn confirm(self, stream: Arc<str>) {
-        // The caller can have timed out.
+        // The send fails only if the caller no longer waits, for example after its time-out.
         let _ = self.reply.send(Ok(stream));
     }
 
@@ -62,24 +64,25 @@ impl PublishRequest {
     }
 }
 
-/// The number of the session, or why there is none.
-type State = Result<u64, PublishFailure>;
+/// The number of the open session, or the reason why no session is open.
+type SessionState = Result<u64, PublishFailure>;
 
 /// A [`Publisher`] that runs one [`Session`] after another. Dropping it drops the session.
 ///
-/// It numbers connections and confirmations, limits the wait for an answer, and fails at once while there is no session.
+/// The publisher numbers connections and confirmations, and limits the wait for an answer. While no session is open,
+/// each call fails at once.
 #[derive(Debug)]
 pub struct ReconnectingPublisher {
     requests: mpsc::UnboundedSender<PublishRequest>,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<SessionState>,
     timeout: Duration,
     confirmed: Arc<AtomicU64>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl ReconnectingPublisher {
-    /// Opens the first session with `connect`, which must return within 5 s. After a failure or the end of a session, a task calls
-    /// `connect` again, with pauses of up to 1 s.
+    /// Opens the first session with `connect`, which must return within 5 s. After a failure or the end of a session, a
+    /// task calls `connect` again, with pauses of up to 1 s.
     ///
     /// # Errors
     ///
@@ -111,8 +114,10 @@ impl Publisher for ReconnectingPublisher {
         &self,
         message: WireMessage,
     ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
-        let (requests, mut state) = (self.requests.clone(), self.state.clone());
-        let (limit, confirmed) = (self.timeout, Arc::clone(&self.confirmed));
+        let requests = self.requests.clone();
+        let mut state = self.state.clone();
+        let limit = self.timeout;
+        let confirmed = Arc::clone(&self.confirmed);
         Box::pin(async move {
             let number = state.borrow().clone()?;
             let (reply, answer) = oneshot::channel();
@@ -121,7 +126,8 @@ impl Publisher for ReconnectingPublisher {
                 if let Ok(answer) = answer.await {
                     return answer;
                 }
-                // The relay must see that the connection has ended when it gets this failure.
+                // The session has dropped the request. The failure waits for the end of the session, because the relay
+                // must already see the lost connection when it gets the failure.
                 let ended = state.wait_for(|state| *state != Ok(number)).await;
                 let failure = ended.ok().and_then(|state| state.clone().err());
                 let unknown =
@@ -151,11 +157,12 @@ impl Publisher for ReconnectingPublisher {
     }
 }
 
+/// Runs one session after another, with a growing pause after each failure to connect.
 async fn run<S: Session, F: Future<Output = Result<S, BrokerError>>>(
     mut opened: Result<S, BrokerError>,
     connect: impl Fn() -> F,
     mut requests: PublishRequests,
-    state: watch::Sender<State>,
+    state: watch::Sender<SessionState>,
 ) {
     let mut failures = 0_u32;
     for number in 1.. {
@@ -170,13 +177,14 @@ async fn run<S: Session, F: Future<Output = Result<S, BrokerError>>>(
         let failure = disconnected(&error);
         state.send_modify(|state| *state = Err(failure.clone()));
         failures = failures.saturating_add(1);
-        refusing(sleep(RETRY.delay(failures)), &mut requests, &failure).await;
-        opened = refusing(connect(), &mut requests, &failure).await;
+        refuse_requests_during(sleep(RETRY.delay(failures)), &mut requests, &failure).await;
+        opened = refuse_requests_during(connect(), &mut requests, &failure).await;
     }
 }
 
-/// Awaits a future, and fails the requests that were made for the previous session.
-async fn refusing<T>(
+/// Awaits `future`, and meanwhile fails each request with `failure`. These requests were made for the session that has
+/// ended.
+async fn refuse_requests_during<T>(
     future: impl Future<Output = T>,
     requests: &mut PublishRequests,
     failure: &PublishFailure,

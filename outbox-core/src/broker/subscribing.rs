@@ -1,4 +1,5 @@
-//! Subscribing: a broker delivers messages, and redelivers them until they are settled.
+//! This module has the traits through which consumers read. A broker delivers each message, and redelivers it until the
+//! consumer settles it.
 
 use std::{
     fmt,
@@ -24,34 +25,39 @@ use crate::{
 
 /// A broker that delivers messages to named consumers, and counts their deliveries.
 ///
-/// Only `outbox-nats` implements this trait, and any release can change it. Other adapters implement [`SourceBroker`](super::SourceBroker).
+/// Only `outbox-nats` implements this trait, and any release can change it. Other adapters implement
+/// [`SourceBroker`](super::SourceBroker).
 #[async_trait]
 pub trait SubscribingBroker: PublishingBroker + Inspect {
-    /// Returns a broker whose consumers and dead letters are those of `owner`. Does not ask the server.
+    /// Returns a broker whose consumers and dead letters belong to `owner`. This method sends no request to the server.
     ///
-    /// Two services can have consumers of the same name, and each gets every message. The result refuses consumers and dead
-    /// letters that belong to the same service in another [installation](Owner::installation).
+    /// Two services can have consumers of the same name, and each of these consumers gets every message. The returned
+    /// broker refuses consumers and dead letters that belong to the same service in another
+    /// [installation](Owner::installation).
     #[must_use]
     fn owned_by(&self, owner: &Owner) -> Arc<dyn SubscribingBroker>;
 
-    /// Opens the consumer that `spec` describes, creating or verifying its durable.
+    /// Opens the consumer that `spec` describes. Creates the broker's durable consumer if it is missing, and verifies
+    /// its settings otherwise.
     ///
     /// # Errors
     ///
-    /// [`BrokerErrorKind::Configuration`](super::BrokerErrorKind::Configuration) names what is wrong: no stream carries a subject, a
-    /// setting differs, a permission is missing. [`Unavailable`](super::BrokerErrorKind::Unavailable) may pass.
-    /// After [`PositionLost`](super::BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
+    /// An error of the kind [`Configuration`](super::BrokerErrorKind::Configuration) names what is wrong: no stream
+    /// carries a subject, a setting differs, or a permission is missing. After
+    /// [`Unavailable`](super::BrokerErrorKind::Unavailable), a later call can succeed. After
+    /// [`PositionLost`](super::BrokerErrorKind::PositionLost), the caller subscribes again with the consumer's
     /// [history](ConsumerSpec::history).
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError>;
 
-    /// Opens a consumer that belongs to one [`Instance`], and gets the messages that are stored from the instance's start on.
+    /// Opens a consumer that belongs to one [`Instance`], and gets the messages that are stored from the instance's
+    /// start on.
     ///
-    /// Other consumers and instances get these messages, too. [`consumers`](Inspect::consumers) does not list the consumer, and
-    /// the broker forgets it when its process has ended. Opening it again continues at its position.
+    /// Other consumers and instances get these messages, too. [`consumers`](Inspect::consumers) does not list the
+    /// consumer, and the broker forgets it when its process has ended. Opening it again continues at its position.
     ///
     /// # Errors
     ///
-    /// As [`subscribe`](Self::subscribe).
+    /// Returns the errors of [`subscribe`](Self::subscribe).
     async fn subscribe_instance(
         &self,
         spec: &ConsumerSpec,
@@ -60,35 +66,37 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
 
     /// Stops the delivery of `subject`, at an operator's command. `spec.subjects` are the subjects that the consumer keeps.
     ///
-    /// If the consumer needs `subject` for one of those, or if the broker may not be changed, returns `false`.
-    /// Otherwise removes all other subjects from the consumer, and returns `true`.
+    /// Returns `false` if the consumer needs `subject` to receive one of `spec.subjects`, or if the broker may not be
+    /// changed. Otherwise removes all subjects except `spec.subjects` from the consumer, and returns `true`.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or refuses the change.
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError>;
 
-    /// The longest time after which a stream of this consumer can still redeliver a message. Inbox rows must be kept
-    /// longer. `None` if there is no limit.
+    /// Returns the longest time after which a stream of the consumer can still redeliver a message, or `None` if there
+    /// is no limit. The inbox must keep its rows for longer, or it would not recognise such a redelivery.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     async fn redelivery_horizon(
         &self,
         spec: &ConsumerSpec,
     ) -> Result<Option<Duration>, BrokerError>;
 
-    /// The age of the oldest message that this consumer has not settled, delivered or not. `None` if
-    /// there is none, or if the broker may not be asked. Younger inbox rows are not pruned, since the broker may
-    /// deliver their messages again.
+    /// Returns the age of the oldest message that the consumer has not settled, whether it was delivered or not.
+    /// Returns `None` if there is no such message, or if the permission to ask the broker is missing.
+    ///
+    /// Younger inbox rows are not pruned, because the broker may deliver their messages again.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`]: it is not known now, for example before the consumer has subscribed.
+    /// Returns a [`BrokerError`] if the age is not known now, for example before the consumer has subscribed.
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError>;
 
-    /// Publishes the copy of a dead letter to the broker's DLQ, or replaces its older copy. Repeating the call changes nothing.
+    /// Publishes the copy of a dead letter to the broker's DLQ, or replaces its older copy. Repeating the call changes
+    /// nothing.
     ///
     /// # Errors
     ///
@@ -107,16 +115,20 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
 /// The settings of a consumer in the broker.
 #[derive(Debug, Clone)]
 pub struct ConsumerSpec {
-    /// The consumer's name: the durable.
+    /// The consumer's name, which also identifies its durable consumer in the broker.
     pub name: String,
     /// The subjects of its handlers' events.
     pub subjects: Vec<String>,
-    /// How long the broker waits for a sign before it delivers again. Default 30 s.
+    /// The time for which the broker waits for an acknowledgement or a heartbeat, before it redelivers a message. The
+    /// default is 30 s.
     pub ack_wait: Duration,
-    /// Which messages a new durable starts with.
+    /// The position at which a new durable consumer starts.
     pub start: StartAt,
-    /// If this is set, the broker delivers the next message of an ordering key only when the one before is settled. The policy
-    /// says whether later messages of the key wait for a terminated one. The consumer's queue in the database does this.
+    /// The policy of an ordered consumer, or `None` for a consumer without order.
+    ///
+    /// An ordered consumer gets the next message of an ordering key only after the previous message is settled. The
+    /// policy says whether later messages of the key wait for a dead letter. The consumer's queue in the database
+    /// enforces the order.
     pub order: Option<DeadKeyPolicy>,
     /// The consumer's history in the inbox: [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
@@ -130,25 +142,26 @@ pub struct ConsumerSpec {
 pub struct Instance {
     /// The runtime's id.
     pub id: Uuid,
-    /// When its consumers started.
+    /// The time at which the runtime's consumers started.
     pub started: Instant,
-    /// Whether this call comes after the start. Messages that were stored since [`started`](Self::started) are due then.
+    /// Whether the subscription is opened later than the runtime's start. It must then also deliver the messages that
+    /// were stored since [`started`](Self::started).
     pub is_late: bool,
 }
 
 /// The history of a consumer in the inbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum History {
-    /// The inbox was not asked.
+    /// The inbox has not been queried.
     #[default]
     Unknown,
-    /// Nothing: the consumer is new.
+    /// The inbox has no message of the consumer, so the consumer is new.
     Empty,
     /// The consumer has handled messages.
     Handled {
-        /// How long ago it handled the oldest message that the inbox remembers.
+        /// The time since the consumer handled the oldest message that the inbox remembers.
         oldest: Duration,
-        /// How long ago it handled the latest one.
+        /// The time since the consumer handled its latest message.
         latest: Duration,
     },
 }
@@ -167,31 +180,32 @@ pub enum StartAt {
 /// The delivering side of a broker for one consumer.
 #[async_trait]
 pub trait Subscription: fmt::Debug + Send + 'static {
-    /// Waits for messages: at least one, at most `demand`, counting those asked for earlier and not
-    /// yet returned. It recovers from outages, and logs them.
+    /// Waits for at least one message, and returns at most `demand` messages. Messages that an earlier call has
+    /// requested and not returned count towards `demand`. The subscription recovers from outages, and logs them.
     ///
     /// # Cancel safety
     ///
-    /// Nothing that was delivered is lost when the future is dropped: the next call returns it.
+    /// Dropping the future loses no delivered message. The next call returns such messages.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if something is wrong that waiting does not correct, for example a
-    /// deleted durable; the caller opens the subscription again.
+    /// Returns a [`BrokerError`] if waiting cannot correct the failure, for example if the durable consumer was
+    /// deleted. The caller then opens the subscription again.
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError>;
 
-    /// As [`pull`](Self::pull), but once `within` has passed, it returns what has arrived, which may be nothing. No
-    /// request is left open at the broker then. With a `within` of zero no new messages are requested.
+    /// Waits for messages as [`pull`](Self::pull) does, but at most for the time `within`. It then returns the messages
+    /// that have arrived, which may be none, and leaves no request open at the broker. If `within` is zero, no new
+    /// messages are requested.
     ///
     /// The default suits brokers that send nothing after a [`pull`](Self::pull) was dropped.
     ///
     /// # Cancel safety
     ///
-    /// As [`pull`](Self::pull).
+    /// This method behaves as [`pull`](Self::pull) does.
     ///
     /// # Errors
     ///
-    /// As [`pull`](Self::pull).
+    /// This method behaves as [`pull`](Self::pull) does.
     async fn pull_within(
         &mut self,
         demand: usize,
@@ -201,31 +215,36 @@ pub trait Subscription: fmt::Debug + Send + 'static {
         pulled.unwrap_or_else(|_| Ok(Vec::new()))
     }
 
-    /// Returns up to `demand` messages that wait for the consumer now, which may be none. Does not wait for more, and leaves no
-    /// request open at the broker.
+    /// Returns up to `demand` messages that wait for the consumer now, which may be none. Does not wait for more, and
+    /// leaves no request open at the broker.
     ///
     /// # Cancel safety
     ///
-    /// As [`pull`](Self::pull).
+    /// This method behaves as [`pull`](Self::pull) does.
     ///
     /// # Errors
     ///
-    /// As [`pull`](Self::pull).
+    /// This method behaves as [`pull`](Self::pull) does.
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         self.pull_within(demand, Duration::from_millis(1)).await
     }
 
-    /// Returns up to `max` messages that the consumer had passed before their subject was added to it, in the order of the
-    /// stream. Call it while [`ConsumerBacklog::needs_backfill`] is set.
+    /// Returns up to `max` messages that the consumer had passed before their subject was added to the consumer, in the
+    /// order of the stream. Call this method while [`ConsumerBacklog::needs_backfill`] is set.
     ///
     /// The next call confirms these messages, so store them first. After [`close`](Self::close), unconfirmed messages are
     /// returned again. An empty result ends the backfill, and is the default.
     ///
-    /// With `in_order`, the result also has the unsettled messages of the consumer's other subjects that lie between them.
+    /// With `in_order`, the result also has the unsettled messages of the consumer's other subjects that lie between
+    /// the returned messages.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or the permission to read the stream is missing.
+    #[expect(
+        clippy::fn_params_excessive_bools,
+        reason = "the signature is part of the interface for adapters"
+    )]
     async fn backfill(
         &mut self,
         max: usize,
@@ -239,24 +258,26 @@ pub trait Subscription: fmt::Debug + Send + 'static {
     /// [`pull`](Self::pull) asks again.
     async fn close(&mut self) -> Vec<Delivered>;
 
-    /// How many messages wait for this consumer, and how many are delivered and unsettled. The future
-    /// does not borrow the subscription, so that pulling goes on meanwhile.
+    /// Counts the messages that wait for the consumer, and the messages that are delivered and unsettled. The future
+    /// does not borrow the subscription, so that the consumer can pull meanwhile.
     ///
     /// # Errors
     ///
-    /// [`BrokerError`] if the broker is unavailable, or refuses the request.
+    /// The broker is unavailable, or refuses the request.
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>>;
 
-    /// Why some messages do not arrive although [`pull`](Self::pull) returns no error, for example because one of several streams
-    /// is missing. Health reports the text. The default is `None`.
+    /// Returns the reason why some messages do not arrive although [`pull`](Self::pull) returns no error, for example
+    /// because one of several streams is missing. The health report shows the text. The default is `None`.
     fn problem(&self) -> Option<String> {
         None
     }
 
-    /// Returns one subscription per stream that this one reads. An ordered consumer merges their messages by time. Call it before
-    /// the first [`pull`](Self::pull). Only the subscription of a direct broker has streams.
+    /// Splits this subscription into one subscription per stream, so that an ordered consumer can merge their messages
+    /// by time. Call this method before the first [`pull`](Self::pull). Only the subscription of a direct broker has
+    /// streams.
     ///
-    /// If a further stream can have messages for the consumer, [`pending`](Self::pending) and the next pull of each result have to fail.
+    /// If another stream can later have messages for the consumer, [`pending`](Self::pending) and the next pull of each
+    /// returned subscription must fail.
     ///
     /// # Errors
     ///
@@ -270,13 +291,13 @@ pub trait Subscription: fmt::Debug + Send + 'static {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerBacklog {
-    /// Messages not delivered yet.
+    /// The number of messages that are not delivered yet.
     pub pending: u64,
-    /// Messages delivered and not settled.
+    /// The number of messages that are delivered and not settled.
     pub ack_pending: u64,
-    /// Ordering keys that a dead letter blocks.
+    /// The number of ordering keys that a dead letter blocks.
     pub blocked_keys: u64,
-    /// For how long the consumer is still paused at the broker; `None` if it is not paused.
+    /// The remaining time for which the consumer is paused at the broker. `None` if it is not paused.
     pub paused_for: Option<Duration>,
     /// Whether older messages of an added subject are still to be [copied](Subscription::backfill) for the consumer.
     pub needs_backfill: bool,
@@ -287,17 +308,17 @@ pub struct ConsumerBacklog {
 pub struct Delivered {
     /// The message.
     pub message: WireMessage,
-    /// Where it is stored.
+    /// The position of the message in its stream.
     pub origin: StreamPosition,
-    /// How often it has been delivered, this time included.
+    /// The number of deliveries of the message, including this delivery.
     pub deliveries: u64,
-    /// Set if this is a replayed dead letter.
+    /// The dead letter that this delivery replays, if the delivery is a replay.
     pub replay: Option<Replayed>,
-    /// Settles it.
+    /// The handle that settles this delivery.
     pub handle: Box<dyn DeliveryHandle>,
 }
 
-/// Settles one delivery. Each method resolves when the broker has confirmed.
+/// A handle that settles one delivery. Each method resolves when the broker has confirmed the request.
 #[async_trait]
 pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
     /// Identifies this delivery for [`Inspect::redeliver`]. The default is `None`.
@@ -305,31 +326,32 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// The message is done.
+    /// Acknowledges the message, so that the broker does not deliver it again.
     ///
     /// # Errors
     ///
-    /// Not confirmed: it may be delivered again.
+    /// The broker has not confirmed the request, and may deliver the message again.
     async fn ack(&self) -> Result<(), BrokerError>;
 
-    /// The message is to be delivered again after `delay`.
+    /// Asks the broker to redeliver the message after `delay`.
     ///
     /// # Errors
     ///
-    /// Not confirmed: it is delivered again after the ack wait.
+    /// The broker has not confirmed the request. It then redelivers the message after [`ConsumerSpec::ack_wait`].
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError>;
 
-    /// The message is still being worked on: the ack wait starts anew.
+    /// Sends a heartbeat for a message that is still in flight. The broker's [`ConsumerSpec::ack_wait`] then starts
+    /// again.
     ///
     /// # Errors
     ///
-    /// Not sent.
+    /// The heartbeat could not be sent.
     async fn in_progress(&self) -> Result<(), BrokerError>;
 
-    /// The message is never to be delivered again to this consumer.
+    /// Asks the broker never to deliver the message to this consumer again.
     ///
     /// # Errors
     ///
-    /// Not confirmed: it may be delivered again.
+    /// The broker has not confirmed the request, and may deliver the message again.
     async fn terminate(&self, reason: &str) -> Result<(), BrokerError>;
 }

@@ -20,7 +20,7 @@ use crate::{broker::WireMessage, message::headers::Headers};
 pub mod publishing;
 pub mod source;
 
-/// Long enough for something wrong to happen.
+/// The time for which a check waits, so that a faulty broker can show its fault.
 const MOMENT: Duration = Duration::from_millis(400);
 
 /// The broker that is tested.
@@ -34,7 +34,7 @@ pub struct Setup<B> {
 }
 
 impl<B> Setup<B> {
-    /// A broker that carries `<prefix>.>`. No other test uses this prefix.
+    /// Creates a setup for a broker that carries `<prefix>.>`. No other test may use this prefix.
     pub fn new(broker: B, prefix: impl Into<String>) -> Self {
         Self {
             broker,
@@ -65,6 +65,7 @@ fn unique(prefix: &str) -> String {
     format!("{prefix}_{}", Uuid::new_v4().simple())
 }
 
+/// Returns the message's sorted headers, without those that NATS adds.
 fn headers(message: &WireMessage) -> Vec<(String, String)> {
     let own = |name: &str| !name.to_ascii_lowercase().starts_with("nats-");
     let headers = message.headers.iter().filter(|(name, _)| own(name));

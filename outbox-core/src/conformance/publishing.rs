@@ -1,9 +1,10 @@
-//! The rules for a publisher.
+//! These checks test the publisher of a broker.
 
 use super::Setup;
 use crate::broker::{FailureKind, PublishingBroker};
 
-/// A confirmation names where the message is. A repeated message is recognised, or stored again.
+/// Checks that a confirmation names the message's stream and sequence. A repeated message is either recognised, or
+/// stored again.
 pub async fn a_confirmation_names_the_place<B: PublishingBroker>(setup: Setup<B>) {
     let publisher = setup.broker.publisher().await.expect("a publisher");
     assert!(publisher.connection().is_some());
@@ -18,7 +19,7 @@ pub async fn a_confirmation_names_the_place<B: PublishingBroker>(setup: Setup<B>
     assert!(other.sequence > again.sequence);
 }
 
-/// A subject that the broker refuses is the message's fault, and hurts no other message.
+/// Checks that a message with an illegal subject fails as rejected, and that later messages are still published.
 pub async fn a_bad_subject_is_rejected_alone<B: PublishingBroker>(setup: Setup<B>) {
     let publisher = setup.broker.publisher().await.expect("a publisher");
     for subject in ["", "a b", "a..b", ".a", "a.", "a.*", "a.>", "a\r\nPUB x 0"] {

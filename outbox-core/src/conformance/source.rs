@@ -1,4 +1,4 @@
-//! The rules for a [`SourceBroker`].
+//! These checks test a [`SourceBroker`].
 
 use std::{
     ops::Range,
@@ -13,7 +13,7 @@ use crate::{
     message::wire_message::ORDERING_KEY,
 };
 
-/// A broker can take long to give a consumer to its next reader.
+/// The longest wait for a message. A broker can take long to pass a consumer to its next reader.
 const TAKEOVER: Duration = Duration::from_secs(90);
 
 impl<B: SourceBroker> Setup<B> {
@@ -72,7 +72,7 @@ fn number(message: &WireMessage) -> usize {
     text.parse().expect("a number")
 }
 
-/// The next messages have these numbers.
+/// Asserts that the source's next messages have these numbers, in this order.
 async fn expect(source: &mut Box<dyn Source>, numbers: Range<usize>) {
     let mut seen = Vec::new();
     while seen.len() < numbers.len() {
@@ -121,7 +121,8 @@ pub async fn a_dropped_receive_loses_nothing<B: SourceBroker>(setup: Setup<B>) {
     let spec = setup.declare().await;
     let mut source = setup.open(&spec).await;
     let receiving = async {
-        let (mut seen, mut last) = (Vec::new(), Instant::now());
+        let mut seen = Vec::new();
+        let mut last = Instant::now();
         while seen.last() != Some(&99) && last.elapsed() < TAKEOVER {
             let limit = Duration::from_micros(fastrand::u64(1..2_000));
             if let Ok(messages) = timeout(limit, source.receive(5)).await {
@@ -152,7 +153,8 @@ pub async fn a_second_source_keeps_the_order<B: SourceBroker>(setup: Setup<B>) {
 
 /// Each consumer gets all messages of its subjects, and no others. A second `declare` changes nothing.
 pub async fn each_consumer_gets_its_subjects<B: SourceBroker>(setup: Setup<B>) {
-    let (billing, shipping) = (setup.declare().await, setup.declare().await);
+    let billing = setup.declare().await;
+    let shipping = setup.declare().await;
     let cancelled = SourceSpec {
         name: setup.consumer(),
         subjects: vec![format!("{}.orders.cancelled", setup.prefix)],
