@@ -1,4 +1,4 @@
-//! The components that an operator can pause.
+//! This module names the components that an operator can pause: consumers and relays.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub enum Component {
 }
 
 impl Component {
-    /// The reverse of `to_string`.
+    /// Parses the text that `to_string` returns.
     #[doc(hidden)]
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

@@ -1,4 +1,5 @@
-//! Conversions into SeaORM's error. They are in this crate, because only the crate of a type can convert it into a foreign one.
+//! This module converts outbox's errors into SeaORM's `DbErr`. The orphan rule allows these conversions only in the
+//! crate that defines the errors.
 
 use std::sync::Arc;
 
@@ -9,10 +10,11 @@ use crate::{
     telemetry::Chain,
 };
 
-/// `Arc` hides the type of the error in it, but not that of its source.
+/// Carries a `StoreError` as its source. `DbErr` keeps this wrapper in an `Arc`, which hides the wrapper's type from a
+/// downcast. A search through the sources still finds the `StoreError`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Busy(#[source] StoreError);
+struct BusyError(#[source] StoreError);
 
 /// An error of the database becomes the `DbErr` that SeaORM has returned, with the database's code and message.
 impl From<StoreError> for DbErr {
@@ -25,11 +27,12 @@ impl From<StoreError> for DbErr {
             StoreErrorKind::Unavailable | StoreErrorKind::CommitUnknown => {
                 Self::Conn(RuntimeErr::Internal(text))
             }
-            // This must not use a handler's attempt. No other variant keeps a source.
+            // A conflict must not count as an attempt of the handler, so the consumer must still find the `StoreError`.
+            // `TryIntoErr` is the only variant that keeps a source.
             StoreErrorKind::Busy => Self::TryIntoErr {
                 from: "StoreError",
                 into: "DbErr",
-                source: Arc::new(Busy(error)),
+                source: Arc::new(BusyError(error)),
             },
             _ => Self::Custom(text),
         }

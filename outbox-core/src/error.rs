@@ -1,11 +1,11 @@
-//! Errors of events, publishing and storage.
+//! This module defines the errors of decoding, publishing and storage.
 
 use std::{any::Any, error::Error, fmt};
 
 /// Any error, boxed.
 pub type BoxError = Box<dyn Error + Send + Sync + 'static>;
 
-/// The first error of type `E` among `error` and its causes.
+/// Returns the first error of type `E` among `error` and its causes.
 pub(crate) fn find<'e, E: Error + 'static>(error: &'e (dyn Error + 'static)) -> Option<&'e E> {
     let mut current = Some(error);
     while let Some(error) = current {
@@ -42,14 +42,15 @@ pub enum DecodeErrorKind {
     Headers,
 }
 
-/// Whether another crate of the build has switched on the feature `arbitrary_precision` of `serde_json`: only
-/// then does a number keep its text.
+/// Returns whether another crate of the build has enabled the feature `arbitrary_precision` of `serde_json`. A number
+/// keeps its trailing zero only with that feature.
 pub(crate) fn numbers_are_buffered_as_maps() -> bool {
     serde_json::from_str::<serde_json::Number>("0.10")
         .is_ok_and(|number| number.to_string() == "0.10")
 }
 
-/// Returns the part of serde's message that describes the Rust type. Drops the other parts, because they can quote the payload.
+/// Returns the part of serde's message that describes the Rust type. Drops the other parts, because they can quote the
+/// payload.
 ///
 /// The formats are those of the provided methods of [`serde::de::Error`].
 fn mismatch(error: &serde_json::Error) -> Option<String> {
@@ -83,7 +84,8 @@ fn mismatch(error: &serde_json::Error) -> Option<String> {
 }
 
 impl DecodeError {
-    /// The payload does not decode. The text has the position and what the type expects, but no value of the payload.
+    /// Creates the error for a payload that does not decode. The text has the position and what the type expects, but
+    /// no value of the payload.
     ///
     /// The text of a custom error is dropped, unless it begins as one of serde's own messages.
     #[must_use]
@@ -91,7 +93,8 @@ impl DecodeError {
         Self::json(&format!("event `{event}` version {version}"), error)
     }
 
-    /// The same for the payload of `what`.
+    /// Creates the error for JSON that does not decode, without any value of the payload. `what` names the payload's
+    /// owner in the text.
     pub(crate) fn json(what: &str, error: &serde_json::Error) -> Self {
         let category = match error.classify() {
             serde_json::error::Category::Io => "unreadable bytes",
@@ -103,8 +106,10 @@ impl DecodeError {
             serde_json::error::Category::Data => "JSON of another shape",
             serde_json::error::Category::Eof => "JSON that ends too early",
         };
-        let mismatch = mismatch(error).filter(|_| error.is_data());
-        let mismatch = mismatch.map(|text| format!(": {text}")).unwrap_or_default();
+        let mismatch = match mismatch(error) {
+            Some(text) if error.is_data() => format!(": {text}"),
+            _ => String::new(),
+        };
         Self {
             kind: DecodeErrorKind::Payload,
             message: format!(
@@ -115,7 +120,7 @@ impl DecodeError {
         }
     }
 
-    /// A codec other than JSON has refused the payload.
+    /// Creates the error for a payload that a codec other than JSON has refused.
     pub(crate) fn unreadable(event: &str, version: u16, reason: &str) -> Self {
         Self {
             kind: DecodeErrorKind::Payload,
@@ -135,7 +140,7 @@ impl DecodeError {
         }
     }
 
-    /// The version is older than any known one.
+    /// Creates the error for a version that is older than any known version.
     #[must_use]
     pub fn unknown_version(event: &str, version: u16, known: u16) -> Self {
         Self {
@@ -147,7 +152,7 @@ impl DecodeError {
         }
     }
 
-    /// The version is newer than the known one.
+    /// Creates the error for a version that is newer than the known version.
     #[must_use]
     pub fn newer_version(event: &str, version: u16, known: u16) -> Self {
         Self {
@@ -166,13 +171,13 @@ impl DecodeError {
         }
     }
 
-    /// Why it could not be read.
+    /// Returns the reason why the payload could not be read.
     #[must_use]
     pub const fn kind(&self) -> DecodeErrorKind {
         self.kind
     }
 
-    /// Whether the payload has a newer version than this build knows.
+    /// Returns whether the payload has a newer version than this build knows.
     #[must_use]
     pub const fn is_newer_version(&self) -> bool {
         matches!(self.kind, DecodeErrorKind::NewerVersion)
@@ -217,12 +222,12 @@ pub enum StoreErrorKind {
     Configuration,
     /// The relay has lost its lease, so the statement changed nothing.
     Fenced,
-    /// Anything else.
+    /// The error has none of the other kinds.
     Other,
 }
 
 impl StoreError {
-    /// An error of `operation`, for example `"read the outbox"`.
+    /// Creates an error of `operation`, for example `"read the outbox"`.
     pub fn new(kind: StoreErrorKind, operation: &'static str, source: impl Into<BoxError>) -> Self {
         Self {
             kind,
@@ -239,19 +244,20 @@ impl StoreError {
         self
     }
 
-    /// The error of [`with_original`](Self::with_original), if its type is `T`. It can quote data.
+    /// Returns the error that [`with_original`](Self::with_original) has kept, if its type is `T`. That error can quote
+    /// data.
     #[must_use]
     pub fn original<T: Any>(&self) -> Option<&T> {
         self.original.as_ref()?.downcast_ref()
     }
 
-    /// The kind of the error.
+    /// Returns the kind of the error.
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {
         self.kind
     }
 
-    /// The operation that failed.
+    /// Returns the operation that failed.
     #[must_use]
     pub const fn operation(&self) -> &'static str {
         self.operation
@@ -333,7 +339,7 @@ impl PublishError {
         }
     }
 
-    /// Why it could not be published.
+    /// Returns the reason why the event could not be published.
     #[must_use]
     pub const fn kind(&self) -> PublishErrorKind {
         self.kind
@@ -352,13 +358,17 @@ impl Error for PublishError {
     }
 }
 
-/// Returns the text of the first rule that does not hold.
+/// Checks a table of rules. Each row has a condition and its error text. The first condition that is false gives the
+/// error.
 pub(crate) fn check_settings<const N: usize>(
     rules: [(bool, &'static str); N],
 ) -> Result<(), &'static str> {
-    rules
-        .into_iter()
-        .try_for_each(|(holds, text)| holds.then_some(()).ok_or(text))
+    for (holds, text) in rules {
+        if !holds {
+            return Err(text);
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

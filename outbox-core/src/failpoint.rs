@@ -1,13 +1,12 @@
-//! Named places between two effects, where a test can kill or freeze its process.
+//! A failpoint is a named place between two effects, at which a test can kill or freeze its process.
 //!
-//! The stores and brokers of this workspace name each statement and each message, and tell when it
-//! has taken place. Nothing of that is compiled unless the feature `failpoints` is on, which only
-//! this workspace's tests do.
+//! The stores and brokers of this workspace name each statement and each message, and report when it has taken effect.
+//! This code is compiled only with the feature `failpoints`, which only the tests of this workspace enable.
 
 #[cfg(feature = "failpoints")]
 static HOOK: std::sync::OnceLock<fn(&str)> = std::sync::OnceLock::new();
 
-/// Calls `hook` with the name of each place that this process passes; the first hook stays.
+/// Calls `hook` with the name of each failpoint that this process passes. Only the first hook is installed.
 #[cfg(feature = "failpoints")]
 pub fn observe(hook: fn(&str)) {
     let _ = HOOK.set(hook);
@@ -22,21 +21,21 @@ pub struct Failpoint {
 }
 
 impl Failpoint {
-    /// The place after the effect that `name` names.
+    /// Creates the failpoint that follows the effect with this name.
     #[cfg(feature = "failpoints")]
     pub fn after(name: impl FnOnce() -> String) -> Self {
         let name = HOOK.get().map(|_| name());
         Self { name }
     }
 
-    /// The place after the effect that `name` names.
+    /// Creates the failpoint that follows the effect with this name.
     #[cfg(not(feature = "failpoints"))]
     #[inline(always)]
     pub fn after(_name: impl FnOnce() -> String) -> Self {
         Self {}
     }
 
-    /// The effect has taken place.
+    /// Reports to the hook that the effect has taken place.
     #[inline(always)]
     pub fn passed(&self) {
         #[cfg(feature = "failpoints")]

@@ -1,8 +1,9 @@
-//! The names of services and consumers. They become parts of subjects, and of the names of streams and durables.
+//! This module checks the names of services and consumers. The names become parts of subjects, and of the names of
+//! streams and durable consumers.
 
 const LONGEST: usize = 64;
 
-/// Says why a name is not allowed.
+/// Checks a name. The error says why the name is not allowed.
 pub fn check(name: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if (1..=LONGEST).contains(&name.len()) && name.bytes().all(is_allowed) {

@@ -1,4 +1,4 @@
-//! The intervals of polls and the thresholds of reports that tests would otherwise wait for.
+//! This module has the intervals of polls and the thresholds of reports, which tests shorten.
 //!
 //! Users cannot change them. The tests of this workspace replace them, with the feature `failpoints`. Leases and
 //! time-outs do not belong here: a busy machine would exceed short ones.
@@ -15,11 +15,14 @@ pub struct Periods {
     pub heartbeat: Duration,
     /// A change of a runtime's state causes a heartbeat, unless the last one is younger than this.
     pub early_heartbeat: Duration,
-    /// A process is reported so long after its last heartbeat.
+    /// A process is reported as silent when its last heartbeat is this old.
     pub silent: Duration,
-    /// A consumer without a heartbeat for so long is reported. With the next heartbeat, this is within a minute.
+    /// A consumer is reported when none of its processes has sent a heartbeat for this time. Together with
+    /// `consumer_watch`, the report comes within a minute.
     pub inactive: Duration,
-    /// How long a start waits for the heartbeat of an unknown reader. A runtime that cannot send one stops reading.
+    /// How long a starting runtime waits for the heartbeat of an unknown process that reads one of its consumers. A
+    /// runtime that cannot send heartbeats stops reading. So a reader that stays unknown uses another copy of the
+    /// database.
     pub copy_check: Duration,
     /// How often a runtime looks for losses, and counts the messages of consumers without a process.
     pub consumer_watch: Duration,
@@ -31,7 +34,7 @@ pub struct Periods {
     pub dead_letter_count: Duration,
     /// How often a runtime looks for pauses.
     pub operator_requests: Duration,
-    /// Without notifications, polls are frequent for so long after a message of another process.
+    /// Without notifications, a process polls frequently for this time after it has seen a message of another process.
     pub flow: Duration,
     /// How often a consumer looks for replayed dead letters.
     pub replay_poll: Duration,
@@ -39,7 +42,7 @@ pub struct Periods {
     pub settings_check: Duration,
     /// How often a consumer checks its queue in the database for missing rows.
     pub queue_repair: Duration,
-    /// The pause between two walks through the held events, if nothing else starts one.
+    /// The pause between two scans of the held events, if nothing else starts a scan.
     pub held_walk: Duration,
     /// How often a consumer asks NATS which streams carry its subjects.
     pub stream_watch: Duration,
@@ -47,23 +50,27 @@ pub struct Periods {
     pub source_check: Duration,
     /// A replication stream is opened at most this often. Each failure doubles the pause, up to about ten minutes.
     pub replication_retry: Duration,
-    /// Our connections are closed after they were not needed for so long.
+    /// A connection of outbox is closed after it has been idle for this time.
     pub idle_connection: Duration,
-    /// An operation that has failed for so long needs a person. A relay or a consumer without any work for so long stands still.
+    /// An operation that has failed for this time needs a person. A relay or a consumer that has done no work for this
+    /// time counts as stalled.
     pub failing: Duration,
-    /// Such an operation has recovered when it has not failed for so long. Longer than the pause between two tries.
+    /// A failing operation counts as recovered when it has not failed for this time. The time is longer than the pause
+    /// between two tries.
     pub recovery: Duration,
-    /// Work that has waited for so long is late.
+    /// Work that has waited for this time counts as late.
     pub late: Duration,
     /// An ordered consumer is reported after it has waited so long for an earlier delivery.
     pub gap: Duration,
     /// How often the consumers ping their database while it works.
     pub database_ping: Duration,
-    /// How much earlier than the computed time a durable starts, if older messages would be handled twice. Clocks differ.
+    /// A durable consumer that starts at a computed time starts this much earlier. The clocks of broker and database
+    /// can differ, and the consumer would otherwise skip messages.
     pub start_margin: Duration,
-    /// The shortest time after which a broker forgets the position of a consumer that does not read. Kafka before 2.0 does so after a day.
+    /// The shortest time after which a broker forgets the position of a consumer that does not read. Kafka before 2.0
+    /// does so after a day.
     pub position_expiry: Duration,
-    /// A message without a handler waits for so long after the last heartbeat of a process with the handler.
+    /// A message without a handler waits for this time after the last heartbeat of a process that has the handler.
     pub missing_handler: Duration,
     /// `Test::settle` fails if it makes no progress for this time.
     pub settle: Duration,
@@ -102,7 +109,7 @@ impl Periods {
         settle: Duration::from_secs(30),
     };
 
-    /// The periods that apply.
+    /// Returns the periods of this process: the defaults, unless a test has replaced them.
     #[must_use]
     pub fn current() -> Self {
         #[cfg(feature = "failpoints")]
@@ -112,7 +119,7 @@ impl Periods {
         Self::DEFAULT
     }
 
-    /// Lets `hook` choose the periods of this process. The first hook stays.
+    /// Lets `hook` choose the periods of this process. Only the first hook is installed.
     #[cfg(feature = "failpoints")]
     pub fn replace(hook: fn() -> Self) {
         let _ = HOOK.set(hook);
@@ -126,19 +133,22 @@ mod tests {
     /// The tests on servers have shorter periods, so they do not notice a default that is too long.
     #[test]
     fn work_that_stands_still_is_reported_within_a_minute() {
-        let it = Periods::DEFAULT;
+        let periods = Periods::DEFAULT;
         let times = [
-            it.silent,
-            it.inactive + it.consumer_watch,
-            it.consumer_watch + it.early_heartbeat,
-            it.outbox_backlog + it.early_heartbeat,
-            it.consumer_backlog + it.early_heartbeat,
-            it.settings_check + it.early_heartbeat,
-            it.stream_watch + it.consumer_backlog + it.failing + it.early_heartbeat,
-            it.failing + it.heartbeat,
-            it.gap + it.consumer_backlog + it.failing + it.early_heartbeat,
-            it.late,
-            it.queue_repair,
+            periods.silent,
+            periods.inactive + periods.consumer_watch,
+            periods.consumer_watch + periods.early_heartbeat,
+            periods.outbox_backlog + periods.early_heartbeat,
+            periods.consumer_backlog + periods.early_heartbeat,
+            periods.settings_check + periods.early_heartbeat,
+            periods.stream_watch
+                + periods.consumer_backlog
+                + periods.failing
+                + periods.early_heartbeat,
+            periods.failing + periods.heartbeat,
+            periods.gap + periods.consumer_backlog + periods.failing + periods.early_heartbeat,
+            periods.late,
+            periods.queue_repair,
         ];
         for time in times {
             assert!(time <= Duration::from_mins(1), "{times:?}");
@@ -147,8 +157,8 @@ mod tests {
 
     #[test]
     fn a_late_heartbeat_is_no_problem() {
-        let it = Periods::DEFAULT;
-        let late = it.heartbeat + Duration::from_secs(5);
-        assert!(late <= it.silent && late <= it.inactive && late <= it.copy_check);
+        let periods = Periods::DEFAULT;
+        let late = periods.heartbeat + Duration::from_secs(5);
+        assert!(late <= periods.silent && late <= periods.inactive && late <= periods.copy_check);
     }
 }

@@ -1,4 +1,5 @@
-//! Times in JSON: RFC 3339 for moments, and seconds for durations.
+//! This module writes and reads times in JSON. A point in time is a text in RFC 3339, and a duration is a number of
+//! seconds.
 
 use std::time::{Duration, SystemTime};
 
@@ -35,7 +36,7 @@ impl Time for Duration {
         Some(self.as_secs_f64())
     }
 
-    /// The longest duration is rounded to a number that is too large.
+    /// Saturates at `Duration::MAX`, because the `f64` of that duration is rounded up and would not convert back.
     fn from_json(json: f64) -> Option<Self> {
         (json >= 0.0).then(|| Self::try_from_secs_f64(json).unwrap_or(Self::MAX))
     }

@@ -1,15 +1,15 @@
-//! Numbers and durations in sentences for operators.
+//! This module formats numbers, durations and foreign texts for the sentences that operators read.
 
 use std::time::Duration;
 
-/// Such as "1 event" or "2 events".
+/// Returns the count with its noun, such as "1 event" or "2 events".
 #[must_use]
 pub fn counted(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {noun}{plural}")
 }
 
-/// Such as "12 s", "3 min", "2 h" or "5 days".
+/// Returns the duration in one unit, rounded down, such as "12 s", "3 min", "2 h" or "5 days".
 #[must_use]
 pub fn rough(duration: Duration) -> String {
     match duration.as_secs() {
@@ -20,7 +20,8 @@ pub fn rough(duration: Duration) -> String {
     }
 }
 
-/// `text` on one line: control and bidirectional characters escaped, at most `limit` characters.
+/// Returns the first `limit` characters of `text` on one line. Control characters and bidirectional marks are escaped,
+/// so that a foreign text cannot forge or reorder a log line.
 #[must_use]
 pub fn one_line(text: &str, limit: usize) -> String {
     let mut out = String::with_capacity(text.len().min(limit));
@@ -31,13 +32,19 @@ pub fn one_line(text: &str, limit: usize) -> String {
         }
         match character {
             '\n' => out.push_str("\\n"),
-            c if c.is_control()
-                || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}') =>
-            {
+            c if c.is_control() || changes_layout(c) => {
                 out.extend(c.escape_unicode());
             }
             c => out.push(c),
         }
     }
     out
+}
+
+/// Returns whether the character changes the direction of the text, or separates lines or paragraphs.
+const fn changes_layout(character: char) -> bool {
+    matches!(
+        character,
+        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2028}' | '\u{2029}' | '\u{2066}'..='\u{2069}'
+    )
 }

@@ -1,4 +1,4 @@
-//! The delay before the next attempt.
+//! This module computes the delay before the next attempt.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl Backoff {
         base.mul_f64(0.5 + fastrand::f64() / 2.0)
     }
 
-    /// For `check_settings`.
+    /// Returns the row for `check_settings` that validates this backoff: a condition and its error text.
     pub(crate) fn rule(&self) -> (bool, &'static str) {
         (
             self.initial <= self.max,

@@ -1,3 +1,5 @@
+//! This module defines what happens to an ordering key after one of its events has become a dead letter.
+
 /// The policy for later events of an ordering key, after one of its events became a dead letter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -5,7 +7,7 @@ pub enum DeadKeyPolicy {
     /// Later events of the key are published or handled without the dead one.
     #[default]
     Skip,
-    /// Later events of the key wait until you replay or discard the dead one, even if you change the policy. A replayed event
-    /// comes before them.
+    /// Later events of the key wait until you replay or discard the dead one, even if you change the policy. A replayed
+    /// event comes before them.
     Block,
 }

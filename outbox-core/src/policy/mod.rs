@@ -1,4 +1,4 @@
-//! Policies that relay and consumers share.
+//! The relay and the consumers share these policies.
 
 mod backoff;
 mod dead_key;

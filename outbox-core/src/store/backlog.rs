@@ -1,4 +1,4 @@
-//! The events that wait in an outbox, and its leader.
+//! This module describes the events that wait in an outbox, and the outbox's leader.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +16,7 @@ pub struct Backlog {
     /// The age of the oldest event that should have been published by now, by the database's clock.
     #[serde(with = "serde_time")]
     pub oldest_age: Option<Duration>,
-    /// The number of held events per reason, each counted up to the same limit.
+    /// The number of held events per reason, each counted up to [`Backlog::COUNT_LIMIT`].
     #[serde(serialize_with = "as_map")]
     pub held: Vec<(HeldReason, u64)>,
     /// The leader of the outbox, in any process.
@@ -27,12 +27,12 @@ pub struct Backlog {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Leader {
-    /// Its host and process, such as `web-1, process 17`.
+    /// The leader's host and process, such as `web-1, process 17`.
     pub process: String,
-    /// Since when it is the leader.
+    /// The time at which the relay became the leader.
     #[serde(with = "serde_time")]
     pub since: SystemTime,
-    /// How many events it published in the last minute, as counted a few seconds ago.
+    /// The number of events that the leader published in the last minute, as counted a few seconds ago.
     pub per_minute: u32,
 }
 
@@ -49,21 +49,28 @@ impl Leader {
 }
 
 impl Backlog {
-    /// Counting stops at this number, so that it stays fast with a large backlog.
+    /// Counting stops at this number, so that the query stays fast with a large backlog.
     pub const COUNT_LIMIT: u64 = 10_000;
 
-    /// How many events are held for this reason.
+    /// Returns the number of events that are held for `reason`.
     #[must_use]
     pub fn held(&self, reason: HeldReason) -> u64 {
         let held = self.held.iter().find(|(held, _)| *held == reason);
         held.map_or(0, |(_, count)| *count)
     }
 
-    /// The events that should have been published by now. Delayed events that are due count as one at most.
+    /// Returns the number of events that should have been published by now. Delayed events that are due count as one at
+    /// most.
     #[must_use]
     pub fn waiting(&self) -> u64 {
-        (self.pending + self.held(HeldReason::Retrying) + self.held(HeldReason::Blocked))
-            .max(self.oldest_age.is_some().into())
+        let counted =
+            self.pending + self.held(HeldReason::Retrying) + self.held(HeldReason::Blocked);
+        // Delayed events that are due show only in `oldest_age`.
+        if self.oldest_age.is_some() {
+            counted.max(1)
+        } else {
+            counted
+        }
     }
 }
 

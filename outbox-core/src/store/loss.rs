@@ -1,17 +1,17 @@
-//! The record of messages that a broker has deleted before their consumer handled them.
+//! This module defines the record of messages that a broker has deleted before their consumer handled them.
 
 use std::time::SystemTime;
 
-/// The loss of one consumer since an operator last acknowledged one.
+/// The messages that one consumer has lost since an operator last acknowledged a loss.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Loss {
     /// The consumer's name.
     pub consumer: String,
-    /// The last observation of the broker. The next one is compared with it.
+    /// The last observation of the broker. The next observation is compared with this checkpoint.
     pub checkpoint: String,
-    /// What was last observed to be missing. `None` if there is no loss.
+    /// The description of the latest loss. `None` if there is no loss.
     pub reason: Option<String>,
-    /// A lower bound of the lost messages. It can be 0 although there is a reason.
+    /// A lower bound of the number of lost messages. It can be 0 although `reason` is set.
     pub count: u64,
     /// When the last loss was noticed.
     pub at: Option<SystemTime>,

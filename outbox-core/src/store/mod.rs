@@ -1,6 +1,7 @@
-//! The traits of the store.
+//! The engine reaches the database through the traits of this module.
 //!
-//! These traits have one implementation, in `outbox-seaorm`. They are outside semantic versioning: any release can change them.
+//! These traits have one implementation, in `outbox-seaorm`. They are outside semantic versioning: any release can
+//! change them.
 //!
 //! | trait | for |
 //! |---|---|
@@ -10,7 +11,8 @@
 //! | [`QueueStore`] | subscriptions and dead letters |
 //! | [`RuntimeStore`] | processes, schedules and maintenance |
 //!
-//! All times are computed by the database's clock; durations are passed, never instants. Only the periods of schedules are instants.
+//! The database's clock computes all times, so the methods take durations and not instants. Only the periods of
+//! schedules are instants.
 
 mod attempts;
 mod backlog;

@@ -1,4 +1,4 @@
-//! The state that a runtime reports with each heartbeat.
+//! This module defines the state that a runtime reports with each heartbeat.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use crate::{problem::Problem, serde_time};
 #[serde(default)]
 #[non_exhaustive]
 pub struct ProcessStatus {
-    /// The problems of its health report.
+    /// The problems in the runtime's health report.
     pub problems: Vec<Problem>,
     /// The consumers that have neither had a message in flight nor found their backlog empty for 30 seconds.
     pub idle: BTreeSet<String>,
@@ -32,9 +32,9 @@ pub struct ProcessStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunningMessage {
-    /// Its consumer.
+    /// The name of the message's consumer.
     pub consumer: String,
-    /// Its id. Of a batch, that of the first message.
+    /// The message's id. For a batch, this is the id of the first message.
     pub message_id: Uuid,
     /// The event's stable name.
     pub event_type: String,
@@ -59,16 +59,16 @@ pub struct Sample {
     pub consumer: Option<String>,
     /// Minutes since 1970, by the process's clock.
     pub minute: u64,
-    /// The largest backlog.
+    /// The largest backlog in this minute.
     pub pending: u64,
-    /// Failed attempts.
+    /// The number of failed attempts in this minute.
     pub failed: u64,
-    /// Messages that became dead letters.
+    /// The number of messages that became dead letters in this minute.
     pub dead: u64,
 }
 
 impl Sample {
-    /// The present [`minute`](Self::minute).
+    /// Returns the current [`minute`](Self::minute).
     #[must_use]
     pub fn current_minute() -> u64 {
         SystemTime::UNIX_EPOCH

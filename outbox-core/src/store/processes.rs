@@ -1,4 +1,4 @@
-//! The runtimes of all services in a database, as they describe themselves.
+//! This module defines the entries with which the runtimes of all services describe themselves in the database.
 
 use std::{
     collections::BTreeMap,
@@ -18,23 +18,23 @@ use crate::{broker::BrokerInfo, message::route::Route, serde_time};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Process {
-    /// Random for each start.
+    /// The runtime's id, which is new for each start.
     pub id: Uuid,
-    /// The name of its service.
+    /// The name of the runtime's service.
     pub service: String,
-    /// Its host, version, brokers and consumers.
+    /// The runtime's host, version, brokers and consumers.
     pub description: ProcessDescription,
-    /// When it started, by the database's clock.
+    /// The time at which the runtime started, by the database's clock.
     #[serde(with = "serde_time")]
     pub started_at: SystemTime,
-    /// The age of its last heartbeat. A runtime sends one every 20 seconds, and one when it stops.
+    /// The age of the runtime's last heartbeat. A runtime sends a heartbeat every 20 seconds, and when it stops.
     #[serde(with = "serde_time")]
     pub heartbeat_age: Duration,
-    /// Whether it has stopped gracefully.
+    /// Whether the runtime has stopped gracefully.
     pub stopped: bool,
-    /// The latest problem that its health report had at a heartbeat. The problem can be over.
+    /// The latest problem that the runtime has reported with a heartbeat. The problem can be over.
     pub last_error: Option<String>,
-    /// Its state at the last heartbeat. Empty for the processes of other services.
+    /// The runtime's state at its last heartbeat. The state is empty for the processes of other services.
     pub status: ProcessStatus,
 }
 
@@ -59,13 +59,13 @@ impl Process {
         }
     }
 
-    /// Whether it runs: it has not stopped, and its last heartbeat is less than 50 seconds old.
+    /// Returns whether the runtime runs: it has not stopped, and its last heartbeat is less than 50 seconds old.
     #[must_use]
     pub fn is_live(&self) -> bool {
         !self.stopped && self.heartbeat_age < Duration::from_secs(50)
     }
 
-    /// Its consumer of this name.
+    /// Returns the runtime's consumer with this name.
     #[must_use]
     pub fn consumer(&self, name: &str) -> Option<&ConsumerDescription> {
         let mut consumers = self.description.consumers.iter();
@@ -78,7 +78,7 @@ impl Process {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ProcessDescription {
-    /// Its host and process, such as `web-1, process 17`.
+    /// The runtime's host and process, such as `web-1, process 17`.
     pub host: String,
     /// The service's [version](../struct.BusBuilder.html#method.version).
     pub version: Option<String>,
@@ -86,13 +86,14 @@ pub struct ProcessDescription {
     pub environment: Option<String>,
     /// The version of outbox.
     pub outbox_version: String,
-    /// Its targets. The first one is that of its bus, and its consumers read from that target's broker.
+    /// The runtime's targets. The first target is that of the runtime's bus, and the consumers read from that target's
+    /// broker.
     pub targets: Vec<TargetDescription>,
-    /// Its consumers that share their messages with other runtimes.
+    /// The consumers that share their messages with other runtimes.
     pub consumers: Vec<ConsumerDescription>,
-    /// Its consumers that run [on every instance](crate::Consumer::on_every_instance). They end with the runtime.
+    /// The consumers that run [on every instance](crate::Consumer::on_every_instance). They end with the runtime.
     pub instance_consumers: Vec<ConsumerDescription>,
-    /// The names of its schedules, each with a hash of the expression, the time zone and the event.
+    /// The names of the runtime's schedules, each with a hash of the expression, the time zone and the event.
     pub schedules: BTreeMap<String, Uuid>,
 }
 
@@ -102,9 +103,9 @@ pub struct ProcessDescription {
 pub struct TargetDescription {
     /// The target's name.
     pub name: String,
-    /// The broker that its events go to.
+    /// The broker that the target's events go to.
     pub broker: BrokerInfo,
-    /// Whether the runtime has a relay for it, as leader or standby.
+    /// Whether the runtime has a relay for the target, as leader or standby.
     pub relay: bool,
     /// Whether the later events of a key wait for a dead one.
     pub dead_blocks_key: bool,
@@ -117,11 +118,11 @@ pub struct TargetDescription {
 pub struct ConsumerDescription {
     /// The consumer's name.
     pub name: String,
-    /// The subjects of its handlers' events.
+    /// The subjects of the events that the consumer's handlers take.
     pub subjects: Vec<String>,
-    /// Its handlers.
+    /// The consumer's handlers.
     pub handlers: Vec<HandlerDescription>,
-    /// Whether it handles the messages of each ordering key one after the other.
+    /// Whether the consumer handles the messages of each ordering key one after the other.
     pub ordered: bool,
     /// How many messages or batches the runtime handles at the same time.
     pub concurrency: usize,
@@ -131,13 +132,13 @@ pub struct ConsumerDescription {
 }
 
 impl ConsumerDescription {
-    /// Whether one of its handlers takes a message with this type and subject.
+    /// Returns whether one of the consumer's handlers takes a message with this type and subject.
     #[doc(hidden)]
     #[must_use]
     pub fn takes(&self, event_type: &str, subject: &str) -> bool {
         self.handlers
             .iter()
-            .any(|it| it.route().takes(event_type, subject))
+            .any(|handler| handler.route().takes(event_type, subject))
     }
 }
 
@@ -146,11 +147,11 @@ impl ConsumerDescription {
 #[serde(default)]
 #[non_exhaustive]
 pub struct HandlerDescription {
-    /// The name of its function.
+    /// The name of the handler's function.
     pub name: String,
-    /// The type of its events. `None` if it takes `Json` or `Bytes`.
+    /// The type of the handler's events. `None` if the handler takes `Json` or `Bytes`.
     pub event_type: Option<String>,
-    /// The `subject` of its attribute.
+    /// The `subject` in the handler's attribute.
     pub subject: Option<String>,
     /// After how many failed attempts a message becomes a dead letter.
     pub max_attempts: u32,
@@ -160,7 +161,7 @@ pub struct HandlerDescription {
 }
 
 impl HandlerDescription {
-    /// Describes the messages that it takes: their type, their subject, or both.
+    /// Describes the messages that the handler takes: their type, their subject, or both.
     #[must_use]
     pub fn takes(&self) -> String {
         self.route().to_string()
@@ -174,12 +175,18 @@ impl HandlerDescription {
     }
 }
 
-/// This host and process, such as `web-1, process 17`. Containers have the host's name in `HOSTNAME`.
+/// Returns this host and process, such as `web-1, process 17`. Containers have the host's name in `HOSTNAME`.
 #[must_use]
 pub fn this_host() -> &'static str {
     static HOST: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-        let name = std::env::var("HOSTNAME").or_else(|_| std::fs::read_to_string("/etc/hostname"));
-        let name: String = name.unwrap_or_default().trim().chars().take(200).collect();
+        let configured =
+            std::env::var("HOSTNAME").or_else(|_| std::fs::read_to_string("/etc/hostname"));
+        let name: String = configured
+            .unwrap_or_default()
+            .trim()
+            .chars()
+            .take(200)
+            .collect();
         match name.as_str() {
             "" => format!("process {}", std::process::id()),
             name => format!("{name}, process {}", std::process::id()),

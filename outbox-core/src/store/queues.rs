@@ -1,4 +1,4 @@
-//! The store's part of delivery: the consumers' queues, and their dead letters.
+//! This module defines the store's part of delivery, which covers the consumers' queues and their dead letters.
 
 use std::{sync::Arc, time::Duration};
 
@@ -46,22 +46,22 @@ pub trait QueueStore: Store {
     /// Delivers the dead letters of a consumer when their replay is due.
     fn subscribe_replays(&self, spec: &ConsumerSpec) -> Box<dyn Subscription>;
 
-    /// Replays the dead letters that had no handler, if one of `consumers` has it, and if their messages are younger than `max_age`.
-    /// Returns their number.
+    /// Replays the dead letters that had no handler, if one of `consumers` now has the handler, and if the message is
+    /// younger than `max_age`. Returns the number of replayed dead letters.
     async fn replay_unhandled(
         &self,
         consumers: &[ConsumerDescription],
         max_age: Duration,
     ) -> Result<u64, StoreError>;
 
-    /// The age of a consumer's oldest message that can be delivered again. Younger inbox rows are not pruned.
+    /// Returns the age of the consumer's oldest message that can be delivered again. Younger inbox rows are not pruned.
     async fn oldest_unsettled(
         &self,
         broker: &Broker,
         spec: &ConsumerSpec,
     ) -> Result<Option<Duration>, BrokerError>;
 
-    /// The backlogs of the service's consumers, including their replays.
+    /// Returns the backlogs of the service's consumers, including their replays.
     async fn consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError>;
 
     /// Stores a dead letter, and returns its number. All copies of a message have one dead letter.

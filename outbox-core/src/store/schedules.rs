@@ -1,4 +1,4 @@
-//! The state of a service's schedules, which its processes share.
+//! This module defines the stored state of a schedule, which all processes of a service share.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 pub struct StoredSchedule {
     /// The schedule's name.
     pub name: String,
-    /// A hash of its expression, time zone, event and targets.
+    /// A hash of the schedule's expression, time zone, event and targets.
     pub definition: Uuid,
     /// The time of the period.
     pub period: SystemTime,
@@ -20,10 +20,11 @@ pub struct StoredSchedule {
 /// The state of the timer of a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeriodState {
-    /// It was set. A relay or an operator can have taken it since.
+    /// The timer was set. A relay or an operator can have published or cancelled it since.
     Set,
-    /// It was withdrawn in time, so the period is not published.
+    /// The timer was cancelled in time, so the period's event is not published.
     Withdrawn,
-    /// It was gone when it was to be withdrawn, so the period must not get another one.
+    /// The timer no longer existed when it was to be cancelled. Its event may have been published, so the period must
+    /// not get another timer.
     Spent,
 }

@@ -1,7 +1,6 @@
-//! Metrics. Without the feature `metrics` these functions do nothing.
+//! These functions record metrics. Without the feature `metrics`, they do nothing.
 //!
-//! Names and labels are listed in the documentation of operating the framework. Labels are of low
-//! cardinality: never a message id, key or tenant.
+//! The guide lists the names and labels. Each label has few values, so it is never a message id, a key or a tenant.
 
 #![cfg_attr(
     not(feature = "metrics"),
@@ -10,21 +9,21 @@
 
 use std::time::Duration;
 
-/// Rows that the broker confirmed.
+/// Counts events that the broker has confirmed.
 pub(crate) fn published(target: &str, count: u64) {
     #[cfg(feature = "metrics")]
     metrics::counter!("outbox_publishes_total", "target" => target.to_owned(), "result" => "ok")
         .increment(count);
 }
 
-/// Rows whose publishing failed and was counted.
+/// Counts events whose failure to publish has used an attempt.
 pub(crate) fn publish_failed(target: &str, count: u64) {
     #[cfg(feature = "metrics")]
     metrics::counter!("outbox_publishes_total", "target" => target.to_owned(), "result" => "failed")
         .increment(count);
 }
 
-/// The time from the row to the broker's confirmation.
+/// Records the time from the insert of an event to the broker's confirmation.
 pub(crate) fn publish_lag(target: &str, lag: Duration) {
     #[cfg(feature = "metrics")]
     metrics::histogram!("outbox_publish_lag_seconds", "target" => target.to_owned())
@@ -57,7 +56,7 @@ pub(crate) fn backlog(target: &str, pending: u64, oldest: Duration, held: &[(&'s
     }
 }
 
-/// A delivery that came to an end.
+/// Counts messages whose delivery has ended with `result`.
 pub(crate) fn handled(consumer: &str, event_type: &str, result: &'static str, messages: usize) {
     #[cfg(feature = "metrics")]
     metrics::counter!(
@@ -67,7 +66,7 @@ pub(crate) fn handled(consumer: &str, event_type: &str, result: &'static str, me
     .increment(u64::try_from(messages).unwrap_or(u64::MAX));
 }
 
-/// The handling of a message or a batch took so long, layers, inbox and commit included.
+/// Records how long the handling of a message or a batch took, including the layers, the inbox and the commit.
 pub(crate) fn handler_duration(consumer: &str, event_type: &str, took: Duration) {
     #[cfg(feature = "metrics")]
     metrics::histogram!(
@@ -77,14 +76,14 @@ pub(crate) fn handler_duration(consumer: &str, event_type: &str, took: Duration)
     .record(took.as_secs_f64());
 }
 
-/// The time from the row's writing to the handler's commit.
+/// Records the time from the insert of an event to the handler's commit.
 pub(crate) fn critical_time(consumer: &str, time: Duration) {
     #[cfg(feature = "metrics")]
     metrics::histogram!("outbox_end_to_end_latency_seconds", "consumer" => consumer.to_owned())
         .record(time.as_secs_f64());
 }
 
-/// A message was dead-lettered.
+/// Counts a message that has become a dead letter.
 pub(crate) fn dead_lettered(consumer: &str, reason: &'static str) {
     #[cfg(feature = "metrics")]
     metrics::counter!("outbox_dead_lettered_total", "consumer" => consumer.to_owned(), "reason" => reason).increment(1);
@@ -103,7 +102,7 @@ pub(crate) fn consumer_pending(consumer: &str, pending: crate::broker::ConsumerB
     }
 }
 
-/// How many dead letters the broker holds.
+/// Records the number of dead letters that the service's consumers have.
 pub(crate) fn dead_letter_count(count: u64) {
     #[cfg(feature = "metrics")]
     #[allow(clippy::cast_precision_loss, reason = "a gauge")]
@@ -122,13 +121,13 @@ pub(crate) fn consumer_resumed(consumer: &str) {
     metrics::gauge!("outbox_consumer_paused", "consumer" => consumer.to_owned()).set(0.0);
 }
 
-/// An operation of outbox has failed once.
+/// Counts one failure of an operation of outbox.
 pub(crate) fn operation_failed(operation: &'static str) {
     #[cfg(feature = "metrics")]
     metrics::counter!("outbox_operation_failures_total", "operation" => operation).increment(1);
 }
 
-/// How many problems of one kind need a person.
+/// Records how many problems of one kind need a person.
 pub(crate) fn problems(code: &str, count: u32) {
     #[cfg(feature = "metrics")]
     metrics::gauge!("outbox_problems", "code" => code.to_owned()).set(count);

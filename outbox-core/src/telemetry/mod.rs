@@ -1,4 +1,4 @@
-//! Log lines, and metrics through the `metrics` facade.
+//! This module writes log lines and spans through `tracing`, and metrics through the `metrics` facade.
 
 mod metrics;
 mod outage_log;

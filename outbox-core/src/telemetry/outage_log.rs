@@ -1,4 +1,4 @@
-//! Logging an outage without flooding the log.
+//! This module logs an outage without flooding the log, and formats errors for log lines.
 
 use std::{
     fmt,
@@ -7,56 +7,59 @@ use std::{
 
 use crate::text::one_line;
 
-/// At most one line in this time while an outage lasts.
-const EVERY: Duration = Duration::from_secs(30);
+/// The shortest time between two warnings about one outage.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Logs the beginning, now and then the middle, and the end of an outage of one thing.
+/// Logs the failures of one repeated operation: the first failure, a reminder at intervals, and the recovery.
 #[derive(Debug)]
 pub(crate) struct OutageLog {
-    what: &'static str,
+    operation: &'static str,
     since: Option<Instant>,
     logged: Option<Instant>,
     failures: u64,
 }
 
 impl OutageLog {
-    pub(crate) const fn new(what: &'static str) -> Self {
+    pub(crate) const fn new(operation: &'static str) -> Self {
         Self {
-            what,
+            operation,
             since: None,
             logged: None,
             failures: 0,
         }
     }
 
-    /// It failed (again).
+    /// Counts a failure of the operation, and logs a warning unless the last warning is recent.
     pub(crate) fn failed(&mut self, scope: &str, error: &(dyn std::error::Error + 'static)) {
         let now = Instant::now();
         self.since.get_or_insert(now);
         self.failures += 1;
-        super::metrics::operation_failed(self.what);
-        if self.logged.is_none_or(|logged| now - logged >= EVERY) {
+        super::metrics::operation_failed(self.operation);
+        if self
+            .logged
+            .is_none_or(|logged| now - logged >= WARNING_INTERVAL)
+        {
             self.logged = Some(now);
-            tracing::warn!(scope, failures = self.failures, error = %Chain(error), "{} failed; trying again", self.what);
+            tracing::warn!(scope, failures = self.failures, error = %Chain(error), "{} failed; trying again", self.operation);
         }
     }
 
-    /// It worked.
+    /// Records a success of the operation, and logs the recovery if the operation had been failing.
     pub(crate) fn worked(&mut self, scope: &str) {
         if let Some(since) = self.since.take() {
-            tracing::info!(scope, lasted = ?since.elapsed(), failures = self.failures, "{} works again", self.what);
+            tracing::info!(scope, lasted = ?since.elapsed(), failures = self.failures, "{} works again", self.operation);
             self.logged = None;
             self.failures = 0;
         }
     }
 
-    /// Failures in a row.
+    /// Returns the number of failures since the last success.
     pub(crate) fn failures(&self) -> u32 {
         u32::try_from(self.failures).unwrap_or(u32::MAX)
     }
 }
 
-/// An error with its causes, on one line.
+/// Displays an error with its causes, on one line.
 #[derive(Debug)]
 pub struct Chain<'e>(pub &'e (dyn std::error::Error + 'static));
 
@@ -77,12 +80,13 @@ impl fmt::Display for Chain<'_> {
     }
 }
 
-/// The beginning of a text that others wrote, for a field of a log line; subscribers escape it.
+/// Shortens a foreign text for a field of a log line. The text is not escaped here, because `tracing`'s subscribers
+/// escape fields.
 pub(crate) fn short(text: &str) -> Box<str> {
-    const MOST: usize = 200;
-    if text.len() <= MOST {
+    const MAX_BYTES: usize = 200;
+    if text.len() <= MAX_BYTES {
         return text.into();
     }
-    let end = text.floor_char_boundary(MOST);
+    let end = text.floor_char_boundary(MAX_BYTES);
     format!("{}…", &text[..end]).into()
 }

@@ -1,5 +1,7 @@
-//! Spans. With the feature `opentelemetry`, they follow its conventions for messaging, and carry the trace from the publisher to the
-//! handler.
+//! These functions create the spans of publishing and handling.
+//!
+//! With the feature `opentelemetry`, the spans follow OpenTelemetry's conventions for messaging, and carry the trace
+//! from the publisher to the handler.
 
 use tracing::Span;
 
@@ -9,7 +11,7 @@ use crate::{
     message::envelope::{Envelope, TraceContext},
 };
 
-/// The span of a handler's attempt. The handler's own log lines stand inside.
+/// Creates the span of a handler's attempt. The handler's own log lines belong to this span.
 pub(crate) fn handling<T>(
     consumer: &str,
     envelope: &Envelope<T>,
@@ -28,7 +30,7 @@ pub(crate) fn handling<T>(
     span
 }
 
-/// The span of a call with several messages.
+/// Creates the span of a call with several messages.
 #[cfg_attr(
     not(feature = "opentelemetry"),
     allow(clippy::needless_pass_by_value, reason = "the feature consumes it")
@@ -46,7 +48,8 @@ pub(crate) fn handling_together<'e, T: 'e>(
     span
 }
 
-/// The span of one of several messages that share a transaction. It continues the trace of this message.
+/// Creates the span of one message among several that share a transaction. The span continues the trace of that
+/// message.
 pub(crate) fn handling_part<T>(consumer: &str, envelope: &Envelope<T>) -> Span {
     #[cfg(feature = "opentelemetry")]
     return handling(consumer, envelope, 1, 1);
@@ -57,7 +60,8 @@ pub(crate) fn handling_part<T>(consumer: &str, envelope: &Envelope<T>) -> Span {
     }
 }
 
-/// The trace context for an event that is published now. Nothing without the feature, or if no span is open that is exported.
+/// Returns the trace context for an event that is published now. The context is empty without the feature
+/// `opentelemetry`, and if no exported span is open.
 pub(crate) fn publishing(event_type: &str, subject: &str) -> TraceContext {
     #[cfg(feature = "opentelemetry")]
     return otel::publishing(event_type, subject);
@@ -68,7 +72,7 @@ pub(crate) fn publishing(event_type: &str, subject: &str) -> TraceContext {
     }
 }
 
-/// The handler in this span has failed.
+/// Marks the span of a handler as failed.
 pub(crate) fn failed(span: &Span, error: &(dyn std::error::Error + 'static)) {
     #[cfg(feature = "opentelemetry")]
     otel::failed(span, error);
@@ -78,7 +82,7 @@ pub(crate) fn failed(span: &Span, error: &(dyn std::error::Error + 'static)) {
     }
 }
 
-/// The span in which the relay sends a message.
+/// Creates the span in which the relay sends a message.
 pub(crate) fn sending(message: &WireMessage) -> Span {
     #[cfg(feature = "opentelemetry")]
     return otel::sending(message);
@@ -89,7 +93,7 @@ pub(crate) fn sending(message: &WireMessage) -> Span {
     }
 }
 
-/// Only OpenTelemetry reads this field, so it is not recorded without the feature.
+/// The value of the field `otel.kind`. Only OpenTelemetry reads that field, so it is not recorded without the feature.
 #[cfg(feature = "opentelemetry")]
 const CONSUMER: &str = "consumer";
 #[cfg(not(feature = "opentelemetry"))]
@@ -117,9 +121,10 @@ mod otel {
 
     const SYSTEM: &str = "outbox";
 
-    /// Attributes of OpenTelemetry's conventions for messaging.
+    /// Sets the span's name and attributes by OpenTelemetry's conventions for messaging.
     ///
-    /// The name has the event's type: collectors make labels of names, and a subject with fields has too many values.
+    /// The name has the event's type, and not the subject. Collectors turn span names into labels, and a subject with
+    /// fields has too many values for a label.
     fn describe(
         span: &Span,
         operation: &'static str,
@@ -147,7 +152,7 @@ mod otel {
             return;
         }
         if let Some(context) = parse(&envelope.trace) {
-            // Fails only if the span is not exported.
+            // Setting the parent fails only if the span is not exported.
             let _ = span.set_parent(Context::new().with_remote_span_context(context));
         }
         // A message that is not a CloudEvent has no type.
@@ -185,7 +190,8 @@ mod otel {
         if context.span().span_context().is_valid() {
             return format(context.span().span_context());
         }
-        // A filter may leave out outbox's spans, and not those of the service.
+        // A filter can drop outbox's spans and keep the service's spans. The event then continues the service's current
+        // span.
         format(Span::current().context().span().span_context())
     }
 
@@ -208,7 +214,7 @@ mod otel {
         span
     }
 
-    /// The text of <https://www.w3.org/TR/trace-context/>.
+    /// Formats a span's context as the headers of <https://www.w3.org/TR/trace-context/>.
     fn format(context: &SpanContext) -> TraceContext {
         if !context.is_valid() {
             return TraceContext::default();
@@ -225,7 +231,10 @@ mod otel {
 
     fn parse(trace: &TraceContext) -> Option<SpanContext> {
         let mut parts = trace.traceparent.as_deref()?.split('-');
-        let (_, id, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+        let _version = parts.next()?;
+        let id = parts.next()?;
+        let span = parts.next()?;
+        let flags = parts.next()?;
         let context = SpanContext::new(
             TraceId::from_hex(id).ok()?,
             SpanId::from_hex(span).ok()?,
