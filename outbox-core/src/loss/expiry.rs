@@ -1,4 +1,4 @@
-//! The warning before a stream's age limit deletes messages.
+//! This module warns before a stream's age limit deletes messages that a consumer has not handled.
 
 use std::time::Duration;
 
@@ -8,21 +8,23 @@ use crate::{
     text::{counted, rough},
 };
 
-/// The time until the oldest message expires, if it has used half of its time.
+/// Returns the time until the consumer's oldest message expires, if that message has passed half of the stream's age
+/// limit.
 pub(super) fn time_left(window: &StreamWindow) -> Option<Duration> {
     let age = window.oldest?;
     Some(window.max_age?.saturating_sub(age)).filter(|left| *left < age)
 }
 
-/// Reports messages that have used half of their time.
+/// Returns a problem if a waiting message has passed half of its stream's age limit.
 #[must_use]
 pub fn expiring(progress: &ConsumerProgress) -> Option<Problem> {
     let (left, window) = progress
         .windows
         .iter()
-        .filter_map(|it| Some((time_left(it)?, it)))
+        .filter_map(|window| Some((time_left(window)?, window)))
         .min_by_key(|(left, _)| *left)?;
-    let (name, count) = (&progress.name, window.pending + window.ack_pending);
+    let name = &progress.name;
+    let count = window.pending + window.ack_pending;
     let summary = format!(
         "consumer `{name}` has {} in stream `{}`, and the first expires in {}",
         counted(count, "message"),

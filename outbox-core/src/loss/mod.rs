@@ -1,4 +1,7 @@
-//! Reports the losses of all brokers, and finds those of a broker with streams by comparing two observations.
+//! This module reports the messages that a broker has lost before their consumer handled them.
+//!
+//! A broker with streams does not announce a loss. So [`observe`] compares each observation of a consumer with the
+//! previous one, which the database keeps as a checkpoint.
 
 pub mod expiry;
 mod positions;
@@ -22,17 +25,19 @@ use crate::{
     text::counted,
 };
 
+/// One observation of a consumer's streams.
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
-    /// Seconds since 1970.
+    /// The time of the observation, in seconds since 1970.
     at: u64,
     windows: Vec<StreamWindow>,
 }
 
-/// `None` if the record has no loss.
+/// Returns the problem that reports a recorded loss, or `None` if the record has no loss.
 #[must_use]
 pub fn problem(loss: &Loss) -> Option<Problem> {
-    let (name, messages) = (&loss.consumer, counted(loss.count, "message"));
+    let name = &loss.consumer;
+    let messages = counted(loss.count, "message");
     let summary = match loss.count {
         0 => format!("consumer `{name}` may have lost messages"),
         _ => format!("consumer `{name}` has lost at least {messages}"),
@@ -43,7 +48,8 @@ pub fn problem(loss: &Loss) -> Option<Problem> {
     Some(problem.of_consumer(name).began(loss.at))
 }
 
-/// Records what a consumer has lost while it did not read. Its next deliveries would hide where it stood.
+/// Records what a consumer has lost while no process read it. Call this function before the consumer reads again,
+/// because new deliveries would hide its old position.
 pub(crate) async fn record_before_reading(
     store: &impl RuntimeStore,
     broker: &Broker,
@@ -53,8 +59,8 @@ pub(crate) async fn record_before_reading(
         return Ok(());
     };
     let losses = store.losses().await?;
-    let stored = losses.iter().find(|it| it.consumer == spec.name);
-    let stored = stored.map(|it| &*it.checkpoint);
+    let record = losses.iter().find(|loss| loss.consumer == spec.name);
+    let stored = record.map(|loss| &*loss.checkpoint);
     let progress = broker.progress(&spec.name, &spec.subjects).await?;
     if let Some(new) = observe(
         &*broker,
@@ -70,9 +76,10 @@ pub(crate) async fn record_before_reading(
     Ok(())
 }
 
-/// Returns the next checkpoint with the loss since the `stored` one. `None` if it is not worth a write.
+/// Returns the next checkpoint, with the loss since the `stored` checkpoint. Returns `None` if there is no loss, and
+/// too little has changed to justify a write.
 ///
-/// Read `stored` before `progress`, so that it is the earlier observation. `has_read` says that a process has read the consumer since.
+/// Read `stored` before `progress`, so that `stored` is the earlier observation.
 pub async fn observe(
     broker: &dyn SubscribingBroker,
     consumer: &str,
@@ -83,65 +90,137 @@ pub async fn observe(
     let last: Checkpoint = serde_json::from_str(stored.unwrap_or("")).unwrap_or_default();
     let at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let elapsed = Duration::from_secs(at.saturating_sub(last.at) + 1);
-    let progress = progress.iter().find(|it| it.name == consumer);
-    let present = progress.map_or(&[][..], |it| &it.windows);
-    let is_new = |now: &StreamWindow| last.windows.iter().all(|it| it.stream != now.stream);
-    let has_new_stream = present.iter().any(is_new);
-    let (mut count, mut reason, mut windows) = (0, None, present.to_vec());
+    let own_progress = progress.iter().find(|progress| progress.name == consumer);
+    let present = own_progress.map_or(&[][..], |progress| &progress.windows);
+    let is_new = |now: &StreamWindow| last.windows.iter().all(|then| then.stream != now.stream);
+    let comparison = Comparison {
+        present,
+        has_new_stream: present.iter().any(is_new),
+        elapsed,
+        activity,
+    };
+
+    let mut count = 0;
+    let mut reason = None;
+    let mut windows = present.to_vec();
     for then in &last.windows {
-        let (stream, waiting) = (&then.stream, then.pending + then.ack_pending);
-        let now = present.iter().find(|it| it.stream == *stream);
-        let end = |it: &StreamWindow| (it.created, it.last_sequence, it.last_stored);
-        let change = if now.map(end) == Some(end(then)) {
-            StreamChange::Continued
-        } else {
-            broker.stream_change(then).await?
-        };
-        let event = match (change, now) {
-            (StreamChange::Recreated, _) => "was created again, without its messages",
-            (StreamChange::Truncated, _) => "has lost its last messages",
-            (StreamChange::Missing, None) if has_new_stream && waiting > 0 => "was deleted",
-            (_, Some(now)) => {
-                let interval = Interval {
-                    then,
-                    now,
-                    elapsed,
-                    activity,
-                };
-                match interval.lost() {
-                    0 if interval.may_have_lost() => {
-                        "has deleted messages of unknown subjects that the consumer had not reached"
-                    }
-                    0 => continue,
-                    lost => {
-                        count += lost;
-                        "has deleted messages before they were handled"
-                    }
-                }
+        match comparison.compare(broker, then).await? {
+            StreamVerdict::NoLoss => {}
+            StreamVerdict::Undecided => windows.push(then.clone()),
+            StreamVerdict::Lost { at_least, event } => {
+                count += at_least;
+                reason = Some(format!(
+                    "stream `{}` {event}. At the last count before that, it had {} for the consumer",
+                    then.stream,
+                    counted(then.pending + then.ack_pending, "message")
+                ));
             }
-            // The stream or the durable can come back. Otherwise the consumer has left this stream.
-            (change, None) => {
-                if present.is_empty() || change == StreamChange::Missing && !has_new_stream {
-                    windows.push(then.clone());
-                }
-                continue;
-            }
-        };
-        reason = Some(format!(
-            "stream `{stream}` {event}. At the last count before that, it had {} for the consumer",
-            counted(waiting, "message")
-        ));
+        }
     }
-    // The messages of other consumers move the stream, too. One write per period is enough for that, in all processes.
-    let backlog = |it: &StreamWindow| (it.generation.clone(), it.pending, it.ack_pending);
-    let before = last.windows.iter().map(backlog);
-    let is_known = before.eq(windows.iter().map(backlog))
+
+    // The messages of other consumers change the stream's sequences, too. Such a change is written only once per period,
+    // across all processes. A change of the consumer's own backlog is written at once.
+    let backlog = |window: &StreamWindow| {
+        (
+            window.generation.clone(),
+            window.pending,
+            window.ack_pending,
+        )
+    };
+    let has_same_backlog = last
+        .windows
+        .iter()
+        .map(backlog)
+        .eq(windows.iter().map(backlog));
+    let is_up_to_date = has_same_backlog
         && (elapsed < Periods::current().consumer_watch || windows == last.windows);
-    Ok((reason.is_some() || !is_known).then(|| Loss {
+    if reason.is_none() && is_up_to_date {
+        return Ok(None);
+    }
+    Ok(Some(Loss {
         consumer: consumer.to_owned(),
         checkpoint: serde_json::to_string(&Checkpoint { at, windows }).unwrap_or_default(),
         reason,
         count,
         at: None,
     }))
+}
+
+/// The current observation of a consumer, with which each window of the checkpoint is compared.
+struct Comparison<'a> {
+    present: &'a [StreamWindow],
+    /// Whether the consumer now reads a stream that the checkpoint does not have.
+    has_new_stream: bool,
+    elapsed: Duration,
+    activity: ReadActivity,
+}
+
+/// The result of the comparison for one stream.
+enum StreamVerdict {
+    /// The stream has lost nothing, or the consumer has left the stream.
+    NoLoss,
+    /// The stream or the durable consumer is missing, and can come back. The next checkpoint keeps the old window.
+    Undecided,
+    /// The stream has lost messages, or may have. `event` continues a sentence that begins with the stream's name.
+    Lost { at_least: u64, event: &'static str },
+}
+
+impl Comparison<'_> {
+    /// Compares the checkpoint's window `then` with the present state of its stream.
+    async fn compare(
+        &self,
+        broker: &dyn SubscribingBroker,
+        then: &StreamWindow,
+    ) -> Result<StreamVerdict, BrokerError> {
+        let now = self.present.iter().find(|now| now.stream == then.stream);
+        // A stream that still ends with the same message was neither recreated nor truncated, which saves a request.
+        let end =
+            |window: &StreamWindow| (window.created, window.last_sequence, window.last_stored);
+        let change = if now.map(end) == Some(end(then)) {
+            StreamChange::Continued
+        } else {
+            broker.stream_change(then).await?
+        };
+        Ok(self.verdict(then, now, change))
+    }
+
+    fn verdict(
+        &self,
+        then: &StreamWindow,
+        now: Option<&StreamWindow>,
+        change: StreamChange,
+    ) -> StreamVerdict {
+        let uncounted_loss = |event| StreamVerdict::Lost { at_least: 0, event };
+        let had_backlog = then.pending + then.ack_pending > 0;
+        match (change, now) {
+            (StreamChange::Recreated, _) => {
+                uncounted_loss("was created again, without its messages")
+            }
+            (StreamChange::Truncated, _) => uncounted_loss("has lost its last messages"),
+            (StreamChange::Missing, None) if self.has_new_stream && had_backlog => {
+                uncounted_loss("was deleted")
+            }
+            (_, Some(now)) => {
+                let interval = Interval {
+                    then,
+                    now,
+                    elapsed: self.elapsed,
+                    activity: self.activity,
+                };
+                match interval.lost() {
+                    0 if interval.may_have_lost() => uncounted_loss(
+                        "has deleted messages of unknown subjects that the consumer had not reached",
+                    ),
+                    0 => StreamVerdict::NoLoss,
+                    at_least => StreamVerdict::Lost {
+                        at_least,
+                        event: "has deleted messages before they were handled",
+                    },
+                }
+            }
+            (_, None) if self.present.is_empty() => StreamVerdict::Undecided,
+            (StreamChange::Missing, None) if !self.has_new_stream => StreamVerdict::Undecided,
+            (_, None) => StreamVerdict::NoLoss,
+        }
+    }
 }

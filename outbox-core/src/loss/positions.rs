@@ -1,7 +1,8 @@
-//! Compares two observations of a consumer's position in a stream. All functions are pure.
+//! This module compares two observations of a consumer's position in a stream. All functions are pure.
 //!
-//! A broker does not report that a limit has deleted a message. But a consumer passes each of its messages either by a
-//! delivery, or because the message is gone. The size of the backlog does not show that, because new messages replace lost ones.
+//! A broker does not report that a limit has deleted a message. But a consumer's position passes each of its messages
+//! either by a delivery, or because the message was deleted. So passed messages without a delivery are lost. The size
+//! of the backlog does not show a loss, because new messages replace the lost ones.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ pub enum ReadActivity {
     Unread,
 }
 
-/// What has happened between two observations of one stream.
+/// Two observations of one stream: `then` is the earlier one, and `now` is the later one.
 pub(super) struct Interval<'a> {
     pub(super) then: &'a StreamWindow,
     pub(super) now: &'a StreamWindow,
@@ -26,18 +27,19 @@ pub(super) struct Interval<'a> {
 }
 
 impl Interval<'_> {
-    /// A lower bound of the consumer's messages that were deleted before they were handled.
+    /// Returns a lower bound of the consumer's messages that were deleted before they were handled.
     pub(super) fn lost(&self) -> u64 {
         let Some(deliveries) = self.deliveries() else {
             return 0;
         };
-        let undelivered = self.passed().saturating_sub(deliveries);
-        let undelivered = undelivered.max(self.lost_at_standstill());
+        let skipped = self.passed().saturating_sub(deliveries);
+        let undelivered = skipped.max(self.lost_at_standstill());
         let lost = undelivered + self.expired_in_flight();
         lost.min(self.deletions())
     }
 
-    /// Whether the stream has deleted messages that the consumer may have needed. They can be of other subjects, or handled.
+    /// Returns whether the stream has deleted messages that the consumer may have needed. The loss is not certain,
+    /// because the deleted messages can have had other subjects, or can have been handled.
     pub(super) fn may_have_lost(&self) -> bool {
         let Some(deliveries) = self.deliveries().filter(|_| self.deletions() > 0) else {
             return self.was_unread() && self.has_unseen();
@@ -51,48 +53,54 @@ impl Interval<'_> {
         matches!(self.activity, ReadActivity::Unread)
     }
 
-    /// `None` if the two observations cannot be compared.
+    /// Returns the number of deliveries between the two observations, or `None` if the observations cannot be compared.
     fn deliveries(&self) -> Option<u64> {
         let deliveries = self.now.deliveries.checked_sub(self.then.deliveries);
         deliveries.filter(|_| self.then.generation == self.now.generation)
     }
 
-    /// The messages of all subjects that have left the stream.
+    /// Returns the number of messages, of any subject, that have left the stream between the two observations.
     fn deletions(&self) -> u64 {
-        let deleted = |it: &StreamWindow| it.last_sequence.saturating_sub(it.messages);
+        let deleted = |window: &StreamWindow| window.last_sequence.saturating_sub(window.messages);
         deleted(self.now).saturating_sub(deleted(self.then))
     }
 
-    /// A lower bound of the consumer's messages between its two positions.
+    /// Returns a lower bound of the consumer's messages that lie between its old position and its new position.
     fn passed(&self) -> u64 {
         let Self { then, now, .. } = self;
         let start = position(then);
-        // Later messages are the consumer's only if the stream has no other subjects.
-        let end = match then.is_unfiltered && now.is_unfiltered && !now.deletes_handled {
-            true => position(now),
-            false => position(now).min(then.last_sequence),
+        // Messages that arrived after the first observation certainly belong to the consumer only if the stream has no
+        // other subjects.
+        let counts_arrivals = then.is_unfiltered && now.is_unfiltered && !now.deletes_handled;
+        let end = if counts_arrivals {
+            position(now)
+        } else {
+            position(now).min(then.last_sequence)
         };
         let ahead = then.last_sequence.saturating_sub(start);
         let of_others = ahead.saturating_sub(then.pending);
         end.saturating_sub(start + of_others)
     }
 
-    /// The loss of a consumer without a delivery, if its next message is gone.
+    /// Returns the loss of a consumer that got no delivery, although its next message has left the stream.
     fn lost_at_standstill(&self) -> u64 {
         let Self { then, now, .. } = self;
         let Some(next) = then.oldest_sequence.filter(|_| then.ack_pending == 0) else {
             return 0;
         };
-        let is_gone = now.pending == 0 || now.oldest_sequence > Some(next);
+        let is_next_deleted = now.pending == 0 || now.oldest_sequence > Some(next);
         // In a work queue, the message can have been handled between the two requests of one observation.
         let is_certain = !now.deletes_handled || self.has_expired() || now.pending == 0;
-        if self.deliveries() == Some(0) && is_gone && is_certain {
+        if self.deliveries() == Some(0) && is_next_deleted && is_certain {
             return then.pending.saturating_sub(now.pending).max(1);
         }
         0
     }
 
-    /// A delivered message is also acknowledged without another delivery, so it counts only after its deadline.
+    /// Returns the number of delivered messages that the age limit has deleted before their acknowledgement.
+    ///
+    /// An acknowledgement also lowers `ack_pending` without a new delivery. So a decrease counts as a loss only after
+    /// the oldest message has reached the age limit.
     fn expired_in_flight(&self) -> u64 {
         if self.deliveries() == Some(0) && self.has_expired() {
             return self.then.ack_pending.saturating_sub(self.now.ack_pending);
@@ -100,25 +108,26 @@ impl Interval<'_> {
         0
     }
 
-    /// Whether the age limit of the consumer's oldest message has ended.
+    /// Returns whether the consumer's oldest message has reached the stream's age limit since the first observation.
     fn has_expired(&self) -> bool {
         expiry::time_left(self.then).is_some_and(|left| left <= self.elapsed)
     }
 
-    /// Whether the stream has deleted the oldest message of a consumer that was behind.
+    /// Returns whether the stream has deleted the oldest message of a consumer that was behind.
     fn is_overtaken(&self, deliveries: u64) -> bool {
         let Self { then, now, .. } = self;
         let is_deleted = then
             .oldest_sequence
-            .is_some_and(|it| it < now.first_sequence);
-        // `passed` is then exact, and has found no loss.
-        let is_known = then.is_unfiltered && then.ack_pending == 0 && !now.deletes_handled;
+            .is_some_and(|oldest| oldest < now.first_sequence);
+        // Under these conditions `passed` is exact, so `lost` would have found any loss.
+        let is_exact = then.is_unfiltered && then.ack_pending == 0 && !now.deletes_handled;
         let has_waited = then.oldest > Some(Periods::current().consumer_watch);
         let is_behind = !now.deletes_handled && (then.pending > deliveries || has_waited);
-        is_deleted && !is_known && (is_behind || self.has_expired())
+        is_deleted && !is_exact && (is_behind || self.has_expired())
     }
 
-    /// Whether a limit per subject has deleted messages, while the consumer's backlog has not grown with the stream.
+    /// Returns whether a limit per subject may have deleted unread messages. The sign is a backlog that has not grown
+    /// with the stream.
     const fn is_thinned_out(&self, deliveries: u64) -> bool {
         let Self { then, now, .. } = self;
         let Some(limit) = now.max_per_subject else {
@@ -128,11 +137,11 @@ impl Interval<'_> {
         let is_incomplete = then.pending + arrivals > deliveries + now.pending;
         // A subject loses an unread message only when it has `limit` later ones.
         let is_slow = then.pending > deliveries && deliveries + now.pending >= limit;
-        let was_away = self.was_unread() && now.pending >= limit;
-        is_incomplete && (is_slow || was_away)
+        let was_unread_at_limit = self.was_unread() && now.pending >= limit;
+        is_incomplete && (is_slow || was_unread_at_limit)
     }
 
-    /// Whether messages have come and gone without a delivery.
+    /// Returns whether messages were stored and deleted again between the two observations, without a delivery.
     const fn has_unseen(&self) -> bool {
         let Self { then, now, .. } = self;
         let unseen = now.first_sequence.saturating_sub(then.last_sequence + 1);
@@ -142,9 +151,10 @@ impl Interval<'_> {
     }
 }
 
-/// The sequence up to which the consumer gets no first delivery any more.
+/// Returns the sequence up to which each message was either delivered to the consumer or deleted.
 fn position(window: &StreamWindow) -> u64 {
-    // In a work queue, the first sequence also moves with acknowledgements, and is read later than the deliveries.
+    // A work queue deletes acknowledged messages, so its first sequence also moves without a loss. That sequence is
+    // read later than the deliveries, so it can be ahead of them.
     if window.deletes_handled {
         return window.delivered_sequence;
     }
@@ -156,7 +166,8 @@ fn position(window: &StreamWindow) -> u64 {
 mod tests {
     use super::*;
 
-    /// A stream with the messages `first..=last`, all of which the consumer wants. It has handled those up to `delivered`.
+    /// Returns a stream with the messages `first..=last`, all of which the consumer wants. The consumer has handled the
+    /// messages up to `delivered`.
     fn window(first: u64, last: u64, delivered: u64, deliveries: u64) -> StreamWindow {
         let next = first.max(delivered + 1);
         StreamWindow {
@@ -172,7 +183,7 @@ mod tests {
         }
     }
 
-    /// The same with a stream in which every other message is of another subject.
+    /// Changes a window so that every second message of its stream has another subject.
     fn mixed(window: StreamWindow) -> StreamWindow {
         StreamWindow {
             pending: window.pending / 2,
@@ -202,21 +213,24 @@ mod tests {
 
     #[test]
     fn new_messages_hide_no_loss() {
-        let (then, now) = (window(1, 100, 0, 0), window(11, 110, 0, 0));
+        let then = window(1, 100, 0, 0);
+        let now = window(11, 110, 0, 0);
         assert_eq!(compare(&then, &now).0, 10);
         assert_eq!(compare(&mixed(then), &mixed(now)).0, 1);
     }
 
     #[test]
     fn a_slow_consumer_reports_what_it_has_skipped() {
-        let (then, now) = (window(1, 100, 0, 0), window(31, 130, 30, 10));
+        let then = window(1, 100, 0, 0);
+        let now = window(31, 130, 30, 10);
         assert_eq!(compare(&then, &now).0, 20);
         assert_eq!(compare(&mixed(then), &mixed(now)), (0, true));
     }
 
     #[test]
     fn a_burst_between_two_observations_is_found() {
-        let (then, now) = (window(1, 10, 10, 10), window(61, 110, 110, 70));
+        let then = window(1, 10, 10, 10);
+        let now = window(61, 110, 110, 70);
         assert_eq!(compare(&then, &now).0, 40);
     }
 

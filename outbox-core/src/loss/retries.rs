@@ -1,4 +1,4 @@
-//! Finds messages that a stream has deleted while they waited for a retry.
+//! This module finds messages that a stream has deleted while they waited for a retry.
 //!
 //! The broker treats such a message as acknowledged. Only the attempt log shows that it was not handled.
 
@@ -14,20 +14,24 @@ use crate::{
     text::counted,
 };
 
-/// Records such messages as a loss, and removes them from the attempt log. Returns whether it has found any.
+/// Records a loss for the messages that a stream has deleted during their wait for a retry, and removes them from the
+/// attempt log. Returns whether a loss was recorded.
 ///
-/// `windows` were read after `observed_at`.
+/// The caller must have read `windows` after `observed_at`.
 pub(crate) async fn record_deleted(
     store: &impl RuntimeStore,
     consumer: &str,
     windows: &[StreamWindow],
     observed_at: Instant,
 ) -> Result<bool, StoreError> {
-    let has_deleted = windows.iter().any(|it| it.messages < it.last_sequence);
+    let has_deleted = windows
+        .iter()
+        .any(|window| window.messages < window.last_sequence);
     let Some(oldest) = oldest_unsettled(windows).filter(|_| has_deleted) else {
         return Ok(false);
     };
-    // A message that has failed before the oldest unsettled one was stored is not among the unsettled ones.
+    // A message that failed before the oldest unsettled message was stored is older than every unsettled message. So
+    // the broker no longer has it.
     let margin = observed_at.elapsed() + Periods::current().consumer_watch;
     let deleted = store.broker_retries(consumer, oldest + margin).await?;
     if deleted.is_empty() {
@@ -35,7 +39,7 @@ pub(crate) async fn record_deleted(
     }
 
     let mut losses = store.losses().await?.into_iter();
-    let Some(stored) = losses.find(|it| it.consumer == consumer) else {
+    let Some(stored) = losses.find(|loss| loss.consumer == consumer) else {
         return Ok(false);
     };
     let messages = counted(deleted.len() as u64, "message");
@@ -43,7 +47,7 @@ pub(crate) async fn record_deleted(
         reason: Some(format!(
             "a stream has deleted {messages} that waited for a retry"
         )),
-        // The comparison of the positions can have counted the same messages.
+        // The count stays 0, because the comparison of the positions can have counted these messages already.
         count: 0,
         ..stored
     };
@@ -56,9 +60,12 @@ pub(crate) async fn record_deleted(
     Ok(true)
 }
 
-/// The age of the oldest message that the consumer has not settled. Zero without such a message, and `None` if it is unknown.
+/// Returns the age of the oldest message that the consumer has not settled. The age is zero without such a message, and
+/// `None` if it is unknown.
 fn oldest_unsettled(windows: &[StreamWindow]) -> Option<Duration> {
-    let with_backlog = windows.iter().filter(|it| it.pending + it.ack_pending > 0);
-    let mut ages = with_backlog.map(|it| it.oldest);
+    let with_backlog = windows
+        .iter()
+        .filter(|window| window.pending + window.ack_pending > 0);
+    let mut ages = with_backlog.map(|window| window.oldest);
     ages.try_fold(Duration::ZERO, |oldest, age| Some(oldest.max(age?)))
 }

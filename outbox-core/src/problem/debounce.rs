@@ -1,7 +1,12 @@
-//! The rule for an operation that is repeated until it works, such as connecting.
+//! This module decides how to report an operation that is repeated until it works, such as connecting.
 //!
-//! Its failure is a notice at first, because a restart of a server needs no person. A failure that has lasted stays for some time
-//! after its end, because the operation often seems to work at the start of each try.
+//! A failure is a notice at first, because a restart of a server needs no person. A failure that has lasted is still
+//! reported for some time after its end, because the operation often seems to work at the start of each try.
+//!
+//! | the failure | is present | has ended less than `Periods::recovery` ago |
+//! |---|---|---|
+//! | has lasted less than `Periods::failing` | a notice | not reported, but a new failure continues the episode |
+//! | has lasted longer | an error | an error |
 
 use tokio::time::Instant;
 
@@ -11,6 +16,7 @@ use crate::periods::Periods;
 #[derive(Debug, Default)]
 pub(crate) struct Debounce(Vec<Episode>);
 
+/// The failures of one operation that follow each other without a recovery.
 #[derive(Debug)]
 struct Episode {
     problem: Problem,
@@ -20,11 +26,15 @@ struct Episode {
 }
 
 impl Debounce {
-    /// Takes the failures of this moment, and returns those to report.
+    /// Records the current failures, and returns the problems to report.
     pub(crate) fn update(&mut self, now: Instant, failures: &[Problem]) -> Vec<Problem> {
         let periods = Periods::current();
         for problem in failures {
-            if !self.0.iter().any(|it| it.problem.is_same(problem)) {
+            if !self
+                .0
+                .iter()
+                .any(|episode| episode.problem.is_same(problem))
+            {
                 self.0.push(Episode {
                     problem: problem.clone(),
                     began: now,
@@ -34,21 +44,23 @@ impl Debounce {
             }
         }
         self.0.retain_mut(|episode| {
-            let present = failures.iter().find(|it| it.is_same(&episode.problem));
+            let present = failures
+                .iter()
+                .find(|failure| failure.is_same(&episode.problem));
             episode.is_present = present.is_some();
             if let Some(problem) = present {
-                (episode.problem, episode.last_seen) = (problem.clone(), now);
+                episode.problem = problem.clone();
+                episode.last_seen = now;
             }
             now - episode.last_seen < periods.recovery
         });
-        let report = |it: &Episode| {
-            let has_lasted = it.last_seen - it.began >= periods.failing;
-            (it.is_present || has_lasted).then(|| {
-                it.problem
-                    .clone()
-                    .lasting(now - it.began)
-                    .notice_if(!has_lasted)
-            })
+        let report = |episode: &Episode| {
+            let has_lasted = episode.last_seen - episode.began >= periods.failing;
+            if !episode.is_present && !has_lasted {
+                return None;
+            }
+            let problem = episode.problem.clone().lasting(now - episode.began);
+            Some(problem.notice_if(!has_lasted))
         };
         self.0.iter().filter_map(report).collect()
     }
@@ -61,9 +73,11 @@ mod tests {
     use super::*;
     use crate::ProblemKind;
 
-    /// One character per five seconds: `x` fails. Returns `E` for an error and `n` for a notice.
+    /// Simulates one character of `states` per five seconds, where `x` is a failure. Returns `E` for an error and `n`
+    /// for a notice.
     fn reports(states: &str) -> String {
-        let (mut debounce, mut now) = (Debounce::default(), Instant::now());
+        let mut debounce = Debounce::default();
+        let mut now = Instant::now();
         let report = |state| {
             now += Duration::from_secs(5);
             let failure =
@@ -71,7 +85,7 @@ mod tests {
             debounce
                 .update(now, failure.as_slice())
                 .first()
-                .map_or('-', |it| if it.is_notice() { 'n' } else { 'E' })
+                .map_or('-', |problem| if problem.is_notice() { 'n' } else { 'E' })
         };
         states.chars().map(report).collect()
     }

@@ -1,7 +1,8 @@
-//! The rule for calls of which some fail and some succeed.
+//! This module decides how to report calls of which some fail and some succeed.
 //!
-//! The problem begins when more than half of the recent calls have failed, and ends when at most a tenth have. The gap
-//! between the two limits keeps it from flickering if failures come in waves.
+//! The problem begins after several failures in a row, or when more than half of the recent calls have failed. A
+//! problem that has lasted ends when at most a tenth of the recent calls have failed. The gap between the two limits
+//! keeps the problem from flickering if failures come in waves.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,9 +11,9 @@ use tokio::time::Instant;
 use super::{Problem, ProblemKind, retries::REPEATED};
 use crate::periods::Periods;
 
-/// Fewer failures among successes say nothing about their share.
-const MANY: u64 = 5;
-/// If the last calls have failed and no call follows, the problem stays for so long.
+/// The share of failures counts only from this number of failures on. A smaller sample proves nothing.
+const MIN_FAILURES: u64 = 5;
+/// If the last calls have failed and no call follows, the problem stays for this time.
 const REMEMBERED: Duration = Duration::from_mins(10);
 
 /// What is known about the call that follows the recorded calls.
@@ -27,74 +28,91 @@ pub(crate) enum NextCall {
 /// The recent failures and successes of one kind of call.
 #[derive(Debug, Default)]
 pub(crate) struct FailureRate {
-    /// The calls from the oldest recent failure on. An entry begins with a failure, at most once per second.
-    recent: VecDeque<Calls>,
-    /// The failures since the last success, and when the first of these calls began.
-    streak: Option<(u64, Instant)>,
-    /// When the first call of the present problem began.
+    /// The calls since the oldest recent failure. A failure begins a new bucket, at most once per second.
+    recent: VecDeque<CallBucket>,
+    streak: Option<FailureStreak>,
+    /// The time at which the first call of the current problem began. `None` while there is no problem.
     since: Option<Instant>,
-    last: Option<Failure>,
+    last: Option<LastFailure>,
 }
 
+/// The calls from one failure until the next bucket.
 #[derive(Debug)]
-struct Calls {
+struct CallBucket {
+    /// The time at which the bucket's first call failed.
     at: Instant,
+    /// The time at which the bucket's first call began.
     began: Instant,
     failed: u64,
     succeeded: u64,
 }
 
+/// The failures since the last success.
+#[derive(Debug, Clone, Copy)]
+struct FailureStreak {
+    failures: u64,
+    /// The time at which the first of the failed calls began.
+    began: Instant,
+}
+
 #[derive(Debug)]
-struct Failure {
+struct LastFailure {
     at: Instant,
-    /// For how long a call is recent. Calls that hang report nothing until their time-out, so it includes their duration.
+    /// The time for which a call counts as recent. It includes the duration of the failed call, because calls that hang
+    /// report nothing until their time-out.
     window: Duration,
     error: String,
+}
+
+/// The numbers of recent calls.
+struct CallCounts {
+    failed: u64,
+    all: u64,
 }
 
 impl FailureRate {
     pub(crate) fn succeeded(&mut self) {
         self.streak = None;
-        if let Some(calls) = self.recent.back_mut() {
-            calls.succeeded += 1;
+        if let Some(bucket) = self.recent.back_mut() {
+            bucket.succeeded += 1;
         }
     }
 
-    /// A call has failed at `now`, after the time `took`.
+    /// Records a call that has failed at `now`, after it ran for the time `took`.
     pub(crate) fn failed(&mut self, now: Instant, took: Duration, error: &str) {
-        self.count(now);
+        self.refresh(now);
         let began = now.checked_sub(took).unwrap_or(now);
-        match self
-            .recent
-            .back_mut()
-            .filter(|calls| now - calls.at < Duration::from_secs(1))
-        {
-            Some(calls) => calls.failed += 1,
-            None => self.recent.push_back(Calls {
+        match self.recent.back_mut() {
+            Some(bucket) if now - bucket.at < Duration::from_secs(1) => bucket.failed += 1,
+            _ => self.recent.push_back(CallBucket {
                 at: now,
                 began,
                 failed: 1,
                 succeeded: 0,
             }),
         }
-        self.streak.get_or_insert((0, began)).0 += 1;
-        self.last = Some(Failure {
+        let streak = self
+            .streak
+            .get_or_insert(FailureStreak { failures: 0, began });
+        streak.failures += 1;
+        self.last = Some(LastFailure {
             at: now,
             window: Periods::current().late + took,
             error: error.to_owned(),
         });
-        let (failed, all) = self.count(now);
-        let by_share = self
-            .recent
-            .front()
-            .filter(|_| failed >= MANY && failed * 2 > all);
-        self.since = self
-            .since
-            .or(self.long_streak().map(|(_, began)| began))
-            .or(by_share.map(|it| it.began));
+
+        let CallCounts { failed, all } = self.refresh(now);
+        if self.since.is_some() {
+            return;
+        }
+        if let Some(streak) = self.long_streak() {
+            self.since = Some(streak.began);
+        } else if failed >= MIN_FAILURES && failed * 2 > all {
+            self.since = self.recent.front().map(|bucket| bucket.began);
+        }
     }
 
-    /// `who` begins the summary. `will_retry` says that a failed call will be repeated, so a pause is no recovery.
+    /// Returns the current problem, if there is one. `who` names the caller at the start of the summary.
     pub(crate) fn problem(
         &mut self,
         now: Instant,
@@ -103,14 +121,17 @@ impl FailureRate {
         next_call: NextCall,
     ) -> Option<Problem> {
         let will_retry = next_call == NextCall::Retry;
-        let (failed, all) = self.count(now);
-        let (since, last) = (self.since?, self.last.as_ref()?);
-        // The failures of a handler can have ended as dead letters. The next call of the application probably fails, too.
+        let CallCounts { failed, all } = self.refresh(now);
+        let since = self.since?;
+        let last = self.last.as_ref()?;
+        // Without recent failures or a pending retry, a handler's problem is only a notice, because its messages can
+        // have become dead letters. A failing operation of the application stays current, because its next call
+        // probably fails, too.
         let is_current = failed > 0 || will_retry || kind == ProblemKind::OperationFailing;
         let summary = match self.long_streak() {
             _ if failed == 0 && !will_retry && now - last.at > REMEMBERED => return None,
-            Some((count, _)) if count >= failed => {
-                format!("{who} has failed {count} times in a row")
+            Some(FailureStreak { failures, .. }) if failures >= failed => {
+                format!("{who} has failed {failures} times in a row")
             }
             _ => format!("{who} has failed {failed} of the last {all} times"),
         };
@@ -123,25 +144,37 @@ impl FailureRate {
         )
     }
 
-    fn long_streak(&self) -> Option<(u64, Instant)> {
-        self.streak.filter(|(count, _)| *count >= REPEATED.into())
+    /// Returns the failures in a row, if there are enough of them to be a problem.
+    fn long_streak(&self) -> Option<FailureStreak> {
+        self.streak
+            .filter(|streak| streak.failures >= REPEATED.into())
     }
 
-    /// Forgets old calls, and ends the problem if it is over. Returns the numbers of failed calls and of all calls.
-    fn count(&mut self, now: Instant) -> (u64, u64) {
-        let window = self.last.as_ref().map_or(Duration::ZERO, |it| it.window);
-        self.recent.retain(|calls| now - calls.at < window);
-        let failed: u64 = self.recent.iter().map(|it| it.failed).sum();
-        let all = failed + self.recent.iter().map(|it| it.succeeded).sum::<u64>();
-        // A problem that has only been a notice ends at the upper limit. Otherwise one late failure would make it an error.
+    /// Forgets old calls, ends the problem if few enough recent calls have failed, and counts the recent calls.
+    fn refresh(&mut self, now: Instant) -> CallCounts {
+        let window = self
+            .last
+            .as_ref()
+            .map_or(Duration::ZERO, |last| last.window);
+        self.recent.retain(|bucket| now - bucket.at < window);
+        let failed: u64 = self.recent.iter().map(|bucket| bucket.failed).sum();
+        let succeeded: u64 = self.recent.iter().map(|bucket| bucket.succeeded).sum();
+        let all = failed + succeeded;
         let has_lasted = self
             .since
             .zip(self.last.as_ref())
             .is_some_and(|(since, last)| last.at - since >= Periods::current().failing);
-        if self.long_streak().is_none() && failed * if has_lasted { 10 } else { 2 } <= all {
+        // A problem that has only been a notice ends as soon as half of the calls succeed. Otherwise one late failure would
+        // turn the notice into an error.
+        let has_recovered = if has_lasted {
+            failed * 10 <= all
+        } else {
+            failed * 2 <= all
+        };
+        if self.long_streak().is_none() && has_recovered {
             self.since = None;
         }
-        (failed, all)
+        CallCounts { failed, all }
     }
 }
 
@@ -151,7 +184,8 @@ mod tests {
 
     /// `calls` has one character per `step` seconds: `x` fails, `.` succeeds. Returns `E` for an error and `n` for a notice.
     fn reports(step: u64, calls: &str, next_call: NextCall) -> String {
-        let (mut rate, mut now) = (FailureRate::default(), Instant::now());
+        let mut rate = FailureRate::default();
+        let mut now = Instant::now();
         let report = |call| {
             now += Duration::from_secs(step);
             match call {
@@ -160,7 +194,7 @@ mod tests {
                 _ => {}
             }
             rate.problem(now, ProblemKind::HandlersFailing, "it", next_call)
-                .map_or('-', |it| if it.is_notice() { 'n' } else { 'E' })
+                .map_or('-', |problem| if problem.is_notice() { 'n' } else { 'E' })
         };
         calls.chars().map(report).collect()
     }
@@ -170,7 +204,7 @@ mod tests {
         assert!(
             reports(1, &"x..".repeat(100), NextCall::Retry)
                 .chars()
-                .all(|it| it == '-')
+                .all(|report| report == '-')
         );
         assert!(!reports(1, &"xxx...........".repeat(20), NextCall::Retry).contains('E'));
         assert_eq!(reports(5, "xxxx......", NextCall::Retry), "--nnnnn---");

@@ -1,4 +1,4 @@
-//! The kinds and severities of problems.
+//! This module defines the kinds and severities of problems.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ProblemKind {
-    /// The broker no longer has messages that a consumer may not have handled. It lasts until an operator acknowledges it.
+    /// The broker no longer has messages that a consumer may not have handled. The problem lasts until an operator
+    /// acknowledges the loss.
     MessagesLost,
     /// There are dead letters, or later messages of their ordering keys wait for them.
     DeadLetters,
@@ -27,7 +28,7 @@ pub enum ProblemKind {
     HandlersFailing,
     /// Work waits and no process does it, or a process sends no heartbeat.
     NoProcess,
-    /// Work waits and has a process, but does not move.
+    /// Work waits, and its process makes no progress.
     Stalled,
     /// A setting can cause duplicates or outages.
     Settings,
@@ -35,7 +36,7 @@ pub enum ProblemKind {
     Paused,
     /// Messages wait for another attempt.
     Retrying,
-    /// Work has been waiting for more than a minute, and moves.
+    /// Work has been waiting for more than a minute, although its process makes progress.
     Behind,
     /// A part of the state cannot be read, or a newer version of outbox reports another kind.
     #[serde(other)]
@@ -48,9 +49,9 @@ impl ProblemKind {
         json.as_str().unwrap_or("unknown").to_owned()
     }
 
-    pub(super) const fn severity(self, is_notice: bool) -> Severity {
+    /// Returns the severity that a problem of this kind has, unless it is only a notice.
+    pub(super) const fn severity(self) -> Severity {
         match self {
-            _ if is_notice => Severity::Notice,
             Self::MessagesLost | Self::DeadLetters | Self::MessagesExpiring => Severity::Critical,
             _ => Severity::Error,
         }

@@ -1,4 +1,4 @@
-//! The problems that health reports and overviews name, and the rules that both share.
+//! This module defines the problems that health reports and overviews name, and the rules that both share.
 //!
 //! A problem states what was observed. Its cause is only in its error, which a server or a handler has written.
 //! The rules are pure functions.
@@ -32,8 +32,9 @@ pub(crate) use self::{
 
 /// An observation that operators should know. A person must act, unless it is a [notice](Self::is_notice).
 ///
-/// As text, a problem is its [summary](Self::summary) and its [error](Self::error). As JSON, it has the fields `code`, `severity`,
-/// `summary`, `error`, `component`, `about`, `count`, `dead_letter` and `since`. Only the first three are never `null`.
+/// As text, a problem is its [summary](Self::summary) and its [error](Self::error). As JSON, it has the fields `code`,
+/// `severity`, `summary`, `error`, `component`, `about`, `count`, `dead_letter` and `since`. Only the first three are
+/// never `null`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     #[serde(rename = "code")]
@@ -42,7 +43,7 @@ pub struct Problem {
     summary: String,
     error: Option<String>,
     component: Option<Component>,
-    /// Tells problems of one kind and component apart, such as two subjects.
+    /// The detail that distinguishes problems of one kind and component, such as a subject.
     about: Option<String>,
     count: Option<u64>,
     dead_letter: Option<DeadLetterId>,
@@ -53,74 +54,74 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The kind of the observation.
+    /// Returns the kind of the observation.
     #[must_use]
     pub const fn kind(&self) -> ProblemKind {
         self.kind
     }
 
-    /// The name of its kind for alerts and scripts, such as `no-process`.
+    /// Returns the name of the problem's kind for alerts and scripts, such as `no-process`.
     #[must_use]
     pub fn code(&self) -> String {
         self.kind.code()
     }
 
-    /// How urgent the problem is.
+    /// Returns how urgent the problem is.
     #[must_use]
     pub const fn severity(&self) -> Severity {
         self.severity
     }
 
-    /// Whether no action is needed yet. `outbox check` does not fail because of a notice.
+    /// Returns whether the problem needs no action yet. `outbox check` does not fail because of a notice.
     #[must_use]
     pub fn is_notice(&self) -> bool {
         self.severity == Severity::Notice
     }
 
-    /// One sentence without the error. Names are between backticks.
+    /// Returns one sentence that describes the problem, without the error. Names are between backticks.
     #[must_use]
     pub fn summary(&self) -> &str {
         &self.summary
     }
 
-    /// The last error of the database, the broker or the handler.
+    /// Returns the last error of the database, the broker or the handler.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
 
-    /// The consumer or relay that has the problem.
+    /// Returns the consumer or relay that has the problem.
     #[must_use]
     pub fn component(&self) -> Option<Component> {
         self.component.clone()
     }
 
-    /// The number of messages that wait, are dead or are lost, if that is known.
+    /// Returns the number of messages that wait, are dead or are lost, if that number is known.
     #[must_use]
     pub const fn count(&self) -> Option<u64> {
         self.count
     }
 
-    /// A dead letter that blocks its ordering key.
+    /// Returns the dead letter that blocks its ordering key, if that is the problem.
     #[must_use]
     pub const fn dead_letter(&self) -> Option<DeadLetterId> {
         self.dead_letter
     }
 
-    /// The subscribed subject that no running build handles, if that is the problem.
+    /// Returns the subscribed subject that no running build handles, if that is the problem.
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
         self.subject.as_deref()
     }
 
-    /// When the problem began, if that is known.
+    /// Returns the time at which the problem began, if that time is known.
     #[must_use]
     pub const fn since(&self) -> Option<SystemTime> {
         self.since
     }
 }
 
-/// For the other crates of outbox.
+/// These constructors and setters are for the other crates of outbox.
 #[doc(hidden)]
 #[allow(
     clippy::return_self_not_must_use,
@@ -131,7 +132,7 @@ impl Problem {
     pub fn new(kind: ProblemKind, summary: impl AsRef<str>) -> Self {
         Self {
             kind,
-            severity: kind.severity(false),
+            severity: kind.severity(),
             summary: one_line(summary.as_ref(), 1000),
             error: None,
             component: None,
@@ -147,14 +148,14 @@ impl Problem {
         Self::new(ProblemKind::OperationFailing, summary).with_error(error)
     }
 
-    /// A wrong setting. `error` says what to change.
+    /// Reports a wrong setting. `error` says what to change.
     pub fn setting(about: &str, error: &str) -> Self {
         Self::new(ProblemKind::Settings, "a setting is wrong")
             .about(about)
             .with_error(error)
     }
 
-    /// The state of `what` cannot be read.
+    /// Reports that the state of `what` cannot be read.
     pub fn unknown(what: &str, error: &str) -> Self {
         let problem = Self::new(
             ProblemKind::Unknown,
@@ -163,7 +164,8 @@ impl Problem {
         problem.about(what).with_error(error)
     }
 
-    /// Later messages of `keys` ordering keys wait for dead letters. Without a `consumer`, they are events of the outbox.
+    /// Reports that dead letters block `keys` ordering keys. Without a `consumer`, the blocked messages are events of
+    /// the outbox.
     pub fn blocked_keys(
         consumer: Option<&str>,
         keys: u64,
@@ -185,7 +187,7 @@ impl Problem {
         }
     }
 
-    /// `by` has the operator's name and reason.
+    /// Reports a paused component as a notice. `by` has the operator's name and reason.
     pub fn paused(component: Component, by: &str) -> Self {
         let summary = format!("{component} is paused by {by}");
         let problem = Self::new(ProblemKind::Paused, summary);
@@ -225,8 +227,17 @@ impl Problem {
         self.began(SystemTime::now().checked_sub(time))
     }
 
+    /// Makes the problem a notice if the condition holds. Otherwise the problem gets the severity of its kind.
+    #[expect(
+        clippy::fn_params_excessive_bools,
+        reason = "the method's name says what the condition means"
+    )]
     pub fn notice_if(mut self, is_notice: bool) -> Self {
-        self.severity = self.kind.severity(is_notice);
+        self.severity = if is_notice {
+            Severity::Notice
+        } else {
+            self.kind.severity()
+        };
         self
     }
 
@@ -236,14 +247,21 @@ impl Problem {
         self
     }
 
-    /// Whether both report the same problem. Their counts and errors can differ.
+    /// Returns whether `self` and `other` report the same problem. Their counts and errors can differ.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.component, &self.about) == (other.kind, &other.component, &other.about)
     }
 
-    /// Sorts by urgency. Of several reports of one problem, the first of the most urgent ones stays.
+    /// Sorts the problems by urgency, and removes duplicates. Of several reports of one problem, the most urgent report
+    /// stays.
     pub fn rank(mut problems: Vec<Self>) -> Vec<Self> {
-        problems.sort_by_key(|it| (it.severity, it.kind, it.dead_letter.is_none()));
+        problems.sort_by_key(|problem| {
+            (
+                problem.severity,
+                problem.kind,
+                problem.dead_letter.is_none(),
+            )
+        });
         let mut ranked: Vec<Self> = Vec::new();
         for problem in problems {
             if !ranked.iter().any(|kept| kept.is_same(&problem)) {

@@ -1,4 +1,4 @@
-//! The rule for messages that wait for another attempt.
+//! This module decides how to report messages that wait for another attempt.
 
 use std::time::Duration;
 
@@ -11,42 +11,47 @@ pub(super) const REPEATED: u32 = 3;
 /// The observations of one message.
 #[derive(Debug, Clone, Copy)]
 pub struct Retried {
-    /// A wait that the handler has asked for is no failure.
+    /// The number of failed attempts. A wait that the handler has asked for does not count as a failure.
     pub failures: u32,
-    /// The time since its first attempt has ended.
+    /// The time since the message's first attempt has ended.
     pub age: Duration,
-    /// The time until its next attempt.
+    /// The time until the message's next attempt.
     pub delay: Duration,
 }
 
-/// A message that has failed repeatedly or is late is a notice. If it is both, a person must act.
+/// Returns the problem of a consumer's retries. A message that has failed repeatedly, or is late, causes a notice. If a
+/// message is both, a person must act.
 pub fn problem(
     consumer: &str,
     messages: impl Iterator<Item = Retried>,
     error: Option<&str>,
 ) -> Option<Problem> {
     let late = Periods::current().late;
-    let (mut count, mut oldest, mut is_stuck) = (0, Duration::ZERO, false);
-    for it in
-        messages.filter(|it| it.failures >= REPEATED || it.age.saturating_add(it.delay) >= late)
-    {
-        (count, oldest) = (count + 1, oldest.max(it.age));
-        is_stuck |= it.failures >= REPEATED && it.age >= late;
+    let mut count = 0;
+    let mut oldest = Duration::ZERO;
+    let mut is_stuck = false;
+    for message in messages {
+        let fails_repeatedly = message.failures >= REPEATED;
+        let will_be_late = message.age.saturating_add(message.delay) >= late;
+        if fails_repeatedly || will_be_late {
+            count += 1;
+            oldest = oldest.max(message.age);
+            is_stuck |= fails_repeatedly && message.age >= late;
+        }
     }
-    (count > 0).then(|| {
-        Problem::new(
-            ProblemKind::Retrying,
-            format!(
-                "consumer `{consumer}` retries {}",
-                counted(count, "message")
-            ),
-        )
+    if count == 0 {
+        return None;
+    }
+    let summary = format!(
+        "consumer `{consumer}` retries {}",
+        counted(count, "message")
+    );
+    let problem = Problem::new(ProblemKind::Retrying, summary)
         .of_consumer(consumer)
         .with_count(count)
         .with_error(error)
-        .lasting(oldest)
-        .notice_if(!is_stuck)
-    })
+        .lasting(oldest);
+    Some(problem.notice_if(!is_stuck))
 }
 
 #[cfg(test)]
@@ -61,7 +66,7 @@ mod tests {
                 age: Duration::from_secs(age),
                 delay: Duration::from_secs(delay),
             };
-            problem("mails", [message].into_iter(), None).map(|it| !it.is_notice())
+            problem("mails", [message].into_iter(), None).map(|problem| !problem.is_notice())
         };
         assert_eq!(needs_a_person(2, 3, 4), None);
         assert_eq!(needs_a_person(4, 15, 16), Some(false));

@@ -1,4 +1,4 @@
-//! The rule for work that waits, in an outbox or for a consumer.
+//! This module decides how to report work that waits, in an outbox or for a consumer.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::{
     text::{counted, rough},
 };
 
-/// The minutes that `peaks` needs: ten, the three before them, and the present one.
+/// The number of minutes that [`Stage::problem`] needs to see a growing backlog: ten complete minutes, the three
+/// minutes before them for comparison, and the current minute.
 pub const MINUTES: usize = 14;
 
 /// The work that waits for a relay or a consumer that is not paused.
@@ -23,16 +24,17 @@ pub struct Stage {
 /// Whether the work of a stage is being done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flow {
-    /// A process works on it.
+    /// A process makes progress with the work.
     Moving,
-    /// A process has the work, and has done none recently.
+    /// A process is responsible for the work, and has made no progress recently.
     Still,
-    /// No process has had the work for this time.
+    /// No process has been responsible for the work for this time.
     Unattended(Duration),
 }
 
 impl Stage {
-    /// `waiting` is `None` if the messages cannot be counted. `oldest` is how long the first one is known to have waited.
+    /// Describes the waiting work. `waiting` is `None` if the messages cannot be counted. `oldest` is the time for
+    /// which the first message is known to have waited.
     pub fn new(component: Component, waiting: impl Into<Option<u64>>, oldest: Duration) -> Self {
         Self {
             component,
@@ -41,19 +43,21 @@ impl Stage {
         }
     }
 
-    /// `peaks` has the largest backlog of each recent minute. The present minute is the last one.
-    /// A backlog that is too large to count is `u64::MAX`.
+    /// Returns the problem of the waiting work, if there is one.
+    ///
+    /// `peaks` has the largest backlog of each recent minute, and ends with the current minute. A backlog that is too
+    /// large to count is `u64::MAX`.
     #[must_use]
     pub fn problem(self, flow: Flow, peaks: &[u64]) -> Option<Problem> {
-        let (component, waiting, oldest) = (self.component, self.waiting, self.oldest);
+        let Self {
+            component,
+            waiting,
+            oldest,
+        } = self;
         let late = Periods::current().late;
-        let (kind, name, noun, verb) = match &component {
-            Component::Consumer(name) => ("consumer", name, "message", "handle"),
-            Component::Relay(name) => ("the relay of target", name, "event", "publish"),
-        };
-        let who = format!("{kind} `{name}`");
-        let work = waiting.map_or(format!("an unknown number of {noun}s"), |it| {
-            counted(it, noun)
+        let Wording { who, noun, verb } = Wording::of(&component);
+        let work = waiting.map_or(format!("an unknown number of {noun}s"), |count| {
+            counted(count, noun)
         });
         let problem = match flow {
             _ if waiting == Some(0) => return None,
@@ -67,14 +71,7 @@ impl Stage {
                 Problem::new(ProblemKind::Stalled, summary)
             }
             Flow::Moving => {
-                let trend = match waiting.zip(peaks.iter().rev().take(2).max()) {
-                    _ if keeps_growing(peaks) => ", and has not kept up for ten minutes",
-                    Some((count, &peak @ 1..)) if count > peak => ", and its backlog grows",
-                    Some((count, &peak)) if count < peak - peak / 10 && peak < u64::MAX => {
-                        ", and is catching up"
-                    }
-                    _ => "",
-                };
+                let trend = trend(waiting, peaks);
                 let summary = format!("{who} is behind by {work} and {}{trend}", rough(oldest));
                 Problem::new(ProblemKind::Behind, summary).notice_if(!keeps_growing(peaks))
             }
@@ -83,7 +80,46 @@ impl Stage {
     }
 }
 
-/// Each minute is compared with the third one before it, so that one quiet minute changes nothing. The present minute is incomplete.
+/// The words that a summary uses for a component and its work.
+struct Wording {
+    who: String,
+    noun: &'static str,
+    verb: &'static str,
+}
+
+impl Wording {
+    fn of(component: &Component) -> Self {
+        match component {
+            Component::Consumer(name) => Self {
+                who: format!("consumer `{name}`"),
+                noun: "message",
+                verb: "handle",
+            },
+            Component::Relay(name) => Self {
+                who: format!("the relay of target `{name}`"),
+                noun: "event",
+                verb: "publish",
+            },
+        }
+    }
+}
+
+/// Returns the end of a summary, which says whether the backlog grows or shrinks.
+fn trend(waiting: Option<u64>, peaks: &[u64]) -> &'static str {
+    let recent_peak = peaks.iter().rev().take(2).max();
+    match waiting.zip(recent_peak) {
+        _ if keeps_growing(peaks) => ", and has not kept up for ten minutes",
+        Some((count, &peak @ 1..)) if count > peak => ", and its backlog grows",
+        Some((count, &peak)) if count < peak - peak / 10 && peak < u64::MAX => {
+            ", and is catching up"
+        }
+        _ => "",
+    }
+}
+
+/// Returns whether the backlog has grown in each of the last ten complete minutes.
+///
+/// Each minute is compared with the third minute before it, so that one quiet minute does not end the trend.
 fn keeps_growing(peaks: &[u64]) -> bool {
     let grows = |span: &[u64]| span[0] < span[3] || span[3] == u64::MAX;
     peaks.len() == MINUTES && peaks.windows(4).rev().skip(1).all(grows)
@@ -102,7 +138,7 @@ mod tests {
         let component = Component::Consumer("mails".to_owned());
         Stage::new(component, waiting, Duration::from_secs(oldest))
             .problem(flow, &Vec::from_iter(peaks))
-            .map(|it| (it.kind(), !it.is_notice()))
+            .map(|problem| (problem.kind(), !problem.is_notice()))
     }
 
     #[test]

@@ -1,21 +1,24 @@
-//! The rule for subjects that a consumer is subscribed to, and that none of its builds handles.
+//! This module reports the subjects that a consumer is subscribed to, and that none of its builds handles.
 
 use super::{Problem, ProblemKind};
 use crate::{broker::ConsumerProgress, message::subject::covers};
 
-/// The subscribed subjects that `handled` does not cover.
+/// Returns the subscribed subjects that `handled` does not cover.
 #[must_use]
 pub fn unhandled<'a>(progress: &'a ConsumerProgress, handled: &[&String]) -> Vec<&'a String> {
-    // The subjects of a transform differ from those in the code.
-    let comparable = progress
+    // A stream that rewrites subjects reports the rewritten ones, which cannot be compared with those of the handlers.
+    if progress.is_transformed {
+        return Vec::new();
+    }
+    let is_handled = |subject: &String| handled.iter().any(|own| covers(own, subject));
+    progress
         .subjects
         .iter()
-        .filter(|_| !progress.is_transformed);
-    let is_handled = |subject: &String| handled.iter().any(|own| covers(own, subject));
-    comparable.filter(|subject| !is_handled(subject)).collect()
+        .filter(|subject| !is_handled(subject))
+        .collect()
 }
 
-/// A notice. The dead letters of the subject are a separate problem.
+/// Returns the notice for a subject without a handler. The subject's dead letters are a separate problem.
 #[must_use]
 pub fn problem(consumer: &str, subject: &str) -> Problem {
     let summary = format!(
