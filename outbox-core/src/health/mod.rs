@@ -1,7 +1,7 @@
-//! The health of a runtime in this process.
+//! This module reports the health of a runtime in this process.
 
+mod backlog;
 mod operations;
-mod outbox;
 mod report;
 mod samples;
 

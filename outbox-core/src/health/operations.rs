@@ -1,4 +1,4 @@
-//! The operations of relays and consumers that fail at this moment.
+//! This module turns the current errors of relays and consumers into problems.
 
 use crate::{
     component::Component,
@@ -8,7 +8,10 @@ use crate::{
     text::rough,
 };
 
-/// One problem, so that a cause that shows in several steps in turn is one lasting failure.
+/// Returns the problem of the consumer's first failing step.
+///
+/// A consumer has at most one such problem. A cause that makes different steps fail in turn then counts as one lasting
+/// failure.
 pub(super) fn of_consumer(status: &ConsumerStatus) -> Option<Problem> {
     let subscription = match &status.state {
         ConsumerState::Failing(error) => Some(error.clone()),
@@ -16,7 +19,7 @@ pub(super) fn of_consumer(status: &ConsumerStatus) -> Option<Problem> {
     };
     let pause = status
         .backlog
-        .and_then(|it| it.paused_for)
+        .and_then(|backlog| backlog.paused_for)
         .map(|time| format!("it is paused at the broker for another {}", rough(time)));
     let steps = [
         ("write to its database", &status.store_error),
@@ -32,25 +35,34 @@ pub(super) fn of_consumer(status: &ConsumerStatus) -> Option<Problem> {
     Some(Problem::failure(summary, error).of_consumer(&status.name))
 }
 
+/// Returns the problem that stops the whole relay, if there is one, and one problem per unavailable subject.
 pub(super) fn of_relay(target: &str, relay: &RelayStatus) -> impl Iterator<Item = Problem> {
-    let is_leader = relay.state == RelayState::Leader;
-    let disconnected = (is_leader && !relay.broker_connected).then_some("it has no connection");
-    let of_broker = relay
-        .broker_error
-        .as_deref()
-        .filter(|_| is_leader || relay.problem.is_some());
-    let of_broker = of_broker.or(relay.problem.as_deref()).or(disconnected);
     let cannot = |step| format!("the relay of target `{target}` cannot {step}");
-    let whole = match &relay.store_error {
+    let of_whole_relay = match &relay.store_error {
         Some(error) => Some(Problem::failure(cannot("use its database"), error)),
-        None => of_broker.map(|error| Problem::failure(cannot("publish to its broker"), error)),
+        None => broker_error(relay)
+            .map(|error| Problem::failure(cannot("publish to its broker"), error)),
     };
     let subjects = relay.unavailable.iter().map(|(subject, error)| {
         let summary = format!("`{subject}` is unavailable and its events wait");
         Problem::failure(summary, error).about(subject)
     });
-    whole
+    of_whole_relay
         .into_iter()
         .chain(subjects)
-        .map(|it| it.of(Component::Relay(target.to_owned())))
+        .map(|problem| problem.of(Component::Relay(target.to_owned())))
+}
+
+/// Returns the most specific reason why the relay cannot publish to its broker.
+fn broker_error(relay: &RelayStatus) -> Option<&str> {
+    let is_leader = relay.state == RelayState::Leader;
+    if let Some(error) = &relay.broker_error
+        && (is_leader || relay.problem.is_some())
+    {
+        return Some(error);
+    }
+    if let Some(problem) = &relay.problem {
+        return Some(problem);
+    }
+    (is_leader && !relay.broker_connected).then_some("it has no connection")
 }

@@ -1,4 +1,4 @@
-//! Health of a runtime, for probes and alerts.
+//! This module collects what the parts of a runtime observe, and builds the health report for probes and alerts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +9,11 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{operations, outbox::Measured, samples::Samples};
+use super::{backlog::BacklogMeasurement, operations, samples::Samples};
 use crate::{
     calls::BusCalls,
     consumer::{ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
+    pauses::PauseState,
     problem::{Debounce, Problem, ProblemKind},
     relay::{RelayState, RelayStatus, SharedStatus},
     store::{Backlog, Component, ProcessStatus},
@@ -27,14 +28,14 @@ pub struct Health(Arc<Inner>);
 struct Inner {
     database: DatabaseWatch,
     calls: Arc<BusCalls>,
-    state: Mutex<State>,
+    state: Mutex<HealthState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct HealthState {
     running: bool,
-    /// Why it could not start.
-    failure: Option<String>,
+    /// The reason why the runtime could not start.
+    start_error: Option<String>,
     /// The runtime's own target.
     target: String,
     relay: Option<SharedStatus>,
@@ -42,14 +43,15 @@ struct State {
     targets: BTreeMap<String, SharedStatus>,
     consumers: Vec<SharedConsumerStatus>,
     /// The backlog of each target of the store.
-    backlogs: BTreeMap<String, Measured>,
+    backlogs: BTreeMap<String, BacklogMeasurement>,
     dead_letters: Option<u64>,
     /// The problems that background tasks have found, per task.
     found: BTreeMap<String, Vec<Problem>>,
-    /// The background tasks that fail now.
+    /// The current failure of each background task. `None` means that the task's last run has succeeded.
     failures: BTreeMap<&'static str, Option<Problem>>,
     debounce: Debounce,
-    /// The gauges that were set, so that they return to 0.
+    /// The number of problems per kind, for the metrics. A kind stays in the map, so that its gauge returns to 0 when
+    /// the problem ends.
     gauges: BTreeMap<ProblemKind, u32>,
     samples: Samples,
 }
@@ -83,6 +85,31 @@ pub struct HealthReport {
     pub dead_letters: Option<u64>,
 }
 
+impl HealthState {
+    /// Returns the problem of a runtime that has not started, could not start, or is stopping.
+    fn not_running(&self) -> Option<Problem> {
+        if self.running {
+            return None;
+        }
+        let summary = match self.start_error {
+            Some(_) => "the runtime could not start",
+            None => "the runtime is not running",
+        };
+        Some(Problem::new(ProblemKind::NoProcess, summary).with_error(self.start_error.as_deref()))
+    }
+
+    /// Sets the gauge of each kind to the number of its problems that need a person.
+    fn update_gauges(&mut self, problems: &[Problem]) {
+        self.gauges.values_mut().for_each(|count| *count = 0);
+        for problem in problems.iter().filter(|problem| !problem.is_notice()) {
+            *self.gauges.entry(problem.kind()).or_default() += 1;
+        }
+        for (kind, count) in &self.gauges {
+            telemetry::problems(&kind.code(), *count);
+        }
+    }
+}
+
 impl Health {
     pub(crate) fn new(calls: Arc<BusCalls>) -> Self {
         Self(Arc::new(Inner {
@@ -101,23 +128,35 @@ impl Health {
             .iter()
             .map(SharedConsumerStatus::get)
             .collect();
-        let targets = state.targets.iter();
-        let targets: BTreeMap<_, _> = targets
+        let targets: BTreeMap<_, _> = state
+            .targets
+            .iter()
             .map(|(name, relay)| (name.clone(), relay.get()))
             .collect();
         let outage = self.0.database.reason();
-        let database = outage.is_none()
-            && relay.iter().all(|it| it.store_error.is_none())
-            && consumers.iter().all(|it| it.store_error.is_none());
+        let database_works = outage.is_none()
+            && relay.iter().all(|relay| relay.store_error.is_none())
+            && consumers
+                .iter()
+                .all(|consumer| consumer.store_error.is_none());
 
-        let mut problems = Vec::from_iter(state.consumers.iter().flat_map(|it| it.problems()));
+        let mut problems = Vec::from_iter(
+            state
+                .consumers
+                .iter()
+                .flat_map(|consumer| consumer.problems()),
+        );
         let mut failures = Vec::from_iter(consumers.iter().filter_map(operations::of_consumer));
-        // In an outage, all background tasks fail with the same error.
-        if database && failures.is_empty() {
+        // During an outage, all background tasks fail with the same error. Their failures would only repeat the outage.
+        if database_works && failures.is_empty() {
             failures.extend(state.failures.values().flatten().cloned());
         }
         failures.extend(outage.map(|why| Problem::failure("the runtime is not ready", &why)));
-        for (target, relay) in relay.iter().map(|it| (&state.target, it)).chain(&targets) {
+        for (target, relay) in relay
+            .iter()
+            .map(|relay| (&state.target, relay))
+            .chain(&targets)
+        {
             failures.extend(operations::of_relay(target, relay));
             let paused = |by| Problem::paused(Component::Relay(target.clone()), by);
             problems.extend(relay.paused_by.as_deref().map(paused));
@@ -128,22 +167,14 @@ impl Health {
         problems.extend(state.debounce.update(Instant::now(), &failures));
         problems.extend(self.0.calls.problems());
         problems.extend(state.found.values().flatten().cloned());
-        if !state.running {
-            let summary = if state.failure.is_some() {
-                "the runtime could not start"
-            } else {
-                "the runtime is not running"
-            };
-            problems.push(
-                Problem::new(ProblemKind::NoProcess, summary).with_error(state.failure.as_deref()),
-            );
-        }
-        let (problems, own) = (Problem::rank(problems), state.backlogs.get(&state.target));
+        problems.extend(state.not_running());
+
+        let own = state.backlogs.get(&state.target);
         let live = state.running;
         HealthReport {
             live,
-            ready: live && database,
-            problems,
+            ready: live && database_works,
+            problems: Problem::rank(problems),
             relay,
             targets,
             consumers,
@@ -159,36 +190,35 @@ impl Health {
         let mut state = self.lock();
         let mut idle = BTreeSet::new();
         for (consumer, shared) in report.consumers.iter().zip(state.consumers.clone()) {
-            idle.extend(shared.is_idle().then(|| consumer.name.clone()));
-            // A paused consumer does not count its backlog.
+            if shared.is_idle() {
+                idle.insert(consumer.name.clone());
+            }
+            // A paused consumer does not count its backlog, so its last count is stale. The consumer watch samples that
+            // backlog.
             let backlog = consumer.backlog.filter(|_| !consumer.paused);
-            let pending = backlog.map_or(0, |it| it.pending + it.ack_pending);
-            state.samples.pending(Some(&consumer.name), pending);
-            state.samples.totals(&consumer.name, shared.totals());
+            let pending = backlog.map_or(0, |backlog| backlog.pending + backlog.ack_pending);
+            state.samples.record_backlog(Some(&consumer.name), pending);
+            state.samples.record_totals(&consumer.name, shared.totals());
         }
         let pending = report.backlog.map_or(0, |backlog| backlog.pending);
-        state.samples.pending(None, pending);
-        state.gauges.values_mut().for_each(|count| *count = 0);
-        for problem in report.problems.iter().filter(|it| !it.is_notice()) {
-            *state.gauges.entry(problem.kind()).or_default() += 1;
-        }
-        state
-            .gauges
-            .iter()
-            .for_each(|(kind, count)| telemetry::problems(&kind.code(), *count));
-        let running = report.consumers.into_iter().flat_map(|it| it.running);
+        state.samples.record_backlog(None, pending);
+        state.update_gauges(&report.problems);
+        let running = report
+            .consumers
+            .into_iter()
+            .flat_map(|consumer| consumer.running);
         ProcessStatus {
             problems: report.problems,
             idle,
             running: running.collect(),
             samples: state.samples.last_hour(),
-            subjects: report.relay.map(|it| it.subjects).unwrap_or_default(),
+            subjects: report.relay.map(|relay| relay.subjects).unwrap_or_default(),
         }
     }
 
-    /// The backlog of a consumer that does not count its own.
+    /// Adds the backlog of a consumer to the samples, if the consumer does not count its backlog in this process.
     pub(crate) fn sample_backlog(&self, consumer: &str, pending: u64) {
-        self.lock().samples.pending(Some(consumer), pending);
+        self.lock().samples.record_backlog(Some(consumer), pending);
     }
 
     pub(crate) fn set_target(&self, target: &str) {
@@ -211,37 +241,41 @@ impl Health {
         self.lock().targets.insert(name.to_owned(), status);
     }
 
-    pub(crate) fn running(&self, running: bool) {
-        self.lock().running = running;
+    pub(crate) fn mark_running(&self) {
+        self.lock().running = true;
+    }
+
+    pub(crate) fn mark_stopped(&self) {
+        self.lock().running = false;
     }
 
     pub(crate) fn could_not_start(&self, cause: String) {
         let mut state = self.lock();
         state.running = false;
-        state.failure = Some(cause);
+        state.start_error = Some(cause);
     }
 
     pub(crate) const fn stopped_when_dropped(self) -> StoppedWhenDropped {
         StoppedWhenDropped(self)
     }
 
-    /// Whether this runtime's relay is the leader.
-    pub(crate) fn relays(&self) -> bool {
+    /// Returns whether this runtime's relay is the leader.
+    pub(crate) fn is_leader(&self) -> bool {
         let state = self.lock();
         let relay = state.relay.as_ref().map(SharedStatus::get);
         relay.is_some_and(|relay| relay.state == RelayState::Leader)
     }
 
-    pub(crate) fn backlog(&self, target: &str, backlog: Backlog, is_paused: bool) {
+    pub(crate) fn set_backlog(&self, target: &str, backlog: Backlog, pause: PauseState) {
         let mut state = self.lock();
         let own = state.relay.as_ref().filter(|_| state.target == target);
         let relay = own.or(state.targets.get(target)).map(SharedStatus::get);
         let last = state.backlogs.get(target);
-        let measured = Measured::after(last, backlog, relay.as_ref(), is_paused);
+        let measured = BacklogMeasurement::after(last, backlog, relay.as_ref(), pause);
         state.backlogs.insert(target.to_owned(), measured);
     }
 
-    pub(crate) fn dead_letters(&self, count: Option<u64>) {
+    pub(crate) fn set_dead_letters(&self, count: Option<u64>) {
         self.lock().dead_letters = count;
     }
 
@@ -249,30 +283,32 @@ impl Health {
     pub(crate) fn set_found(&self, task: &str, problems: impl IntoIterator<Item = Problem>) {
         let problems = Vec::from_iter(problems);
         let before = self.lock().found.insert(task.to_owned(), problems.clone());
-        let logged = || before.iter().flatten().filter(|it| !it.is_notice());
-        for problem in problems.iter().filter(|it| !it.is_notice()) {
+        let logged = || before.iter().flatten().filter(|old| !old.is_notice());
+        for problem in problems.iter().filter(|problem| !problem.is_notice()) {
             if !logged().any(|old| old.is_same(problem)) {
                 tracing::warn!("{problem}");
             }
         }
     }
 
-    /// Records the result of a background task, whose name begins a sentence.
+    /// Records the result of a background task's last run. `task` begins the problem's summary, as in "pruning the
+    /// inbox fails".
     pub(crate) fn set_error(&self, task: &'static str, error: Option<String>) {
-        let failure = error.map(|it| Problem::failure(format!("{task} fails"), &it).about(task));
+        let failure =
+            error.map(|error| Problem::failure(format!("{task} fails"), &error).about(task));
         self.lock().failures.insert(task, failure);
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HealthState> {
         self.0.state.lock()
     }
 }
 
-/// Says that the runtime does not run any more when it is dropped.
+/// A guard that marks the runtime as stopped when the guard is dropped.
 pub(crate) struct StoppedWhenDropped(Health);
 
 impl Drop for StoppedWhenDropped {
     fn drop(&mut self) {
-        self.0.running(false);
+        self.0.mark_stopped();
     }
 }

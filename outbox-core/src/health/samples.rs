@@ -1,4 +1,5 @@
-//! The backlogs and failures of the last hour, per minute. Heartbeats carry them to the database.
+//! This module keeps the backlogs and failures of the last hour, per minute. Heartbeats carry these samples to the
+//! database.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,22 +7,27 @@ use crate::{consumer::Totals, store::Sample};
 
 #[derive(Debug, Default)]
 pub(super) struct Samples {
+    /// The samples by minute and consumer. The outbox's samples have no consumer.
     by_minute: BTreeMap<(u64, Option<String>), Sample>,
-    /// The totals of each consumer that are in the samples.
+    /// The totals of each consumer at the last call of `record_totals`.
     counted: HashMap<String, Totals>,
 }
 
 impl Samples {
-    pub(super) fn pending(&mut self, consumer: Option<&str>, pending: u64) {
+    /// Records a backlog of a consumer, or of the outbox. Each minute keeps its largest backlog.
+    pub(super) fn record_backlog(&mut self, consumer: Option<&str>, pending: u64) {
         if pending > 0 {
             let sample = self.current(consumer);
             sample.pending = sample.pending.max(pending);
         }
     }
 
-    pub(super) fn totals(&mut self, consumer: &str, totals: Totals) {
-        let before = self.counted.insert(consumer.to_owned(), totals);
-        let before = before.unwrap_or_default();
+    /// Adds the failures and dead letters since the consumer's previous totals to the current minute.
+    pub(super) fn record_totals(&mut self, consumer: &str, totals: Totals) {
+        let before = self
+            .counted
+            .insert(consumer.to_owned(), totals)
+            .unwrap_or_default();
         let failed = totals.failed.saturating_sub(before.failed);
         let dead = totals.dead.saturating_sub(before.dead);
         if failed + dead > 0 {
@@ -31,6 +37,7 @@ impl Samples {
         }
     }
 
+    /// Forgets the samples that are older than an hour, and returns the others.
     pub(super) fn last_hour(&mut self) -> Vec<Sample> {
         let first = Sample::current_minute().saturating_sub(59);
         self.by_minute.retain(|(minute, _), _| *minute >= first);

@@ -1,4 +1,4 @@
-//! Measures the backlog of the outboxes.
+//! This periodic job measures the backlog of each target's outbox.
 
 use std::time::Duration;
 
@@ -14,36 +14,41 @@ use crate::{
     telemetry,
 };
 
-/// The process of the leader measures at each tick, the others at each sixth, since there can be many of them.
-const OTHERS: u32 = 6;
-/// Behind an old snapshot, the query can pass over deleted rows: without a leader, or above an event that is stuck.
-/// It then runs less often, and takes a twentieth of the time.
-const TIME_SHARE: u32 = 20;
+/// The leader's process measures at each tick. Other processes measure once per this many ticks, because there can be
+/// many of them.
+const STANDBY_TICKS: u32 = 6;
+/// The next measurement waits for this multiple of the last measurement's duration, so that a slow query takes only a
+/// twentieth of the time. The query is slow if an old snapshot keeps deleted rows that it has to scan: without a
+/// leader, or above an event that is stuck.
+const PAUSE_FACTOR: u32 = 20;
 
 pub(super) struct BacklogWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) health: Health,
     pub(super) pauses: Pauses,
     pub(super) period: Duration,
+    /// The number of the next tick, modulo `STANDBY_TICKS`. An error resets it, so that the next tick measures again.
     pub(super) turn: u32,
 }
 
 impl<S: RuntimeStore> BacklogWatch<S> {
-    /// Measures the bus's outbox, and at each sixth tick those of the store's other targets, which may have no relay.
+    /// Measures the outbox of the bus's target. Each sixth tick also measures the store's other targets, which may have
+    /// no relay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
         let turn = self.turn;
-        self.turn = (turn + 1) % OTHERS;
-        if turn > 0 && !self.health.relays() {
+        self.turn = (turn + 1) % STANDBY_TICKS;
+        if turn > 0 && !self.health.is_leader() {
             return Ok(());
         }
         let began = Instant::now();
         let own = self.measure(self.bus.target()).await;
         own.inspect_err(|_| self.turn = 0)?;
-        let next = began + (began.elapsed() * TIME_SHARE).min(self.period * OTHERS);
+        let next = began + (began.elapsed() * PAUSE_FACTOR).min(self.period * STANDBY_TICKS);
         let mut result = Ok(());
         for target in self.bus.store().targets() {
             if turn == 0 && target != self.bus.target() {
-                result = result.and(self.measure(&target).await.inspect_err(|_| self.turn = 0));
+                let measured = self.measure(&target).await.inspect_err(|_| self.turn = 0);
+                result = result.and(measured);
             }
         }
         sleep_until(next).await;
@@ -55,11 +60,9 @@ impl<S: RuntimeStore> BacklogWatch<S> {
         let held = HeldReason::ALL.map(|reason| (reason.as_str(), backlog.held(reason)));
         let oldest = backlog.oldest_age.unwrap_or_default();
         telemetry::backlog(target, backlog.pending, oldest, &held);
-        let is_paused = self
-            .pauses
-            .of(&Component::Relay(target.to_owned()).to_string())
-            .is_some();
-        self.health.backlog(target, backlog, is_paused);
+        let relay = Component::Relay(target.to_owned()).to_string();
+        self.health
+            .set_backlog(target, backlog, self.pauses.state(&relay));
         Ok(())
     }
 }

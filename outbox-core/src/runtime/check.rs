@@ -1,28 +1,29 @@
-//! The checks of a runtime's configuration. They need neither the database nor the broker.
+//! This module checks a runtime's configuration. The checks need neither the database nor the broker.
 
 use std::{collections::HashSet, mem::take, time::Duration};
 
-use super::{Runtime, RuntimeError};
+use super::{AddedConsumer, Runtime, RuntimeError};
 use crate::{
     broker::{Broker, PublishingBroker},
     consumer::{BuiltConsumer, ConsumerError, SharedConsumerStatus},
     error::check_settings,
     policy::DeadKeyPolicy,
-    schedule::Scheduler,
+    schedule::ScheduleKeeper,
     store::{ProcessDescription, RuntimeStore, TargetDescription, this_host},
 };
 
-pub(super) struct Checked<S: RuntimeStore> {
+/// The parts of a runtime whose configuration is valid. They have not started yet.
+pub(super) struct CheckedParts<S: RuntimeStore> {
     pub(super) consumers: Vec<(BuiltConsumer, SharedConsumerStatus)>,
-    pub(super) scheduler: Scheduler<S>,
+    pub(super) schedules: ScheduleKeeper<S>,
     pub(super) description: ProcessDescription,
 }
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// Takes the consumers and the schedules, and builds them.
-    pub(super) fn check(&mut self) -> Result<Checked<S>, RuntimeError> {
+    /// Checks the configuration. The consumers and the schedules move out of the runtime, and are built.
+    pub(super) fn check(&mut self) -> Result<CheckedParts<S>, RuntimeError> {
         self.bus.check_service()?;
-        if let Some(name) = self.given_twice.first() {
+        if let Some(name) = self.duplicate_states.first() {
             return Err(RuntimeError::StateTwice(name));
         }
         self.check_options().map_err(RuntimeError::Setting)?;
@@ -31,9 +32,9 @@ impl<S: RuntimeStore> Runtime<S> {
         let inboxes = self
             .consumers
             .iter()
-            .filter(|(consumer, _)| consumer.has_inbox())
+            .filter(|added| added.consumer.has_inbox())
             .count();
-        for (consumer, status) in take(&mut self.consumers) {
+        for AddedConsumer { consumer, status } in take(&mut self.consumers) {
             let name = consumer.name();
             if !names.insert(name.to_owned()) {
                 let why = "it was added twice; put all its functions into one `handlers![..]`";
@@ -47,7 +48,7 @@ impl<S: RuntimeStore> Runtime<S> {
             built.push((consumer, status));
         }
         self.bus.check_targets()?;
-        let scheduler = Scheduler::new(&self.bus, take(&mut self.schedules))?;
+        let schedules = ScheduleKeeper::new(&self.bus, take(&mut self.schedules))?;
         let mut targets = HashSet::from([self.bus.target()]);
         for other in &self.targets {
             other.bus.check_targets()?;
@@ -55,10 +56,10 @@ impl<S: RuntimeStore> Runtime<S> {
                 return Err(RuntimeError::TargetTwice(other.bus.target().to_owned()));
             }
         }
-        Ok(Checked {
-            description: self.describe(&built, &scheduler),
+        Ok(CheckedParts {
+            description: self.describe(&built, &schedules),
             consumers: built,
-            scheduler,
+            schedules,
         })
     }
 
@@ -78,10 +79,11 @@ impl<S: RuntimeStore> Runtime<S> {
         ])
     }
 
+    /// Returns the description for the runtime's entry in the database.
     fn describe(
         &self,
         built: &[(BuiltConsumer, SharedConsumerStatus)],
-        scheduler: &Scheduler<S>,
+        schedules: &ScheduleKeeper<S>,
     ) -> ProcessDescription {
         let policy = self.relay.as_ref().map(|relay| relay.on_dead_event);
         let target = |name: &str, broker| TargetDescription {
@@ -97,16 +99,23 @@ impl<S: RuntimeStore> Runtime<S> {
                 .map(|other| target(other.bus.target(), other.broker.clone())),
         );
         let settings = built.iter().map(|(built, _)| &built.settings);
-        let (own, shared): (Vec<_>, Vec<_>) = settings.partition(|it| it.is_every_instance());
+        let (per_instance, shared): (Vec<_>, Vec<_>) =
+            settings.partition(|settings| settings.is_every_instance());
         ProcessDescription {
             host: this_host().to_owned(),
             version: self.bus.version().map(str::to_owned),
             environment: self.bus.environment().map(str::to_owned),
             outbox_version: env!("CARGO_PKG_VERSION").to_owned(),
             targets,
-            consumers: shared.into_iter().map(|it| it.describe()).collect(),
-            instance_consumers: own.into_iter().map(|it| it.describe()).collect(),
-            schedules: scheduler.describe(),
+            consumers: shared
+                .into_iter()
+                .map(|settings| settings.describe())
+                .collect(),
+            instance_consumers: per_instance
+                .into_iter()
+                .map(|settings| settings.describe())
+                .collect(),
+            schedules: schedules.describe(),
         }
     }
 }

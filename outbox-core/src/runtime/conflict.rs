@@ -1,4 +1,4 @@
-//! Finds services that use one outbox with different brokers.
+//! This module finds services that use one outbox with different brokers.
 //!
 //! One relay publishes the events of all services in a target's outbox. With different brokers, the events of all but one
 //! service would go to the wrong broker.
@@ -27,7 +27,8 @@ pub struct BrokerConflict {
     other_broker: Box<BrokerInfo>,
 }
 
-/// Compares the targets of a runtime of `service` with those of the other services.
+/// Compares the targets of a runtime of `service` with the targets of the other services, and returns the first
+/// conflict.
 pub(super) fn find(
     service: &str,
     targets: &[TargetDescription],
@@ -40,30 +41,33 @@ pub(super) fn find(
         .flat_map(|own| others.iter().map(move |other| (own, *other)));
     pairs.find_map(|(own, other)| {
         let uses = uses_of(other, &own.name, processes);
-        let agrees = |theirs: &TargetDescription| theirs.broker.is_same(&own.broker);
-        // A runtime without a relay may read a broker that the services are leaving.
-        let is_known = uses.iter().any(|(_, theirs)| agrees(theirs));
-        let (process, theirs) = uses
+        let agrees = |usage: &TargetUse<'_>| usage.target.broker.is_same(&own.broker);
+        // A runtime without a relay may read a broker that the services are leaving. So if any runtime of the other service
+        // has the same broker, only two relays with different brokers conflict.
+        let shares_broker = uses.iter().any(agrees);
+        let conflicting = uses
             .into_iter()
-            .find(|(_, theirs)| !agrees(theirs) && (!is_known || own.relay && theirs.relay))?;
+            .find(|usage| !agrees(usage) && (!shares_broker || own.relay && usage.target.relay))?;
         Some(BrokerConflict {
             target: own.name.clone(),
             service: service.to_owned(),
             broker: own.broker.clone().into(),
             other_service: other.to_owned(),
-            other_host: process.description.host.clone(),
-            other_broker: theirs.broker.clone().into(),
+            other_host: conflicting.process.description.host.clone(),
+            other_broker: conflicting.target.broker.clone().into(),
         })
     })
 }
 
-/// How the live runtimes of a service use a target. If none is live, its latest runtime counts, because events of the
-/// service can still wait in the outbox.
-fn uses_of<'a>(
-    service: &str,
-    target: &str,
-    processes: &'a [Process],
-) -> Vec<(&'a Process, &'a TargetDescription)> {
+/// One runtime, and its description of one target.
+struct TargetUse<'a> {
+    process: &'a Process,
+    target: &'a TargetDescription,
+}
+
+/// Returns how the live runtimes of a service use a target. If no runtime is live, the service's latest runtime counts,
+/// because events of the service can still wait in the outbox.
+fn uses_of<'a>(service: &str, target: &str, processes: &'a [Process]) -> Vec<TargetUse<'a>> {
     let mut all = processes
         .iter()
         .filter(|process| process.service == service);
@@ -73,7 +77,8 @@ fn uses_of<'a>(
     }
     let with_target = |process: &'a Process| {
         let mut targets = process.description.targets.iter();
-        Some((process, targets.find(|theirs| theirs.name == target)?))
+        let target = targets.find(|described| described.name == target)?;
+        Some(TargetUse { process, target })
     };
     current.into_iter().filter_map(with_target).collect()
 }

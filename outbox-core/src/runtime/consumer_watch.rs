@@ -1,4 +1,5 @@
-//! Watches a service's consumers for losses, and counts the backlogs that no consumer of this process counts.
+//! This periodic job watches a service's consumers for lost messages. It also counts the backlogs that no consumer of
+//! this process counts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,7 +7,7 @@ use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use crate::{
-    broker::{Broker, ConsumerProgress, ConsumerSpec, PublishingBroker},
+    broker::{Broker, ConsumerProgress, ConsumerSpec, PublishingBroker, SubscribingBroker},
     bus::Bus,
     component::Component,
     error::BoxError,
@@ -27,91 +28,144 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) broker: Broker,
     pub(super) health: Health,
+    /// The durable consumers of this runtime.
     pub(super) own: Vec<ConsumerSpec>,
-    /// Since when consumers without a process have had messages. RabbitMQ and Kafka do not tell the age of a message.
+    /// The time since which each consumer without a process has had messages. RabbitMQ and Kafka do not report the age
+    /// of a message, so this time replaces the age.
     pub(super) waiting_since: BTreeMap<String, Instant>,
     /// The consumers that this process was reading at the last observation.
-    pub(super) read: Vec<String>,
-    /// Whether the start's log has the subjects that this build does not handle.
-    pub(super) has_named_subjects: bool,
+    pub(super) previously_read: Vec<String>,
+    /// Whether the subscribed subjects that this build does not handle have been logged. They are logged once per
+    /// start.
+    pub(super) has_logged_subjects: bool,
 }
 
 impl<S: RuntimeStore> ConsumerWatch<S> {
-    /// After an error, the last problems stay.
+    /// Observes the consumers once, and reports their problems. After an error, the problems of the previous tick stay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
-        let bus = self.bus.clone();
-        let store = bus.store();
-        let mut processes = store.processes().await?;
-        processes.retain(|it| it.service == self.bus.service());
+        let mut processes = self.bus.store().processes().await?;
+        processes.retain(|process| process.service == self.bus.service());
         let unattended = self.unattended(&processes);
-        let mut read = self.health.report().consumers;
-        read.retain(|it| !it.paused && !it.every_instance);
-        let read: Vec<_> = read.into_iter().map(|it| it.name).collect();
+        let read = self.currently_read();
         let losses = self.report_losses().await?;
-        let direct = store.direct_broker(&self.broker).await?;
+        let direct = self.bus.store().direct_broker(&self.broker).await?;
         let observed_at = Instant::now();
-        // Listing all consumers needs another permission in NATS, which the service can lack.
-        let needs_own =
-            read.len() < self.own.len() || !self.has_named_subjects && !self.own.is_empty();
-        let all = match !unattended.is_empty() || direct.is_none() && needs_own {
-            true => store.consumers(&self.broker).await.map(Some),
-            false => Ok(None),
-        };
-        let progress = match (all, &direct) {
-            (Err(_) | Ok(None), Some(broker)) => {
-                let ask = self.own.iter();
-                let own = try_join_all(ask.map(|it| broker.progress(&it.name, &it.subjects)));
-                own.await?.into_iter().flatten().collect()
-            }
-            (all, _) => all?.unwrap_or_default(),
-        };
+        let progress = self
+            .fetch_progress(direct.as_deref(), &unattended, &read)
+            .await?;
         self.report_backlogs(&progress, &unattended, &read);
-        if !std::mem::replace(&mut self.has_named_subjects, true) {
-            self.name_unhandled_subjects(&progress, &processes);
+        if !self.has_logged_subjects {
+            self.has_logged_subjects = true;
+            self.log_unhandled_subjects(&progress, &processes);
         }
 
         let Some(broker) = direct else { return Ok(()) };
-        for name in self.own.iter().map(|it| &it.name).chain(unattended.keys()) {
-            let stored = losses.iter().find(|it| it.consumer == *name);
-            let old = stored.map(|it| &*it.checkpoint);
-            let activity = if self.read.contains(name) {
-                ReadActivity::Read
-            } else {
-                ReadActivity::Unread
-            };
-            if let Some(new) = loss::observe(&*broker, name, old, &progress, activity).await?
-                && self.bus.store().save_checkpoint(old, &new).await?
-                && new.reason.is_some()
-            {
-                self.report_losses().await?;
-            }
+        for name in self
+            .own
+            .iter()
+            .map(|spec| &spec.name)
+            .chain(unattended.keys())
+        {
+            self.update_checkpoint(&*broker, name, &losses, &progress)
+                .await?;
         }
-        for consumer in progress.iter().filter(|it| read.contains(&it.name)) {
-            let found = loss::retries::record_deleted(
-                store,
+        for consumer in progress
+            .iter()
+            .filter(|consumer| read.contains(&consumer.name))
+        {
+            let recorded = loss::retries::record_deleted(
+                self.bus.store(),
                 &consumer.name,
                 &consumer.windows,
                 observed_at,
             );
-            if found.await? {
+            if recorded.await? {
                 self.report_losses().await?;
             }
         }
-        self.read = read;
+        self.previously_read = read;
+        Ok(())
+    }
+
+    /// Returns the names of the durable consumers that this process reads now.
+    fn currently_read(&self) -> Vec<String> {
+        let mut consumers = self.health.report().consumers;
+        consumers.retain(|consumer| !consumer.paused && !consumer.every_instance);
+        consumers
+            .into_iter()
+            .map(|consumer| consumer.name)
+            .collect()
+    }
+
+    /// Fetches the progress of all consumers of the service if this tick needs that list, and otherwise at most the progress
+    /// of this runtime's consumers.
+    async fn fetch_progress(
+        &self,
+        direct: Option<&dyn SubscribingBroker>,
+        unattended: &Unattended,
+        read: &[String],
+    ) -> Result<Vec<ConsumerProgress>, BoxError> {
+        let has_paused = read.len() < self.own.len();
+        let must_log_subjects = !self.has_logged_subjects && !self.own.is_empty();
+        let needs_list =
+            !unattended.is_empty() || direct.is_none() && (has_paused || must_log_subjects);
+        if needs_list {
+            let list = self.bus.store().consumers(&self.broker).await;
+            // In NATS, the list needs another permission, which the service can lack. So a direct broker gets a second
+            // chance below, with one request per consumer.
+            if list.is_ok() || direct.is_none() {
+                return Ok(list?);
+            }
+        }
+        let Some(broker) = direct else {
+            return Ok(Vec::new());
+        };
+        let requests = self
+            .own
+            .iter()
+            .map(|spec| broker.progress(&spec.name, &spec.subjects));
+        Ok(try_join_all(requests)
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    /// Compares a consumer's progress with its stored checkpoint, saves the next checkpoint, and reports a new loss.
+    async fn update_checkpoint(
+        &self,
+        broker: &dyn SubscribingBroker,
+        consumer: &String,
+        losses: &[Loss],
+        progress: &[ConsumerProgress],
+    ) -> Result<(), BoxError> {
+        let stored = losses.iter().find(|loss| loss.consumer == *consumer);
+        let old = stored.map(|loss| &*loss.checkpoint);
+        let activity = if self.previously_read.contains(consumer) {
+            ReadActivity::Read
+        } else {
+            ReadActivity::Unread
+        };
+        if let Some(new) = loss::observe(broker, consumer, old, progress, activity).await?
+            && self.bus.store().save_checkpoint(old, &new).await?
+            && new.reason.is_some()
+        {
+            self.report_losses().await?;
+        }
         Ok(())
     }
 
     /// Logs the subscribed subjects that this build does not handle.
-    fn name_unhandled_subjects(&self, all: &[ConsumerProgress], processes: &[Process]) {
+    fn log_unhandled_subjects(&self, all: &[ConsumerProgress], processes: &[Process]) {
         for progress in all {
             let consumer = &progress.name;
-            let Some(own) = self.own.iter().find(|it| it.name == *consumer) else {
+            let Some(own) = self.own.iter().find(|spec| spec.name == *consumer) else {
                 continue;
             };
-            let live = processes.iter().filter(|it| it.is_live());
+            let live = processes.iter().filter(|process| process.is_live());
             let of_all = live
-                .filter_map(|it| it.consumer(consumer))
-                .flat_map(|it| &it.subjects);
+                .filter_map(|process| process.consumer(consumer))
+                .flat_map(|described| &described.subjects);
             let of_no_build = subjects::unhandled(progress, &Vec::from_iter(of_all));
             for subject in subjects::unhandled(progress, &Vec::from_iter(&own.subjects)) {
                 let remedy = format!(
@@ -134,6 +188,8 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         }
     }
 
+    /// Returns the service's consumers that this runtime lacks, and whose processes have all stopped sending
+    /// heartbeats.
     fn unattended(&self, processes: &[Process]) -> Unattended {
         let mut ages = Unattended::new();
         for process in processes {
@@ -142,11 +198,12 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                 *age = process.heartbeat_age.min(*age);
             }
         }
-        ages.retain(|name, _| self.own.iter().all(|it| it.name != *name));
+        ages.retain(|name, _| self.own.iter().all(|spec| spec.name != *name));
         ages.retain(|_, age| *age >= Periods::current().inactive);
         ages
     }
 
+    /// Reads the recorded losses, and puts them into the health report. The broker in the database loses no messages.
     async fn report_losses(&self) -> Result<Vec<Loss>, BoxError> {
         if self.broker.describe().is_database() {
             return Ok(Vec::new());
@@ -157,11 +214,13 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         Ok(losses)
     }
 
+    /// Reports messages that will soon expire, and messages that wait for a consumer without a process.
     fn report_backlogs(&mut self, all: &[ConsumerProgress], ages: &Unattended, read: &[String]) {
         let mut problems = Vec::from_iter(all.iter().filter_map(expiry::expiring));
         let before = std::mem::take(&mut self.waiting_since);
-        for consumer in all.iter().filter(|it| !read.contains(&it.name)) {
-            let (name, waiting) = (&consumer.name, consumer.pending + consumer.ack_pending);
+        for consumer in all.iter().filter(|consumer| !read.contains(&consumer.name)) {
+            let name = &consumer.name;
+            let waiting = consumer.pending + consumer.ack_pending;
             self.health.sample_backlog(name, waiting);
             if let Some(&age) = ages.get(name).filter(|_| waiting > 0) {
                 let since = before.get(name).copied().unwrap_or_else(Instant::now);

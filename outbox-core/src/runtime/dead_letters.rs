@@ -1,4 +1,5 @@
-//! Counts a service's dead letters, and replays those whose missing handler this runtime has.
+//! This periodic job counts a service's dead letters. It also replays the dead letters that had no handler, if this
+//! runtime has the handler.
 
 use std::time::Duration;
 
@@ -17,31 +18,43 @@ pub(super) struct DeadLetterWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) health: Health,
     pub(super) consumers: Vec<ConsumerDescription>,
-    /// The inbox's retention. It can have forgotten that a copy of an older message was handled.
+    /// The inbox's retention. Older messages are not replayed, because the inbox can have forgotten that it handled a
+    /// copy of them.
     pub(super) retention: Duration,
-    /// The count at the last search for letters to replay, and its time.
-    pub(super) searched: Option<(u64, Instant)>,
+    pub(super) last_search: Option<EmptySearch>,
+}
+
+/// A search that has found no dead letter to replay.
+#[derive(Clone, Copy)]
+pub(super) struct EmptySearch {
+    /// The number of dead letters at the time of the search.
+    count: u64,
+    at: Instant,
 }
 
 impl<S: RuntimeStore> DeadLetterWatch<S> {
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
         let store = self.bus.store();
-        let count = store.dead_letter_count().await;
-        self.health.dead_letters(count.as_ref().ok().copied());
-        let count = count?;
+        let counted = store.dead_letter_count().await;
+        self.health.set_dead_letters(counted.as_ref().ok().copied());
+        let count = counted?;
         telemetry::dead_letter_count(count);
 
-        // The search reads all dead letters. The count has a limit, so an unchanged one only delays the search.
-        let is_known = |(known, at): (u64, Instant)| {
-            known == count && at.elapsed() < Periods::current().queue_repair
+        // The search reads all dead letters, so it is skipped while their count is unchanged. The count stops at a
+        // limit and can hide new dead letters, so the search is still repeated after some time.
+        let is_current = |search: EmptySearch| {
+            search.count == count && search.at.elapsed() < Periods::current().queue_repair
         };
         if count == 0 || self.consumers.is_empty() {
-            self.searched = None;
-        } else if !self.searched.is_some_and(is_known) {
+            self.last_search = None;
+        } else if !self.last_search.is_some_and(is_current) {
             let replayed = store
                 .replay_unhandled(&self.consumers, self.retention)
                 .await?;
-            self.searched = (replayed == 0).then(|| (count, Instant::now()));
+            self.last_search = (replayed == 0).then(|| EmptySearch {
+                count,
+                at: Instant::now(),
+            });
         }
         Ok(())
     }

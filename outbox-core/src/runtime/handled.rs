@@ -1,6 +1,6 @@
-//! The messages that a runtime handles, for its contract.
+//! This module lists the messages that a runtime handles, for the service's contract.
 
-use super::Runtime;
+use super::{AddedConsumer, Runtime};
 use crate::store::RuntimeStore;
 
 /// The messages that one handler takes.
@@ -8,27 +8,30 @@ use crate::store::RuntimeStore;
 #[derive(Debug)]
 pub struct HandledMessages<'a> {
     pub consumer: &'a str,
-    /// `None` for `Json` and `Bytes`.
+    /// The type of the handler's events. `None` if the handler takes `Json` or `Bytes`.
     pub event_type: Option<&'static str>,
-    /// It can have wildcards.
+    /// The handler's subject, which can have wildcards.
     pub subject: &'static str,
-    /// Each with its content type. The newest is last.
+    /// The versions that the handler can read, each with its content type. The newest version is last.
     pub versions: Vec<(u16, &'static str)>,
 }
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// The name of the service, and the messages of each handler.
+    /// Returns the name of the service, and the messages of each handler.
     #[doc(hidden)]
     #[must_use]
     pub fn handled_messages(&self) -> (&str, Vec<HandledMessages<'_>>) {
-        let handled = self.consumers.iter().flat_map(|(consumer, _)| {
-            consumer.handlers().map(|handler| HandledMessages {
-                consumer: consumer.name(),
-                event_type: handler.route.event_type,
-                subject: handler.subject,
-                versions: (handler.versions)(),
-            })
-        });
+        let handled = self
+            .consumers
+            .iter()
+            .flat_map(|AddedConsumer { consumer, .. }| {
+                consumer.handlers().map(|handler| HandledMessages {
+                    consumer: consumer.name(),
+                    event_type: handler.route.event_type,
+                    subject: handler.subject,
+                    versions: (handler.versions)(),
+                })
+            });
         (self.bus.service(), handled.collect())
     }
 }

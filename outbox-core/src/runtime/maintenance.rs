@@ -1,4 +1,4 @@
-//! The maintenance of a runtime: observing and pruning.
+//! This module starts the periodic jobs of a runtime, which observe the database and the broker, and prune old rows.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{
     backlog::BacklogWatch,
     consumer_watch::ConsumerWatch,
     dead_letters::DeadLetterWatch,
-    periodic::{Periodic, is_outage},
+    periodic::{PeriodicJobs, is_outage},
 };
 use crate::{
     Health,
@@ -23,16 +23,16 @@ use crate::{
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_secs(10);
+const CHECK_RETENTION_EVERY: Duration = Duration::from_secs(10);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
-/// Rows deleted with one statement, and the pause between two: small steps that leave the table to
-/// others.
+/// The number of rows that one statement deletes. Small steps leave the table to the handlers.
 const PRUNE_ROWS: u32 = 1000;
+/// The pause between two statements that delete rows.
 const PRUNE_PAUSE: Duration = Duration::from_millis(100);
-/// How much the clocks of broker and database may differ.
-const CLOCKS: Duration = Duration::from_secs(600);
+/// The largest expected difference between the clocks of broker and database.
+const CLOCK_SKEW: Duration = Duration::from_secs(600);
 
-/// What the periodic jobs work with.
+/// The values that the periodic jobs share.
 #[derive(Clone)]
 pub(super) struct Maintenance<S: InboxStore> {
     pub(super) bus: Bus<S>,
@@ -41,17 +41,24 @@ pub(super) struct Maintenance<S: InboxStore> {
     pub(super) pauses: Pauses,
     /// The consumers that have an inbox.
     pub(super) with_inbox: Vec<ConsumerSpec>,
+    /// The consumers that the broker remembers across restarts. The others run on every instance.
+    pub(super) durable: Vec<ConsumerSpec>,
+    /// The descriptions of the durable consumers.
+    pub(super) described: Vec<ConsumerDescription>,
+    /// The time for which the inbox remembers a message.
     pub(super) retention: Duration,
 }
 
 impl<S: RuntimeStore> Maintenance<S> {
     /// Starts all periodic jobs.
-    pub(super) fn start(
-        self,
-        mut jobs: Periodic<'_>,
-        consumers: Vec<ConsumerSpec>,
-        described: Vec<ConsumerDescription>,
-    ) {
+    pub(super) fn start(self, mut jobs: PeriodicJobs<'_>) {
+        self.start_watches(&mut jobs);
+        self.start_checks(&mut jobs);
+        self.start_cleanup(&mut jobs);
+    }
+
+    /// Starts the jobs that observe backlogs, losses, pauses and dead letters.
+    fn start_watches(&self, jobs: &mut PeriodicJobs<'_>) {
         let periods = Periods::current();
         let backlog = BacklogWatch {
             bus: self.bus.clone(),
@@ -60,85 +67,98 @@ impl<S: RuntimeStore> Maintenance<S> {
             period: periods.outbox_backlog,
             turn: 0,
         };
-        jobs.add("measuring the backlog", backlog.period, backlog, |it| {
-            it.tick().boxed()
+        jobs.add("measuring the backlog", backlog.period, backlog, |watch| {
+            watch.tick().boxed()
         });
-        let watch = ConsumerWatch {
+        let consumers = ConsumerWatch {
             bus: self.bus.clone(),
             broker: self.broker.clone(),
             health: self.health.clone(),
-            own: consumers.clone(),
+            own: self.durable.clone(),
             waiting_since: Default::default(),
-            read: Vec::new(),
-            has_named_subjects: false,
+            previously_read: Vec::new(),
+            has_logged_subjects: false,
         };
         jobs.add(
             "watching the consumers",
             periods.consumer_watch,
-            watch,
-            |it| it.tick().boxed(),
+            consumers,
+            |watch| watch.tick().boxed(),
         );
         jobs.add(
             "looking for what is paused",
             periods.operator_requests,
             self.clone(),
-            |it| {
-                it.bus
-                    .store()
-                    .pauses()
-                    .map_ok(|paused| it.pauses.replace(paused))
-                    .err_into()
-                    .boxed()
-            },
+            |job| job.refresh_pauses().boxed(),
         );
         let dead_letters = DeadLetterWatch {
             bus: self.bus.clone(),
             health: self.health.clone(),
-            consumers: described,
+            consumers: self.described.clone(),
             retention: self.retention,
-            searched: None,
+            last_search: None,
         };
         jobs.add(
             "counting the dead letters",
             periods.dead_letter_count,
             dead_letters,
-            |it| it.tick().boxed(),
+            |watch| watch.tick().boxed(),
         );
+    }
+
+    /// Starts the jobs that check the settings of the database and the broker.
+    fn start_checks(&self, jobs: &mut PeriodicJobs<'_>) {
         jobs.add(
             "checking the database's settings",
-            periods.settings_check,
+            Periods::current().settings_check,
             self.clone(),
-            |it| it.check_settings().boxed(),
+            |job| job.check_settings().boxed(),
         );
         jobs.add(
             "reading the streams' age limits",
-            RETRY,
-            (self.clone(), consumers),
-            |(it, unchecked)| it.check_retention(unchecked).boxed(),
+            CHECK_RETENTION_EVERY,
+            (self.clone(), self.durable.clone()),
+            |(job, unchecked)| job.check_retention(unchecked).boxed(),
         );
-        jobs.add("deleting old messages", PRUNE_EVERY, self.clone(), |it| {
-            it.bus.store().prune_messages().err_into().boxed()
+    }
+
+    /// Starts the jobs that delete old rows, and the job that keeps the DLQ up to date.
+    fn start_cleanup(self, jobs: &mut PeriodicJobs<'_>) {
+        jobs.add("deleting old messages", PRUNE_EVERY, self.clone(), |job| {
+            job.bus.store().prune_messages().err_into().boxed()
         });
         jobs.add(
             "pruning the audit log",
             Duration::from_hours(1),
             self.clone(),
-            |it| it.bus.store().prune_history().err_into().boxed(),
+            |job| job.bus.store().prune_history().err_into().boxed(),
         );
         jobs.add(
             "updating the DLQ",
-            periods.dead_letter_count,
+            Periods::current().dead_letter_count,
             self.clone(),
-            |it| it.bus.store().update_copies(&it.broker).err_into().boxed(),
+            |job| {
+                job.bus
+                    .store()
+                    .update_copies(&job.broker)
+                    .err_into()
+                    .boxed()
+            },
         );
         if !self.with_inbox.is_empty() {
             jobs.add(
                 "pruning the inbox",
                 PRUNE_EVERY,
                 (self, PruneProgress::default()),
-                |(it, pruned)| it.prune_inbox(pruned).boxed(),
+                |(job, pruned)| job.prune_inbox(pruned).boxed(),
             );
         }
+    }
+
+    /// Reads which components the operators have paused, and wakes the components whose pause has changed.
+    async fn refresh_pauses(&self) -> Result<(), BoxError> {
+        self.pauses.replace(self.bus.store().pauses().await?);
+        Ok(())
     }
 
     /// Reports wrong settings of the database. They can change while the runtime runs.
@@ -159,7 +179,7 @@ impl<S: RuntimeStore> Maintenance<S> {
         };
         let mut result = Ok(());
         for spec in std::mem::take(unchecked) {
-            match ask(broker.redelivery_horizon(&spec)).await {
+            match within_timeout(broker.redelivery_horizon(&spec)).await {
                 Ok(horizon) => compare_retention(&spec.name, self.retention, horizon, &self.health),
                 Err(error) => {
                     result = Err(error);
@@ -173,10 +193,12 @@ impl<S: RuntimeStore> Maintenance<S> {
     /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
     /// that the broker may still deliver stay.
     async fn prune_inbox(&self, pruned: &mut PruneProgress) -> Result<(), BoxError> {
-        let (store, specs) = (self.bus.store(), &self.with_inbox);
+        let store = self.bus.store();
+        let specs = &self.with_inbox;
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-        let age = match needed_for(store, &self.broker, specs, self.retention).await {
-            // The broker cannot tell the age while a consumer is paused. The consumers report an outage.
+        let age = match required_retention(store, &self.broker, specs, self.retention).await {
+            // Without the age, no row is safe to delete. This is no failure of the job: the broker cannot report the
+            // age while a consumer is paused, and the consumers report an outage.
             Err(error) if is_outage(&error) => return Ok(()),
             age => age?,
         };
@@ -193,22 +215,24 @@ impl<S: RuntimeStore> Maintenance<S> {
     }
 }
 
-/// Waits for the broker's answer, but not for ever.
-async fn ask<T>(request: impl Future<Output = Result<T, BrokerError>>) -> Result<T, BoxError> {
+/// Waits for the broker's answer, at most for `BROKER_TIMEOUT`.
+async fn within_timeout<T>(
+    request: impl Future<Output = Result<T, BrokerError>>,
+) -> Result<T, BoxError> {
     Ok(timeout(BROKER_TIMEOUT, request).await??)
 }
 
-/// How long the inbox has to remember: for `retention`, and longer if an older message is not settled.
-async fn needed_for(
+/// Returns how long the inbox must remember messages: for `retention`, or longer if an older message is not settled.
+async fn required_retention(
     store: &impl RuntimeStore,
     broker: &Broker,
     specs: &[ConsumerSpec],
     retention: Duration,
 ) -> Result<Duration, BoxError> {
-    // At the same time, so that the queues in the database share a statement.
+    // The requests run concurrently, so that the queues in the database can answer them with one statement.
     let requests: Vec<_> = specs
         .iter()
-        .map(|spec| ask(store.oldest_unsettled(broker, spec)))
+        .map(|spec| within_timeout(store.oldest_unsettled(broker, spec)))
         .collect();
     let ages = join_all(requests).await;
     let mut needed = retention;
@@ -223,11 +247,13 @@ async fn needed_for(
                  keeps all rows that are younger than the message"
             );
         }
-        needed = needed.max(age + CLOCKS);
+        needed = needed.max(age + CLOCK_SKEW);
     }
     Ok(needed)
 }
 
+/// Reports a stream that can redeliver messages for longer than the inbox remembers them. Such a message would be
+/// handled twice.
 fn compare_retention(
     consumer: &str,
     retention: Duration,

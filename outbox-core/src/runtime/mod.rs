@@ -1,11 +1,14 @@
-//! The runtime: starts and stops the relay and the consumers of one process.
+//! The runtime starts and stops the relays, the consumers and the background jobs of one process.
+//!
+//! A runtime checks its configuration (`check`), registers in the database (`registration`), and starts its parts
+//! (`start`). `running` has the user's handle, and `stop` ends the parts.
 
 mod backlog;
 mod check;
 mod conflict;
 mod consumer_watch;
-mod copy;
 mod dead_letters;
+mod foreign_reader;
 mod handled;
 mod maintenance;
 mod os_signals;
@@ -44,15 +47,21 @@ pub struct Runtime<S: RuntimeStore> {
     broker: Broker,
     state: StateMap,
     /// The names of types that were given to `state` twice.
-    given_twice: Vec<&'static str>,
+    duplicate_states: Vec<&'static str>,
     relay: Option<RelayOptions>,
     targets: Vec<OtherTarget<S>>,
-    consumers: Vec<(Consumer, SharedConsumerStatus)>,
+    consumers: Vec<AddedConsumer>,
     layers: Vec<Box<dyn DeliveryLayer>>,
     schedules: Vec<Result<Recurring, ScheduleError>>,
     stop_timeout: Duration,
     inbox_retention: Duration,
     health: Health,
+}
+
+/// A consumer that is not built yet. The health report already has its status.
+struct AddedConsumer {
+    consumer: Consumer,
+    status: SharedConsumerStatus,
 }
 
 /// A target besides that of the runtime's bus.
@@ -69,7 +78,7 @@ impl<S: RuntimeStore> Bus<S> {
             bus: self.clone(),
             broker,
             state: StateMap::default(),
-            given_twice: Vec::new(),
+            duplicate_states: Vec::new(),
             relay: Some(RelayOptions::default()),
             targets: Vec::new(),
             consumers: Vec::new(),
@@ -101,7 +110,8 @@ pub enum RuntimeError {
          new type"
     )]
     StateTwice(&'static str),
-    /// [`Runtime::target`](../struct.Runtime.html#method.target) was called twice with the same target, or with that of the bus.
+    /// [`Runtime::target`](../struct.Runtime.html#method.target) was called twice with the same target, or with that of
+    /// the bus.
     #[error(
         "the target `{0}` has two brokers: `.target(..)` is for each target besides that of the bus, once"
     )]
@@ -124,7 +134,7 @@ pub enum RuntimeError {
 }
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// The broker that the relay publishes to and the consumers read from.
+    /// Sets the broker that the relay publishes to, and that the consumers read from.
     pub fn broker(mut self, broker: impl IntoBroker) -> Self {
         self.broker = broker.into_broker();
         self
@@ -133,7 +143,7 @@ impl<S: RuntimeStore> Runtime<S> {
     /// Adds a value that handlers take as `State<T>`.
     pub fn state<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Self {
         if let Err(name) = self.state.insert(value) {
-            self.given_twice.push(name);
+            self.duplicate_states.push(name);
         }
         self
     }
@@ -169,7 +179,7 @@ impl<S: RuntimeStore> Runtime<S> {
     pub fn consumer(mut self, consumer: Consumer) -> Self {
         let status = SharedConsumerStatus::new(consumer.name());
         self.health.add_consumer(status.clone());
-        self.consumers.push((consumer, status));
+        self.consumers.push(AddedConsumer { consumer, status });
         self
     }
 
@@ -192,19 +202,19 @@ impl<S: RuntimeStore> Runtime<S> {
         self
     }
 
-    /// The maximum duration of a stop.
+    /// Sets the maximum duration of a stop.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.stop_timeout = timeout;
         self
     }
 
-    /// How long the inbox remembers a handled message.
+    /// Sets how long the inbox remembers a handled message.
     pub fn inbox_retention(mut self, retention: Duration) -> Self {
         self.inbox_retention = retention;
         self
     }
 
-    /// The runtime's health, for health endpoints.
+    /// Returns the runtime's health, for health endpoints.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
@@ -213,7 +223,11 @@ impl<S: RuntimeStore> Runtime<S> {
 
 impl<S: RuntimeStore> fmt::Debug for Runtime<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let consumers: Vec<_> = self.consumers.iter().map(|(c, _)| c.name()).collect();
+        let consumers: Vec<_> = self
+            .consumers
+            .iter()
+            .map(|added| added.consumer.name())
+            .collect();
         f.debug_struct("Runtime")
             .field("bus", &self.bus)
             .field("consumers", &consumers)

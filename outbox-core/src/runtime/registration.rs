@@ -1,4 +1,4 @@
-//! A runtime's entry in the database, and the checks against the entries of other runtimes.
+//! This module keeps a runtime's entry in the database up to date, and compares it with the entries of other runtimes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{
     RuntimeError,
     conflict::{self, BrokerConflict},
-    copy::find_foreign_reader,
+    foreign_reader::find_foreign_reader,
     rename,
 };
 use crate::{
@@ -24,9 +24,10 @@ use crate::{
 
 /// How often the runtime's state is compared with that of its last heartbeat.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-/// How long the entry of an ended runtime stays. Removed handlers are recognised by it, and it has the samples of its last hour.
+/// How long the entry of an ended runtime stays. The entry shows which handlers a deploy has removed, and has the
+/// samples of the runtime's last hour.
 const RETENTION: Duration = Duration::from_hours(1);
-/// How long a stop waits for the database. Without the statement, the entry expires.
+/// How long a stop waits for the database to mark the entry as stopped. An entry without that mark expires.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entry of this runtime.
@@ -35,8 +36,16 @@ pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
-    /// The consumers that can have a new name.
+    /// The consumers whose name or start position the program sets explicitly. The program expects that they can be
+    /// new, so the check for renames accepts them.
     may_be_new: Vec<String>,
+}
+
+/// The result of the checks against the entries of other runtimes.
+pub(super) enum RegistrationOutcome {
+    Accepted,
+    /// The runtime must not start, for this reason.
+    Refused(RuntimeError),
 }
 
 impl<S: RuntimeStore> Registration<S> {
@@ -53,13 +62,13 @@ impl<S: RuntimeStore> Registration<S> {
         }
     }
 
-    /// Writes the entry, and then reads the others. Of two runtimes that start together, at least one sees the other.
-    /// Returns the reason if the runtime must not start.
+    /// Writes the runtime's entry, and decides whether the runtime may start.
     pub(super) async fn register(
         &self,
         broker: &Broker,
-    ) -> Result<Option<RuntimeError>, StoreError> {
-        let (store, service) = (self.bus.store(), self.bus.service());
+    ) -> Result<RegistrationOutcome, StoreError> {
+        let store = self.bus.store();
+        let service = self.bus.service();
         let processes = store.processes().await?;
         if let Err(error) = rename::check(
             service,
@@ -67,14 +76,18 @@ impl<S: RuntimeStore> Registration<S> {
             &self.may_be_new,
             &processes,
         ) {
-            return Ok(Some(error.into()));
+            return Ok(RegistrationOutcome::Refused(error.into()));
         }
         if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
-            return Ok(Some(error.into()));
+            return Ok(RegistrationOutcome::Refused(error.into()));
         }
-        Ok(self
-            .conflict(&self.heartbeat(&ProcessStatus::default()).await?)
-            .map(Into::into))
+        // The other entries are read after this entry is written. Of two runtimes with different brokers that start
+        // together, at least one then sees the other.
+        let registered = self.heartbeat(&ProcessStatus::default()).await?;
+        Ok(match self.conflict(&registered) {
+            Some(conflict) => RegistrationOutcome::Refused(conflict.into()),
+            None => RegistrationOutcome::Accepted,
+        })
     }
 
     /// Deletes the entry after a refused start, so that it does not count as the service's latest one.
@@ -89,11 +102,12 @@ impl<S: RuntimeStore> Registration<S> {
     /// Sends heartbeats, and reports the problems that the other entries show.
     pub(super) async fn maintain(self, health: Health) {
         let mut log = OutageLog::new("sending the heartbeat");
-        let (mut sent, mut sent_at) = (ProcessStatus::default(), Instant::now());
+        let mut sent = ProcessStatus::default();
+        let mut sent_at = Instant::now();
         loop {
             sleep(SAMPLE_EVERY).await;
             let status = health.sample();
-            let interval = if differ(&status, &sent) {
+            let interval = if needs_early_heartbeat(&status, &sent) {
                 Periods::current().early_heartbeat
             } else {
                 Periods::current().heartbeat
@@ -102,10 +116,10 @@ impl<S: RuntimeStore> Registration<S> {
                 continue;
             }
             sent_at = Instant::now();
-            let processes = self.heartbeat(&status).await;
-            let error = processes.as_ref().err().map(|it| Chain(it).to_string());
+            let result = self.heartbeat(&status).await;
+            let error = result.as_ref().err().map(|error| Chain(error).to_string());
             health.set_error("sending the heartbeat", error);
-            let processes = match processes {
+            let processes = match result {
                 Ok(processes) => processes,
                 Err(error) => {
                     log.failed("runtime", &error);
@@ -115,21 +129,31 @@ impl<S: RuntimeStore> Registration<S> {
             log.worked("runtime");
             health.database().heartbeat_stored();
             sent = status;
-            let conflict = self
-                .conflict(&processes)
-                .map(|it| Problem::setting("broker", &it.to_string()));
-            let abandoned =
-                rename::abandoned(self.bus.service(), &self.description.consumers, &processes);
-            health.set_found("processes", conflict.into_iter().chain(abandoned));
-            let own = |process: &&Process| process.service == self.bus.service();
-            let own: Vec<_> = processes.iter().filter(own).collect();
-            for id in outdated(&own) {
-                // The next heartbeat tries again.
-                let _ = self.bus.store().delete_process(id).await;
-            }
+            self.report_problems(&health, &processes);
+            self.delete_outdated(&processes).await;
         }
     }
 
+    /// Reports another service with a different broker, and consumers that a renamed service has left behind.
+    fn report_problems(&self, health: &Health, processes: &[Process]) {
+        let conflict = self
+            .conflict(processes)
+            .map(|conflict| Problem::setting("broker", &conflict.to_string()));
+        let abandoned =
+            rename::abandoned(self.bus.service(), &self.description.consumers, processes);
+        health.set_found("processes", conflict.into_iter().chain(abandoned));
+    }
+
+    async fn delete_outdated(&self, processes: &[Process]) {
+        let is_own = |process: &&Process| process.service == self.bus.service();
+        let own: Vec<_> = processes.iter().filter(is_own).collect();
+        for id in outdated(&own) {
+            // An error is ignored, because the deletion is repeated after the next heartbeat.
+            let _ = self.bus.store().delete_process(id).await;
+        }
+    }
+
+    /// Writes this runtime's entry, and then returns the entries of all runtimes.
     async fn heartbeat(&self, status: &ProcessStatus) -> Result<Vec<Process>, StoreError> {
         let store = self.bus.store();
         store.heartbeat(self.id, &self.description, status).await?;
@@ -141,8 +165,9 @@ impl<S: RuntimeStore> Registration<S> {
     }
 }
 
-/// Whether operators would see other problems, other running messages, or a consumer that works again.
-fn differ(new: &ProcessStatus, old: &ProcessStatus) -> bool {
+/// Returns whether the new status shows operators other problems, other running messages, or a consumer that works
+/// again.
+fn needs_early_heartbeat(new: &ProcessStatus, old: &ProcessStatus) -> bool {
     let is_same =
         |(new, old): (&Problem, &Problem)| new.is_same(old) && new.severity() == old.severity();
     new.running != old.running
@@ -151,10 +176,11 @@ fn differ(new: &ProcessStatus, old: &ProcessStatus) -> bool {
         || !new.problems.iter().zip(&old.problems).all(is_same)
 }
 
-/// The entries of a service that have ended long ago, and that say nothing that later entries do not say.
+/// Returns the entries that can be deleted. Such a runtime has ended long ago, and each of its consumers is also in a
+/// later entry. `processes` has the entries of one service, in the order of their starts.
 fn outdated(processes: &[&Process]) -> Vec<Uuid> {
-    let is_outdated = |(place, process): &(usize, &&Process)| {
-        let later = processes.get(place + 1..).unwrap_or_default();
+    let is_outdated = |(index, process): &(usize, &&Process)| {
+        let later = processes.get(index + 1..).unwrap_or_default();
         let has_successor = |name| later.iter().any(|later| later.consumer(name).is_some());
         let mut consumers = process.description.consumers.iter();
         process.heartbeat_age > RETENTION

@@ -1,4 +1,5 @@
-//! Recognises a renamed consumer or service by its handlers. Under the new name, the inbox is empty, so effects would repeat.
+//! This module recognises a renamed consumer or service by its handlers. The inbox is empty under the new name, so the
+//! effects of old messages would repeat.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::{
     store::{ConsumerDescription, Process},
 };
 
-/// Whether two consumers have a function in common, by its path.
+/// Returns whether two consumers have a handler with the same path and the same messages.
 fn share_a_function(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
     a.handlers.iter().any(|a| {
         b.handlers
@@ -19,17 +20,32 @@ fn share_a_function(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
     })
 }
 
-/// The names of the functions without their modules, each with its messages. A module or a crate is often renamed, too.
-fn signatures(consumer: &ConsumerDescription) -> BTreeSet<(Option<&str>, String)> {
-    consumer
-        .handlers
-        .iter()
-        .map(|it| (it.name.rsplit("::").next(), it.takes()))
+/// Identifies a handler without its module, because a module or a crate is often renamed together with the consumer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HandlerSignature<'a> {
+    function: Option<&'a str>,
+    messages: String,
+}
+
+fn signatures(consumer: &ConsumerDescription) -> BTreeSet<HandlerSignature<'_>> {
+    let handlers = consumer.handlers.iter();
+    handlers
+        .map(|handler| HandlerSignature {
+            function: handler.name.rsplit("::").next(),
+            messages: handler.takes(),
+        })
         .collect()
 }
 
-/// Whether a consumer of another service is probably the same code, and gets the same messages.
-fn is_twin(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
+/// Returns whether two consumers have handlers for the same messages.
+fn share_a_route(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
+    a.handlers
+        .iter()
+        .any(|a| b.handlers.iter().any(|b| a.route() == b.route()))
+}
+
+/// Returns whether two consumers of different services probably run the same code, and get the same messages.
+fn is_same_consumer(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
     let is_same_code = share_a_function(a, b) || a.name == b.name && signatures(a) == signatures(b);
     is_same_code
         && a.subjects
@@ -37,95 +53,119 @@ fn is_twin(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
             .any(|a| b.subjects.iter().any(|b| overlaps(a, b)))
 }
 
-/// The consumers of all processes, those of the latest process first.
-fn known(processes: &[Process]) -> impl Iterator<Item = (&Process, &ConsumerDescription)> {
+/// A consumer in the entry of a runtime that runs, or that ran.
+struct RegisteredConsumer<'a> {
+    service: &'a str,
+    consumer: &'a ConsumerDescription,
+}
+
+/// Returns the consumers of all processes, beginning with those of the latest process.
+fn registered(processes: &[Process]) -> impl Iterator<Item = RegisteredConsumer<'_>> {
     processes.iter().rev().flat_map(|process| {
-        process
-            .description
-            .consumers
-            .iter()
-            .map(move |it| (process, it))
+        let consumers = process.description.consumers.iter();
+        consumers.map(move |consumer| RegisteredConsumer {
+            service: &process.service,
+            consumer,
+        })
     })
 }
 
-/// Refuses a renamed or merged consumer, unless `may_be_new` has its name. Warns if a new consumer only resembles a known one.
+/// Returns the consumer without the handlers that it has had before.
 ///
-/// Call it before the runtime registers, or two new runtimes would make the new name known to each other.
+/// A check of the name alone would miss a known consumer that has taken over the handlers of another consumer.
+fn with_new_handlers(
+    consumer: &ConsumerDescription,
+    service: &str,
+    processes: &[Process],
+) -> ConsumerDescription {
+    let earlier_handlers = || {
+        registered(processes)
+            .filter(|old| old.service == service && old.consumer.name == consumer.name)
+            .flat_map(|old| &old.consumer.handlers)
+    };
+    let mut new = consumer.clone();
+    new.handlers
+        .retain(|handler| earlier_handlers().all(|earlier| earlier.route() != handler.route()));
+    new
+}
+
+/// Refuses a renamed or merged consumer, unless `may_be_new` has its name. Warns if a new consumer only resembles a
+/// known one.
+///
+/// Call this function before the runtime registers. Otherwise two new runtimes would make the new name known to each
+/// other.
 pub(super) fn check(
     service: &str,
     own: &[ConsumerDescription],
     may_be_new: &[String],
     processes: &[Process],
 ) -> Result<(), ConsumerError> {
-    let of_service = || known(processes).filter(|(process, _)| process.service == service);
-    let lacks = |old: &ConsumerDescription| own.iter().all(|it| it.name != old.name);
+    let is_removed =
+        |old: &ConsumerDescription| own.iter().all(|consumer| consumer.name != old.name);
 
     for consumer in own {
-        // Only the handlers that are new to this name. A known consumer can have taken those of another one.
-        let mut new = consumer.clone();
-        let earlier = || {
-            of_service()
-                .filter(|(_, it)| it.name == consumer.name)
-                .flat_map(|(_, it)| &it.handlers)
+        let new = &with_new_handlers(consumer, service, processes);
+        let is_declared_new = may_be_new.contains(&new.name);
+        // Live processes count as much as ended ones, because the old consumer still runs during a rolling deploy.
+        let is_renamed = |old: &RegisteredConsumer<'_>| {
+            old.service == service
+                && is_removed(old.consumer)
+                && !signatures(old.consumer).is_disjoint(&signatures(new))
         };
-        new.handlers
-            .retain(|handler| earlier().all(|it| it.route() != handler.route()));
-        let new = &new;
-        // Which processes are alive does not matter. During a rolling deploy, the old consumer still runs.
-        let is_renamed = |old| lacks(old) && !signatures(old).is_disjoint(&signatures(new));
-        if let Some((_, ConsumerDescription { name: old, .. })) =
-            of_service().find(|(_, old)| is_renamed(old))
-            && !may_be_new.contains(&new.name)
-        {
+        if !is_declared_new && let Some(renamed) = registered(processes).find(is_renamed) {
+            let old = &renamed.consumer.name;
             let why = format!(
-                "it has taken over handlers of consumer `{old}`, which this runtime lacks. It would repeat the effects of `{old}`. \
-                 Keep the name `{old}`, or set `start_at`: `StartAt::Now` skips the messages that wait for `{old}`, and \
-                 `StartAt::Beginning` handles all messages of the stream again. If the two only share a function's name, rename the function"
+                "it has taken over handlers of consumer `{old}`, which this runtime lacks. It would repeat the effects of \
+                 `{old}`. Keep the name `{old}`, or set `start_at`: `StartAt::Now` skips the messages that wait for `{old}`, \
+                 and `StartAt::Beginning` handles all messages of the stream again. If the two only share a function's name, \
+                 rename the function"
             );
             return Err(ConsumerError::new(&new.name, why));
         }
-        let is_similar =
-            |(process, old): &(&Process, &ConsumerDescription)| match process.service == service {
-                true if lacks(old) => old
-                    .handlers
-                    .iter()
-                    .any(|a| new.handlers.iter().any(|b| a.route() == b.route())),
-                true => share_a_function(old, new) && !may_be_new.contains(&new.name),
-                false => is_twin(old, new),
-            };
-        if let Some((process, old)) = known(processes).find(is_similar) {
+        let is_similar = |old: &RegisteredConsumer<'_>| {
+            if old.service != service {
+                is_same_consumer(old.consumer, new)
+            } else if is_removed(old.consumer) {
+                share_a_route(old.consumer, new)
+            } else {
+                share_a_function(old.consumer, new) && !is_declared_new
+            }
+        };
+        if let Some(old) = registered(processes).find(is_similar) {
             tracing::warn!(
-                "consumer `{}` of service `{service}` has new handlers, and resembles consumer `{}` of service `{}`. If this is a rename \
-                 by accident, stop this process and restore the name: old messages are handled again, or with `StartAt::Now`, \
-                 waiting messages are skipped",
+                "consumer `{}` of service `{service}` has new handlers, and resembles consumer `{}` of service `{}`. If this is \
+                 a rename by accident, stop this process and restore the name: old messages are handled again, or with \
+                 `StartAt::Now`, waiting messages are skipped",
                 new.name,
-                old.name,
-                process.service
+                old.consumer.name,
+                old.service
             );
         }
     }
     Ok(())
 }
 
-/// Reports the consumers that this service has probably left behind under an earlier name. No process of that name can report them.
+/// Reports the consumers that this service has probably left behind under an earlier name of the service. No process
+/// with that name runs any more, so only this process can report them.
 pub(super) fn abandoned(
     service: &str,
     own: &[ConsumerDescription],
     processes: &[Process],
 ) -> Option<Problem> {
     let has_ended = |name: &str| {
-        processes
-            .iter()
-            .all(|it| it.service != name || it.heartbeat_age > Periods::current().inactive)
+        processes.iter().all(|process| {
+            process.service != name || process.heartbeat_age > Periods::current().inactive
+        })
     };
-    let (Process { service: old, .. }, _) = known(processes).find(|(process, old)| {
-        process.service != service
-            && has_ended(&process.service)
-            && own.iter().any(|new| is_twin(old, new))
+    let predecessor = registered(processes).find(|old| {
+        old.service != service
+            && has_ended(old.service)
+            && own.iter().any(|new| is_same_consumer(old.consumer, new))
     })?;
-    let names: BTreeSet<_> = known(processes)
-        .filter(|(it, _)| it.service == *old)
-        .map(|(_, it)| &*it.name)
+    let old = predecessor.service;
+    let names: BTreeSet<_> = registered(processes)
+        .filter(|entry| entry.service == old)
+        .map(|entry| &*entry.consumer.name)
         .collect();
     let error = format!(
         "service `{old}` has handlers of this service, and no process runs its consumers: `{}`. If `{old}` was renamed, run \

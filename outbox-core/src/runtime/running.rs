@@ -1,4 +1,4 @@
-//! A running runtime.
+//! This module has [`Running`], the handle with which a program waits for its runtime and stops it.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -12,15 +12,16 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     Runtime, RuntimeError,
     os_signals::OsSignals,
-    stop::{ShutdownReport, Signals},
+    stop::{ShutdownReport, StopSignals},
 };
 use crate::{Health, error::BoxError, store::RuntimeStore, telemetry::Chain};
 
-/// How long a start waits for a database and a broker. They are waited for in the background afterwards.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `start` waits for the database and the broker. After this time, `start` returns, and the runtime keeps
+/// waiting in the background.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The relay and the consumers, running in the background.
-/// [`serve`](Self::serve), [`until_signal`](Self::until_signal), [`until`](Self::until) and [`stop`](Self::stop) stop them gracefully: running
+/// The relay and the consumers, running in the background. [`serve`](Self::serve),
+/// [`until_signal`](Self::until_signal), [`until`](Self::until) and [`stop`](Self::stop) stop them gracefully: running
 /// handlers finish, all other messages return to the broker, and the relay releases its lease. So another process takes
 /// over at once.
 ///
@@ -30,13 +31,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[must_use = "dropping it cancels the relay and the consumers; wait with `until_signal()`"]
 pub struct Running {
     health: Health,
-    signals: Signals,
+    signals: StopSignals,
     stop_timeout: Duration,
     task: AbortOnDropHandle<Result<ShutdownReport, RuntimeError>>,
 }
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// Starts relay and consumers.
+    /// Starts the relay and the consumers.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn start(self) -> BoxFuture<'static, Result<Running, RuntimeError>> {
         Running::start(self).boxed()
@@ -45,14 +46,17 @@ impl<S: RuntimeStore> Runtime<S> {
 
 impl Running {
     pub(super) async fn start<S: RuntimeStore>(runtime: Runtime<S>) -> Result<Self, RuntimeError> {
-        let (health, signals) = (runtime.health(), Signals::default());
+        let health = runtime.health();
+        let signals = StopSignals::default();
         let stop_timeout = runtime.stop_timeout;
         let (started, has_started) = oneshot::channel();
-        let running = {
-            let (health, signals) = (health.clone(), signals.clone());
+        let task = {
+            let health = health.clone();
+            let signals = signals.clone();
             let stopping = signals.stop.clone().drop_guard();
             async move {
-                // However it ends, also by being dropped or by a panic: `stopping()` resolves, and it is not live any more.
+                // These guards resolve `stopping()` and end the liveness when the task ends, even if it is dropped or
+                // panics.
                 let _stopping = stopping;
                 let _stopped = health.clone().stopped_when_dropped();
                 let ended = tokio::select! {
@@ -72,11 +76,11 @@ impl Running {
             health,
             signals,
             stop_timeout,
-            task: AbortOnDropHandle::new(tokio::spawn(running)),
+            task: AbortOnDropHandle::new(tokio::spawn(task)),
         };
-        match timeout(TIMEOUT, has_started).await {
+        match timeout(START_TIMEOUT, has_started).await {
             Ok(Ok(())) | Err(_) => Ok(running),
-            // It ended before: with the reason why it could not start.
+            // The task has ended before it reported its start. Its result has the reason.
             Ok(Err(_)) => match running.ended().await {
                 Ok(_) => Err(RuntimeError::Ended("before it had started".to_owned())),
                 Err(error) => Err(error),
@@ -84,7 +88,7 @@ impl Running {
         }
     }
 
-    /// The runtime's health, for health endpoints.
+    /// Returns the runtime's health, for health endpoints.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
@@ -95,8 +99,8 @@ impl Running {
         self.signals.stopping.clone().cancelled_owned()
     }
 
-    /// Runs an HTTP server until ctrl-c or SIGTERM. Then the server finishes its requests, and after that the runtime stops. So a request
-    /// that waits for a handler still gets its answer.
+    /// Runs an HTTP server until ctrl-c or SIGTERM. Then the server finishes its requests, and after that the runtime
+    /// stops. So a request that waits for a handler still gets its answer.
     ///
     /// ```no_run
     /// # async fn example(running: outbox_core::Running) -> Result<(), Box<dyn std::error::Error>> {
@@ -106,7 +110,8 @@ impl Running {
     /// # Ok(()) }
     /// ```
     ///
-    /// The requests get two fifths of the runtime's `stop_timeout`, by default 10 s. The runtime also stops if the server ends without a signal.
+    /// The requests get two fifths of the runtime's `stop_timeout`, by default 10 s. The runtime also stops if the
+    /// server ends without a signal.
     ///
     /// # Errors
     ///
@@ -115,23 +120,15 @@ impl Running {
         self,
         server: impl IntoFuture<Output = Result<(), E>>,
     ) -> Result<ShutdownReport, RuntimeError> {
-        let (signals, limit) = (self.signals.clone(), self.stop_timeout * 2 / 5);
+        let signals = self.signals.clone();
+        let limit = self.stop_timeout * 2 / 5;
         signals.is_served.cancel();
         let os_signals = OsSignals::from_the_start().unwrap_or_else(OsSignals::listen);
-        let listening = async {
-            os_signals.first.await;
-            tracing::info!("stopping: running requests and handlers finish first");
-            signals.began.get_or_init(Instant::now);
-            signals.stopping.cancel();
-            os_signals.second.await;
-            tracing::warn!("second signal: running handlers are cancelled");
-            signals.hurry.cancel();
-            std::future::pending().await
-        };
+        let listening = forward_signals(os_signals, &signals);
         let serving = async {
             let overdue = async {
                 signals.stopping.cancelled().await;
-                let _ = timeout(limit, signals.hurry.cancelled()).await;
+                let _ = timeout(limit, signals.force.cancelled()).await;
                 tracing::warn!(
                     "the server has not finished its requests in time; see `stop_timeout`"
                 );
@@ -146,14 +143,15 @@ impl Running {
         };
         tokio::select! {
             biased;
-            never = listening => never,
+            never = listening => match never {},
             ended = serving => ended,
         }
     }
 
     /// Waits for ctrl-c or SIGTERM, then stops gracefully. A second signal cancels running handlers.
     ///
-    /// Call [`listen_for_signals`](crate::listen_for_signals) first in `main`, so that a signal during the start is not missed.
+    /// Call [`listen_for_signals`](crate::listen_for_signals) first in `main`, so that a signal during the start is not
+    /// missed.
     ///
     /// # Errors
     ///
@@ -211,8 +209,21 @@ fn flatten(
     ended.unwrap_or_else(|error| Err(RuntimeError::Ended(error.to_string())))
 }
 
-/// Stops the runtime at a signal that comes before the program waits for one, if the program has asked to listen.
-async fn stop_at_early_signal(signals: &Signals) -> Infallible {
+/// Begins the stop at the first signal of the operating system, and cancels running handlers at the second signal.
+async fn forward_signals(os_signals: OsSignals, signals: &StopSignals) -> Infallible {
+    os_signals.first.await;
+    tracing::info!("stopping: running requests and handlers finish first");
+    signals.began.get_or_init(Instant::now);
+    signals.stopping.cancel();
+    os_signals.second.await;
+    tracing::warn!("second signal: running handlers are cancelled");
+    signals.force.cancel();
+    std::future::pending().await
+}
+
+/// Stops the runtime at a signal that arrives before the program calls `serve` or `until_signal`. This needs an earlier
+/// call of `listen_for_signals`.
+async fn stop_at_early_signal(signals: &StopSignals) -> Infallible {
     if let Some(os_signals) = OsSignals::from_the_start() {
         os_signals.first.await;
         if !signals.is_served.is_cancelled() {

@@ -1,18 +1,18 @@
-//! Starts the relays, the consumers and the background tasks of a runtime.
+//! This module starts the relays, the consumers and the background tasks of a runtime.
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::{sync::oneshot, task::JoinSet, time::timeout};
+use tokio::{sync::oneshot, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Runtime, RuntimeError,
-    check::Checked,
+    check::CheckedParts,
     maintenance::Maintenance,
-    periodic::Periodic,
-    registration::Registration,
-    stop::{ShutdownReport, Signals, Started},
+    periodic::PeriodicJobs,
+    registration::{Registration, RegistrationOutcome},
+    stop::{ShutdownReport, StartedParts, StopSignals},
 };
 use crate::{
     broker::{Broker, ConsumerSpec, PublishingBroker},
@@ -21,21 +21,27 @@ use crate::{
     pauses::Pauses,
     policy::Backoff,
     relay::Relay,
-    store::RuntimeStore,
+    schedule::ScheduleKeeper,
+    store::{ProcessDescription, RuntimeStore},
     telemetry::{Chain, OutageLog},
 };
 
 const START_RETRY: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
 
-/// How long a refused start waits for the relay to release its lease.
-const REFUSED_STOP: Duration = Duration::from_secs(5);
+/// How the wait for the database has ended.
+enum DatabaseWait {
+    /// The tables are usable, and the runtime has its entry.
+    Registered,
+    /// A stop was requested first.
+    Stopped,
+}
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// Runs until it is told to stop. Tells `started` when everything is checked and runs.
+    /// Starts all parts, and runs them until a stop is requested. `started` gets a message when the start is complete.
     pub(super) async fn run(
         self,
-        signals: &Signals,
+        signals: &StopSignals,
         started: oneshot::Sender<()>,
     ) -> Result<ShutdownReport, RuntimeError> {
         let parts = self.start_parts(&signals.stop).await?;
@@ -49,114 +55,139 @@ impl<S: RuntimeStore> Runtime<S> {
         parts.run_until_stopped(signals).await
     }
 
-    /// `None` if the runtime is told to stop before the database answers.
+    /// Checks the configuration, waits for the database, and starts all parts. Returns `None` if a stop is requested before
+    /// the database answers.
     async fn start_parts(
         mut self,
         shutdown: &CancellationToken,
-    ) -> Result<Option<Started<S>>, RuntimeError> {
-        let Checked {
+    ) -> Result<Option<StartedParts<S>>, RuntimeError> {
+        let CheckedParts {
             consumers,
-            scheduler,
+            schedules,
             description,
         } = self.check()?;
-        // A runtime that waits for its database or broker is alive.
-        self.health.running(true);
-        let store = self.bus.store();
+        // The runtime counts as live from here on, so that a liveness probe does not kill it while it waits for a server.
+        self.health.mark_running();
         self.health.set_target(self.bus.target());
-        tracing::info!(service = self.bus.service(), broker = %self.broker.describe(), relay = self.relay.is_some(), "the runtime starts");
-        let may_be_new = specs(&consumers, |it| it.settings.may_be_new)
+        tracing::info!(
+            service = self.bus.service(),
+            broker = %self.broker.describe(),
+            relay = self.relay.is_some(),
+            "the runtime starts"
+        );
+        let maintenance = self.maintenance(&consumers, &description);
+        let may_be_new = specs(&consumers, |built| built.settings.may_be_new)
             .into_iter()
-            .map(|it| it.name);
-        let described = description.consumers.clone();
+            .map(|spec| spec.name);
         let registration = Registration::new(&self.bus, description, may_be_new.collect());
-        let pauses = Pauses::default();
-        let database = self.health.database();
-        let broker = self.broker;
-        if !wait_for_database(store, &broker, &pauses, &registration, database, shutdown).await? {
-            return Ok(None);
+        let waiting = wait_for_database(
+            self.bus.store(),
+            &self.broker,
+            &maintenance.pauses,
+            &registration,
+            self.health.database(),
+            shutdown,
+        );
+        match waiting.await? {
+            DatabaseWait::Stopped => Ok(None),
+            DatabaseWait::Registered => {
+                let spawning =
+                    self.spawn_parts(consumers, schedules, registration, maintenance, shutdown);
+                Ok(Some(spawning.await?))
+            }
         }
-        let stop_token = CancellationToken::new();
-        let relay_stop = stop_token.clone().drop_guard();
-        let mut background = JoinSet::new();
-        let mut relays = JoinSet::new();
+    }
+
+    /// Starts the heartbeat, the consumers, the schedules, the relays and the periodic jobs of a registered runtime.
+    async fn spawn_parts(
+        self,
+        consumers: Vec<(BuiltConsumer, SharedConsumerStatus)>,
+        schedules: ScheduleKeeper<S>,
+        registration: Registration<S>,
+        maintenance: Maintenance<S>,
+        shutdown: &CancellationToken,
+    ) -> Result<StartedParts<S>, RuntimeError> {
+        let pauses = &maintenance.pauses;
+        let stop_relays = CancellationToken::new();
+        let mut parts = StartedParts {
+            consumers: None,
+            background: JoinSet::new(),
+            relays: JoinSet::new(),
+            relay_stop: stop_relays.clone().drop_guard(),
+            registration,
+            health: self.health.clone(),
+            stop_timeout: self.stop_timeout,
+        };
         let run_relay = |relay: Relay<S>| {
-            let (pauses, stop) = (pauses.clone(), stop_token.clone());
+            let pauses = pauses.clone();
+            let stop = stop_relays.clone();
             async move { relay.run_unless_paused(&pauses, &stop).await }
         };
         if let Some(options) = &self.relay {
             for other in self.targets {
-                relays.spawn(run_relay(other.relay.with_options(options.clone())));
+                parts
+                    .relays
+                    .spawn(run_relay(other.relay.with_options(options.clone())));
             }
         }
-        let with_inbox = specs(&consumers, |it| it.settings.has_inbox());
-        let durable = specs(&consumers, |it| !it.settings.is_every_instance());
-        background.spawn(registration.clone().maintain(self.health.clone()));
-        let starting = ConsumerSet::start(
-            &self.bus,
-            registration.id,
-            &broker,
-            consumers,
-            database,
-            &pauses,
-        );
-        let group = tokio::select! {
-            group = starting => match group {
-                Ok(group) => Some(group),
+        parts
+            .background
+            .spawn(parts.registration.clone().maintain(self.health.clone()));
+
+        let id = parts.registration.id;
+        let database = self.health.database();
+        let starting = ConsumerSet::start(&self.bus, id, &self.broker, consumers, database, pauses);
+        tokio::select! {
+            started = starting => match started {
+                Ok(consumers) => parts.consumers = Some(consumers),
                 Err(error) => {
-                    self.health.running(false);
-                    drop(relay_stop);
-                    // The relay may wait for a database that does not answer; dropping it loses nothing.
-                    let relays_done = async { while relays.join_next().await.is_some() {} };
-                    background.shutdown().await;
-                    let _ = tokio::join!(timeout(REFUSED_STOP, relays_done), registration.withdraw());
+                    parts.undo_start().await;
                     return Err(error.into());
                 }
             },
-            () = shutdown.cancelled() => None,
-        };
-        // Not earlier: a refused start must not change a schedule.
+            () = shutdown.cancelled() => {}
+        }
+
+        // The schedules start after the consumers, because a start that the broker refuses must not change a schedule.
         shutdown
-            .run_until_cancelled(scheduler.start().boxed())
+            .run_until_cancelled(schedules.start().boxed())
             .await;
         let health = self.health.clone();
-        background.spawn(
-            scheduler.run(move |error| health.set_error("setting the timers of schedules", error)),
-        );
-        // After the consumers have subscribed, so that they get the events that wait in the outbox.
-        if let Some(options) = self.relay {
-            let relay = Relay::new(self.bus.clone(), broker.clone()).with_options(options);
-            self.health.set_relay(relay.shared_status().clone());
-            relays.spawn(run_relay(relay));
-        }
-        let maintenance = Maintenance {
-            bus: self.bus.clone(),
-            broker,
-            health: self.health.clone(),
-            pauses,
-            with_inbox,
-            retention: self.inbox_retention,
-        };
-        maintenance.start(
-            Periodic {
-                tasks: &mut background,
-                health: self.health.clone(),
-            },
-            durable,
-            described,
-        );
+        let report = move |error| health.set_error("setting the timers of schedules", error);
+        parts.background.spawn(schedules.run(report));
 
-        Ok(Some(Started {
-            group,
-            background,
-            relays,
-            relay_stop,
-            registration,
+        // The relay starts after the consumers have subscribed, so that they get the events that wait in the outbox.
+        if let Some(options) = self.relay {
+            let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);
+            self.health.set_relay(relay.shared_status().clone());
+            parts.relays.spawn(run_relay(relay));
+        }
+        maintenance.start(PeriodicJobs {
+            tasks: &mut parts.background,
             health: self.health,
-            stop_timeout: self.stop_timeout,
-        }))
+        });
+        Ok(parts)
+    }
+
+    fn maintenance(
+        &self,
+        consumers: &[(BuiltConsumer, SharedConsumerStatus)],
+        description: &ProcessDescription,
+    ) -> Maintenance<S> {
+        Maintenance {
+            bus: self.bus.clone(),
+            broker: self.broker.clone(),
+            health: self.health.clone(),
+            pauses: Pauses::default(),
+            with_inbox: specs(consumers, |built| built.settings.has_inbox()),
+            durable: specs(consumers, |built| !built.settings.is_every_instance()),
+            described: description.consumers.clone(),
+            retention: self.inbox_retention,
+        }
     }
 }
 
+/// Returns the specs of the consumers that pass `filter`.
 fn specs(
     consumers: &[(BuiltConsumer, SharedConsumerStatus)],
     filter: fn(&BuiltConsumer) -> bool,
@@ -165,7 +196,8 @@ fn specs(
     chosen.map(|(built, _)| built.settings.spec()).collect()
 }
 
-/// Checks the tables and registers the runtime. Waits for an unavailable database. `false` if the runtime is to stop meanwhile.
+/// Checks the tables and registers the runtime. While the database is unavailable, this function tries again until a
+/// stop is requested.
 async fn wait_for_database<S: RuntimeStore>(
     store: &S,
     broker: &Broker,
@@ -173,32 +205,32 @@ async fn wait_for_database<S: RuntimeStore>(
     registration: &Registration<S>,
     database: &DatabaseWatch,
     shutdown: &CancellationToken,
-) -> Result<bool, RuntimeError> {
+) -> Result<DatabaseWait, RuntimeError> {
     let mut outage = OutageLog::new("checking the schema");
     // The service is not ready before the database has answered.
     database.mark_down("the checks of its start have not ended");
     loop {
         let checking = async {
             store.check_schema().await?;
-            // Before anything starts that may be paused.
+            // The pauses are read before any part starts, so that a paused consumer or relay does not run for a moment.
             pauses.replace(store.pauses().await?);
             registration.register(broker).await
         };
         let checked = tokio::select! {
             checked = checking => checked,
             // A database that does not answer must not hold up the stop.
-            () = shutdown.cancelled() => return Ok(false),
+            () = shutdown.cancelled() => return Ok(DatabaseWait::Stopped),
         };
         match checked {
-            Ok(refusal) => {
+            Ok(outcome) => {
                 outage.worked("start");
                 database.mark_up();
-                let Some(refusal) = refusal else {
-                    database.heartbeat_stored();
-                    return Ok(true);
-                };
-                registration.withdraw().await;
-                return Err(refusal);
+                if let RegistrationOutcome::Refused(refusal) = outcome {
+                    registration.withdraw().await;
+                    return Err(refusal);
+                }
+                database.heartbeat_stored();
+                return Ok(DatabaseWait::Registered);
             }
             Err(error)
                 if matches!(
@@ -210,7 +242,7 @@ async fn wait_for_database<S: RuntimeStore>(
                 database.mark_down(Chain(&error));
                 tokio::select! {
                     () = tokio::time::sleep(START_RETRY.delay(outage.failures())) => {}
-                    () = shutdown.cancelled() => return Ok(false),
+                    () = shutdown.cancelled() => return Ok(DatabaseWait::Stopped),
                 }
             }
             Err(error) => {

@@ -1,4 +1,10 @@
-//! Stops a runtime: first the consumers, then the relays.
+//! This module stops a runtime. All phases share one time-out, and a second signal ends each wait.
+//!
+//! | phase | ends at the latest |
+//! |---|---|
+//! | the program's server finishes its requests, if it runs in `serve` | after two fifths of `stop_timeout` |
+//! | running handlers finish | after four fifths of `stop_timeout` |
+//! | the relays stop, and release their leases | after `stop_timeout` |
 
 use std::{
     sync::{Arc, OnceLock},
@@ -7,12 +13,15 @@ use std::{
 
 use tokio::{
     task::{JoinError, JoinSet},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{RuntimeError, registration::Registration};
 use crate::{Health, consumer::ConsumerSet, store::RuntimeStore};
+
+/// How long a refused start waits for the relays to release their leases.
+const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,22 +35,23 @@ pub struct ShutdownReport {
     pub relay_released: bool,
 }
 
-/// The signals that a runtime gets from outside.
+/// The requests with which the program and the operating system stop a runtime.
 #[derive(Debug, Clone)]
-pub(super) struct Signals {
-    /// The program's server stops. `stop` follows, or implies it.
+pub(super) struct StopSignals {
+    /// The token that tells the program's server to stop. Cancelling `stop` also cancels this token.
     pub(super) stopping: CancellationToken,
-    /// The stop's time-out counts from this time.
+    /// The time at which the stop began. The stop's time-out counts from this time.
     pub(super) began: Arc<OnceLock<Instant>>,
-    /// Stop gracefully.
+    /// The token that stops the consumers and the relays gracefully.
     pub(super) stop: CancellationToken,
-    /// Wait for nothing any more.
-    pub(super) hurry: CancellationToken,
-    /// [`Running::serve`](super::Running::serve) has been called. It stops its server before the runtime.
+    /// The token that ends all waits of a stop. The second signal of the operating system cancels it.
+    pub(super) force: CancellationToken,
+    /// The token that is cancelled when [`Running::serve`](super::Running::serve) is called. From then on, `serve`
+    /// reacts to signals, because it must stop its server before the runtime.
     pub(super) is_served: CancellationToken,
 }
 
-impl Default for Signals {
+impl Default for StopSignals {
     fn default() -> Self {
         let stop = CancellationToken::new();
         Self {
@@ -49,59 +59,92 @@ impl Default for Signals {
             began: Arc::default(),
             is_served: CancellationToken::new(),
             stop,
-            hurry: CancellationToken::new(),
+            force: CancellationToken::new(),
         }
     }
 }
 
+impl StopSignals {
+    /// Resolves at `deadline`, or earlier if the stop is forced.
+    async fn deadline(&self, deadline: Instant) {
+        tokio::select! {
+            () = sleep_until(deadline) => {}
+            () = self.force.cancelled() => {}
+        }
+    }
+}
+
+/// The reason why a runtime stops.
+#[derive(PartialEq, Eq)]
+enum StopCause {
+    /// The program has asked for the stop, or is ending.
+    Requested,
+    RelayFailed,
+}
+
 /// The parts of a started runtime. Dropping them ends their tasks.
-pub(super) struct Started<S: RuntimeStore> {
-    /// `None` if the runtime was told to stop while the consumers subscribed.
-    pub(super) group: Option<ConsumerSet>,
+pub(super) struct StartedParts<S: RuntimeStore> {
+    /// The running consumers. `None` if a stop was requested while the consumers subscribed.
+    pub(super) consumers: Option<ConsumerSet>,
     pub(super) background: JoinSet<()>,
-    /// Each relay returns whether it has released its lease.
+    /// The tasks of the relays. Each task returns whether its relay has released the lease.
     pub(super) relays: JoinSet<bool>,
+    /// Dropping this guard tells the relays to stop.
     pub(super) relay_stop: DropGuard,
     pub(super) registration: Registration<S>,
     pub(super) health: Health,
     pub(super) stop_timeout: Duration,
 }
 
-impl<S: RuntimeStore> Started<S> {
-    pub(super) async fn run_until_stopped(
-        mut self,
-        signals: &Signals,
-    ) -> Result<ShutdownReport, RuntimeError> {
-        let relay_failed = tokio::select! {
-            () = signals.stop.cancelled() => false,
-            // The relay ends only when it is told to. If it panics, stop instead of running without it.
+impl<S: RuntimeStore> StartedParts<S> {
+    /// Stops the parts that were started before the consumers were refused, and deletes the runtime's entry.
+    pub(super) async fn undo_start(mut self) {
+        self.health.mark_stopped();
+        drop(self.relay_stop);
+        self.background.shutdown().await;
+        // A relay may wait for a database that does not answer. Dropping the relay after the time-out loses no event.
+        let relays_done = async { while self.relays.join_next().await.is_some() {} };
+        let _ = tokio::join!(
+            timeout(UNDO_TIMEOUT, relays_done),
+            self.registration.withdraw()
+        );
+    }
+
+    /// Waits for a request to stop. A relay ends only on request, so its end is a failure: the runtime then stops, and
+    /// does not run on without the relay.
+    async fn wait_for_stop(&mut self, signals: &StopSignals) -> StopCause {
+        tokio::select! {
+            () = signals.stop.cancelled() => StopCause::Requested,
             Some(ended) = self.relays.join_next(), if !self.relays.is_empty() => {
                 signals.stop.cancel();
-                // Tokio cancels all tasks when the program ends.
-                let failed = !ended.as_ref().is_err_and(JoinError::is_cancelled);
-                if failed {
-                    tracing::error!(panicked = ended.is_err(), "the relay ended unexpectedly; stopping the runtime");
+                // A cancelled relay has not failed. Tokio cancels all tasks when the program ends.
+                if ended.as_ref().is_err_and(JoinError::is_cancelled) {
+                    return StopCause::Requested;
                 }
-                failed
+                tracing::error!(panicked = ended.is_err(), "the relay ended unexpectedly; stopping the runtime");
+                StopCause::RelayFailed
             }
-        };
-        self.health.running(false);
+        }
+    }
+
+    /// Waits for a request to stop, and then stops the consumers, the background tasks and the relays, in this order.
+    pub(super) async fn run_until_stopped(
+        mut self,
+        signals: &StopSignals,
+    ) -> Result<ShutdownReport, RuntimeError> {
+        let cause = self.wait_for_stop(signals).await;
+        self.health.mark_stopped();
         let began = *signals.began.get_or_init(Instant::now);
-        let within = |time: Duration| async move {
-            tokio::select! {
-                () = sleep_until(began + time) => {}
-                () = signals.hurry.cancelled() => {}
-            }
-        };
-        let abandoned = match self.group {
-            Some(group) => {
-                let end = began + self.stop_timeout;
-                group.stop(within(self.stop_timeout * 4 / 5), end).await
+        let end = began + self.stop_timeout;
+        let abandoned = match self.consumers {
+            Some(consumers) => {
+                let handlers_due = signals.deadline(began + self.stop_timeout * 4 / 5);
+                consumers.stop(handlers_due, end).await
             }
             None => 0,
         };
         self.background.shutdown().await;
-        // Only now, so that what the last handlers published goes out as well.
+        // The relays stop after the consumers, so that they still publish the events of the last handlers.
         drop(self.relay_stop);
         let relays_done = async {
             let mut released = true;
@@ -118,7 +161,7 @@ impl<S: RuntimeStore> Started<S> {
         tokio::select! {
             biased;
             () = last_steps => {}
-            () = within(self.stop_timeout) => {}
+            () = signals.deadline(end) => {}
         }
         if !relay_released {
             tracing::warn!(
@@ -126,7 +169,7 @@ impl<S: RuntimeStore> Started<S> {
             );
         }
         tracing::info!(abandoned, relay_released, took = ?began.elapsed(), "the runtime has stopped");
-        if relay_failed {
+        if cause == StopCause::RelayFailed {
             return Err(RuntimeError::Ended("the relay panicked".to_owned()));
         }
         Ok(ShutdownReport {

@@ -1,4 +1,4 @@
-//! Schedules by cron expression and time zone.
+//! This module defines schedules by a cron expression and a time zone.
 
 use std::time::SystemTime;
 
@@ -22,11 +22,11 @@ use crate::{
 ///
 /// # Daylight saving time
 ///
-/// A schedule with fixed times of day, such as `30 2 * * *` or `0 2,14 * * *`, has each of them once per day. A time that the
-/// clock skips moves to the end of the gap. A time that occurs twice counts the first time.
+/// A schedule with fixed times of day, such as `30 2 * * *` or `0 2,14 * * *`, has each of them once per day. A time
+/// that the clock skips moves to the end of the gap. A time that occurs twice counts the first time.
 ///
-/// A schedule with `*` or a step in its seconds, minutes or hours, such as `*/15 * * * *`, follows the clock: it has no periods in
-/// the gap, and has periods in both passes of the repeated hour.
+/// A schedule with `*` or a step in its seconds, minutes or hours, such as `*/15 * * * *`, follows the clock: it has no
+/// periods in the gap, and has periods in both passes of the repeated hour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a schedule does nothing until it is passed to `Runtime::schedule`"]
 pub struct Schedule {
@@ -37,8 +37,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// A schedule with a cron expression: minute, hour, day of month, month, and day of week (0 and 7 are Sunday). An optional
-    /// sixth field in front has the seconds. `@daily`, `L` for the last day, and `MON#2` work, too.
+    /// A schedule with a cron expression: minute, hour, day of month, month, and day of week (0 and 7 are Sunday). An
+    /// optional sixth field in front has the seconds. `@daily`, `L` for the last day, and `MON#2` work, too.
     ///
     /// `name` identifies the schedule within the service, across deploys. It has 1 to 64 ASCII letters, digits, `-` and `_`.
     pub fn cron(name: impl Into<String>, expression: impl Into<String>) -> Self {
@@ -58,11 +58,12 @@ impl Schedule {
         self
     }
 
-    /// Lets each consumer handle one period at a time, across its processes. Of the periods that wait, a consumer handles only the latest
-    /// one that it has received. Default: each period is handled, and periods can overlap.
+    /// Lets each consumer handle one period at a time, across its processes. Of the periods that wait, a consumer
+    /// handles only the latest one that it has received. Default: each period is handled, and periods can overlap.
     ///
-    /// A later period also replaces one that waits for a retry, but not a replayed dead letter. Each run begins half a second later.
-    /// A consumer that runs [on every instance](crate::Consumer::on_every_instance) still handles each period.
+    /// A later period also replaces one that waits for a retry, but not a replayed dead letter. Each run begins half a
+    /// second later. A consumer that runs [on every instance](crate::Consumer::on_every_instance) still handles each
+    /// period.
     ///
     /// The runtime refuses an event with an ordering key, because an ordered consumer would not see the later periods.
     pub const fn without_overlap(mut self) -> Self {
@@ -78,11 +79,14 @@ impl Schedule {
     ) -> Result<Recurring, ScheduleError> {
         let refuse = |why: String| ScheduleError::new(&self.name, why);
         name::check(&self.name).map_err(|why| refuse(format!("its {why}")))?;
-        let (cron, zone) = self.parse().map_err(refuse)?;
-        // The periods are no part of the trace in which the runtime is built.
+        let calendar = self.parse().map_err(refuse)?;
+        // The trace context is empty, because the schedule's events do not belong to the trace in which the runtime is
+        // built.
         let options = PublishOptions::new().trace(TraceContext::new(None, None));
-        let record = bus.encoder().record(event, options, &Provenance::none());
-        let mut record = record.map_err(|error| refuse(error.to_string()))?;
+        let mut record = bus
+            .encoder()
+            .record(event, options, &Provenance::none())
+            .map_err(|error| refuse(error.to_string()))?;
         if self.without_overlap {
             if record.key.is_some() {
                 let why = "`without_overlap` needs an event without an ordering key";
@@ -94,8 +98,9 @@ impl Schedule {
                 &self.name,
             );
         }
-        let targets = bus.targets_of(&record.subject);
-        let targets = targets.map_err(|error| refuse(Chain(&error).to_string()))?;
+        let targets = bus
+            .targets_of(&record.subject)
+            .map_err(|error| refuse(Chain(&error).to_string()))?;
         let text: [&str; 8] = [
             &self.expression,
             &self.time_zone,
@@ -110,19 +115,19 @@ impl Schedule {
         Ok(Recurring {
             name: self.name,
             definition: Uuid::new_v5(&definition, &record.payload),
-            after: Box::new(move |time| after(&cron, &zone, time)),
+            period_after: Box::new(move |time| calendar.period_after(time)),
             targets: targets.into_iter().map(str::to_owned).collect(),
             record,
         })
     }
 
-    fn parse(&self) -> Result<(Cron, TimeZone), String> {
+    fn parse(&self) -> Result<CronCalendar, String> {
         let Self {
             expression,
             time_zone,
             ..
         } = self;
-        // With a year, a schedule would end, and a later start would be refused.
+        // Years are refused. A schedule with a year would end, and each later start of the runtime would then fail.
         let parser = CronParser::builder()
             .year(Year::Disallowed)
             .fixed_time_rule(FixedTimeRule::NoWildcard);
@@ -134,8 +139,9 @@ impl Schedule {
                 "the time zone `{time_zone}` is unknown; use an IANA name such as `Europe/Berlin`"
             )
         })?;
-        match after(&cron, &zone, SystemTime::now()) {
-            Some(_) => Ok((cron, zone)),
+        let calendar = CronCalendar { cron, zone };
+        match calendar.period_after(SystemTime::now()) {
+            Some(_) => Ok(calendar),
             None => Err(format!(
                 "no date matches `{expression}`; check its day and month"
             )),
@@ -143,10 +149,21 @@ impl Schedule {
     }
 }
 
-fn after(cron: &Cron, zone: &TimeZone, time: SystemTime) -> Option<SystemTime> {
-    // Periods are whole seconds.
-    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
-    let time = Timestamp::from_second(seconds.try_into().ok()?).ok()?;
-    let next = cron.find_next_occurrence(&time.to_zoned_datetime(zone.clone()), false);
-    next.ok()?.try_into().ok()
+/// A parsed cron expression with its time zone.
+struct CronCalendar {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+impl CronCalendar {
+    /// Returns the first period after `time`.
+    fn period_after(&self, time: SystemTime) -> Option<SystemTime> {
+        // Periods fall on whole seconds, so the fraction is dropped.
+        let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+        let timestamp = Timestamp::from_second(seconds.try_into().ok()?).ok()?;
+        let next = self
+            .cron
+            .find_next_occurrence(&timestamp.to_zoned_datetime(self.zone.clone()), false);
+        next.ok()?.try_into().ok()
+    }
 }

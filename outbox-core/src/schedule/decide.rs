@@ -1,58 +1,78 @@
-//! Decides the next step of a schedule, without I/O.
+//! This module decides the next step of a schedule. All functions are pure.
+//!
+//! | state of the stored period | before the period's time | from the period's time on |
+//! |---|---|---|
+//! | `Set` | wait, or withdraw the timer if the schedule has changed | set the next period |
+//! | `Withdrawn` | set the next period | set the missed period |
+//! | `Spent` | wait if it is still the next period, otherwise set the next period | set the next period |
 
 use std::time::{Duration, SystemTime};
 
 use super::recurring::Recurring;
 use crate::store::{PeriodState, StoredSchedule};
 
-/// How long after its last period a schedule that no process has is deleted. Until then, it can return and publish that period.
+/// A schedule that no process has is deleted this long after its last period. Until then, a process with the schedule
+/// can return and publish that period.
 const FORGET_AFTER: Duration = Duration::from_hours(7 * 24);
 
-/// If the clock is set back by less than this, the schedule waits for its period. No period is then published twice.
+/// If the clock is set back by less than this time, the schedule keeps waiting for its stored period. No period is then
+/// published twice.
 const CLOCK_STEP: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ScheduleStep {
     /// Set the timer of this period.
     Set(SystemTime),
+    /// Cancel the timer of the stored period.
     Withdraw,
+    /// Delete the schedule's row.
     Delete,
+    /// Check the schedule again after this time.
     Wait(Duration),
 }
 
-/// For a schedule whose definition in this process is the one in effect.
-pub(super) fn own(schedule: &Recurring, stored: &StoredSchedule, now: SystemTime) -> Step {
-    let ahead = stored.period.duration_since(now).ok();
-    let ahead = ahead.filter(|ahead| !ahead.is_zero());
-    let after = &schedule.after;
+/// Decides the step for a schedule that this process has, with the definition that is in effect.
+pub(super) fn for_own_schedule(
+    schedule: &Recurring,
+    stored: &StoredSchedule,
+    now: SystemTime,
+) -> ScheduleStep {
+    let ahead = stored
+        .period
+        .duration_since(now)
+        .ok()
+        .filter(|ahead| !ahead.is_zero());
+    let period_after = &schedule.period_after;
     let next = match (stored.state, ahead) {
-        // The period was set while the database's clock was ahead. Earlier periods would be missed.
+        // The period was set while the database's clock was ahead. Waiting for that period would skip the periods
+        // before it.
         (PeriodState::Set, Some(_))
-            if after(now + CLOCK_STEP).is_some_and(|next| next < stored.period) =>
+            if period_after(now + CLOCK_STEP).is_some_and(|next| next < stored.period) =>
         {
-            return Step::Withdraw;
+            return ScheduleStep::Withdraw;
         }
         (PeriodState::Set, Some(ahead)) if stored.definition == schedule.definition => {
-            return Step::Wait(ahead);
+            return ScheduleStep::Wait(ahead);
         }
-        (PeriodState::Set, Some(_)) => return Step::Withdraw,
-        // The period has passed while no process had the schedule.
+        (PeriodState::Set, Some(_)) => return ScheduleStep::Withdraw,
+        // The period has passed while no process had the schedule, so its event is published late.
         (PeriodState::Withdrawn, None) => Some(stored.period),
-        // An operator has published or cancelled the period before its time. Only this row remembers that, so it stays until then.
-        (PeriodState::Spent, Some(ahead)) if after(now) == Some(stored.period) => {
-            return Step::Wait(ahead);
+        // An operator has published or cancelled the period before its time. Only the schedule's row records that, so
+        // the row must not change until the period has passed.
+        (PeriodState::Spent, Some(ahead)) if period_after(now) == Some(stored.period) => {
+            return ScheduleStep::Wait(ahead);
         }
-        _ => after(now),
+        _ => period_after(now),
     };
-    next.map_or(Step::Wait(Duration::MAX), Step::Set)
+    next.map_or(ScheduleStep::Wait(Duration::MAX), ScheduleStep::Set)
 }
 
-/// For a schedule that no live process has.
-pub(super) fn abandoned(stored: &StoredSchedule, now: SystemTime) -> Step {
+/// Decides the step for a schedule that no live process has.
+pub(super) fn for_abandoned_schedule(stored: &StoredSchedule, now: SystemTime) -> ScheduleStep {
     let age = now.duration_since(stored.period).unwrap_or_default();
     match stored.state {
-        PeriodState::Set => Step::Withdraw,
-        _ if age > FORGET_AFTER => Step::Delete,
-        _ => Step::Wait(Duration::MAX),
+        PeriodState::Set => ScheduleStep::Withdraw,
+        _ if age > FORGET_AFTER => ScheduleStep::Delete,
+        _ => ScheduleStep::Wait(Duration::MAX),
     }
 }

@@ -1,7 +1,8 @@
-//! Recurring events. The next period of a schedule is a delayed event with a name.
+//! This module publishes recurring events. A *period* is one time at which a schedule is due. The next period of a
+//! schedule is a timer, which is a delayed event with a name.
 //!
-//! Each runtime with the schedule tries to replace its row. The one that succeeds sets the next timer in the same transaction.
-//! The relay knows nothing of schedules, because it can belong to another service or release.
+//! Each runtime with the schedule tries to replace the schedule's row. The runtime that succeeds sets the next timer in
+//! the same transaction. The relay knows nothing of schedules, because it can belong to another service or release.
 
 #[cfg(feature = "cron")]
 mod cron;
@@ -13,4 +14,4 @@ mod scheduler;
 pub use cron::Schedule;
 pub(crate) use recurring::Recurring;
 pub use recurring::ScheduleError;
-pub(crate) use scheduler::Scheduler;
+pub(crate) use scheduler::ScheduleKeeper;

@@ -1,4 +1,4 @@
-//! A schedule of this process, with its event.
+//! This module defines a validated schedule of this process, with its event.
 
 use std::time::SystemTime;
 
@@ -23,19 +23,20 @@ impl ScheduleError {
     }
 }
 
-/// A schedule that was checked.
+/// A validated schedule, with the event that it publishes.
 pub(crate) struct Recurring {
     pub(super) name: String,
-    /// Equal in all processes that would publish the same events at the same times.
+    /// A hash that is equal in all processes that would publish the same events at the same times.
     pub(super) definition: Uuid,
-    /// The first period after a time.
-    pub(super) after: Box<dyn Fn(SystemTime) -> Option<SystemTime> + Send + Sync>,
+    /// The function that returns the first period after a given time.
+    pub(super) period_after: Box<dyn Fn(SystemTime) -> Option<SystemTime> + Send + Sync>,
     pub(super) targets: Vec<String>,
     pub(super) record: OutboxRecord,
 }
 
 impl Recurring {
-    /// The event of a period. Its id depends only on the period, so the inbox drops it if a restored backup repeats it.
+    /// Returns the event of a period. The event's id depends only on the service, the schedule and the period. So the
+    /// inbox drops the copy if a restored backup publishes the period again.
     pub(super) fn event(&self, service: &str, period: SystemTime) -> OutboxRecord {
         let since = period.duration_since(SystemTime::UNIX_EPOCH);
         let name = format!("{SCHEDULE_PREFIX}{}", self.name);

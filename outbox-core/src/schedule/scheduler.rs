@@ -1,4 +1,7 @@
-//! Keeps one timer set for each schedule of the service. Each runtime does this, even if it has no schedule.
+//! This module keeps one timer set for each schedule of the service.
+//!
+//! Each runtime runs this task, even without a schedule, because it must withdraw the timers of schedules that were
+//! removed.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -9,7 +12,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{
-    decide::{self, Step},
+    decide::{self, ScheduleStep},
     recurring::{Recurring, ScheduleError},
 };
 use crate::{
@@ -27,13 +30,23 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long the start waits for the first timers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Failure {
-    /// `None` if the error concerns all schedules.
+/// An error of the database during one pass over the schedules.
+struct ReconcileError {
+    /// The name of the schedule whose step has failed. `None` if the error concerns all schedules.
     schedule: Option<String>,
     error: StoreError,
 }
 
-impl From<StoreError> for Failure {
+impl ReconcileError {
+    fn of(schedule: &str, error: StoreError) -> Self {
+        Self {
+            schedule: Some(schedule.to_owned()),
+            error,
+        }
+    }
+}
+
+impl From<StoreError> for ReconcileError {
     fn from(error: StoreError) -> Self {
         Self {
             schedule: None,
@@ -42,19 +55,23 @@ impl From<StoreError> for Failure {
     }
 }
 
-pub(crate) struct Scheduler<S: RuntimeStore> {
+/// The task that keeps the stored schedules and their timers in line with the schedules of the live processes.
+pub(crate) struct ScheduleKeeper<S: RuntimeStore> {
     bus: Bus<S>,
     schedules: Vec<Recurring>,
 }
 
-impl<S: RuntimeStore> Scheduler<S> {
+impl<S: RuntimeStore> ScheduleKeeper<S> {
     pub(crate) fn new(
         bus: &Bus<S>,
         schedules: Vec<Result<Recurring, ScheduleError>>,
     ) -> Result<Self, ScheduleError> {
         let schedules = schedules.into_iter().collect::<Result<Vec<_>, _>>()?;
         let mut names = HashSet::new();
-        if let Some(twice) = schedules.iter().find(|it| !names.insert(it.name.clone())) {
+        if let Some(twice) = schedules
+            .iter()
+            .find(|schedule| !names.insert(schedule.name.clone()))
+        {
             let why = "it was added twice; give each schedule its own name";
             return Err(ScheduleError::new(&twice.name, why));
         }
@@ -62,14 +79,14 @@ impl<S: RuntimeStore> Scheduler<S> {
         Ok(Self { bus, schedules })
     }
 
-    /// For the runtime's entry in the database.
+    /// Returns the name and the definition of each schedule, for the runtime's entry in the database.
     pub(crate) fn describe(&self) -> BTreeMap<String, Uuid> {
-        let describe = |it: &Recurring| (it.name.clone(), it.definition);
+        let describe = |schedule: &Recurring| (schedule.name.clone(), schedule.definition);
         self.schedules.iter().map(describe).collect()
     }
 
-    /// Called before the relay starts, so that it does not publish a schedule that this release has removed. After an error,
-    /// [`run`](Self::run) tries again.
+    /// Brings the timers up to date. The runtime calls this method before it starts the relay, so that the relay does
+    /// not publish a schedule that this release has removed. After an error, [`run`](Self::run) tries again.
     pub(crate) async fn start(&self) {
         let settled = async { while self.reconcile().await.is_ok_and(|pause| pause.is_zero()) {} };
         let _ = timeout(START_TIMEOUT, settled).await;
@@ -80,16 +97,18 @@ impl<S: RuntimeStore> Scheduler<S> {
             .as_ref()
             .map_or_else(SystemTime::now, |now| now());
         for schedule in &self.schedules {
-            let next_period = (schedule.after)(now).and_then(wire::rfc3339);
+            let next_period = (schedule.period_after)(now).and_then(wire::rfc3339);
             tracing::info!(schedule = schedule.name, next_period, "the schedule starts");
         }
     }
 
-    /// Calls `report` with the current error.
+    /// Keeps the timers up to date until the task is cancelled. After each pass, `report` gets the error, or `None`
+    /// after a success.
     pub(crate) async fn run(self, report: impl Fn(Option<String>)) {
         let mut outage = OutageLog::new("setting the timers of schedules");
         loop {
-            // Before the reads, so that no move of a test's clock is missed.
+            // This future is created before the reads, so that it also sees a test that moves the clock during the
+            // reads.
             let moved = self.bus.hooks().clock_moved();
             let pause = match self.reconcile().await {
                 Ok(pause) => {
@@ -97,8 +116,8 @@ impl<S: RuntimeStore> Scheduler<S> {
                     report(None);
                     pause
                 }
-                // Other tasks report an outage, and no period of this process is at stake.
-                Err(Failure { error, .. }) if self.schedules.is_empty() => {
+                // This process has no schedule that could miss a period, and other tasks report an outage.
+                Err(ReconcileError { error, .. }) if self.schedules.is_empty() => {
                     tracing::debug!(error = %Chain(&error), "the schedules could not be checked");
                     CHECK_EVERY
                 }
@@ -118,9 +137,10 @@ impl<S: RuntimeStore> Scheduler<S> {
     }
 
     /// Takes one step for each schedule, and returns the time until the next step.
-    async fn reconcile(&self) -> Result<Duration, Failure> {
+    async fn reconcile(&self) -> Result<Duration, ReconcileError> {
         let store = self.bus.store();
-        // In this order: a process registers before it changes a schedule, so its change is not undone here.
+        // The schedules are read before the processes. A process registers before it changes a schedule. So each change
+        // that is read here has its process in the list, and is not undone.
         let stored = store.schedules().await?;
         if stored.is_empty() && self.schedules.is_empty() {
             return Ok(CHECK_EVERY);
@@ -130,57 +150,62 @@ impl<S: RuntimeStore> Scheduler<S> {
         let now = store.current_time().await?;
         let mut pauses = Vec::new();
         for schedule in &stored {
-            pauses.push((&schedule.name, self.step(schedule, &processes, now).await));
+            let pause = self.step(schedule, &processes, now).await;
+            pauses.push(pause.map_err(|error| ReconcileError::of(&schedule.name, error)));
         }
         for schedule in &self.schedules {
-            if stored.iter().all(|it| it.name != schedule.name) {
+            if stored.iter().all(|stored| stored.name != schedule.name) {
                 let added = store.add_schedule(&schedule.name).await;
-                pauses.push((&schedule.name, added.map(|_| Duration::ZERO)));
+                let pause = added.map(|_| Duration::ZERO);
+                pauses.push(pause.map_err(|error| ReconcileError::of(&schedule.name, error)));
             }
         }
-        let mut pauses = pauses.into_iter();
-        pauses.try_fold(CHECK_EVERY, |least, (name, pause)| match pause {
-            Ok(pause) => Ok(least.min(pause)),
-            Err(error) => Err(Failure {
-                schedule: Some(name.clone()),
-                error,
-            }),
-        })
+        // The first error is returned only now, so that one failing schedule does not block the others.
+        pauses
+            .into_iter()
+            .try_fold(CHECK_EVERY, |least, pause| Ok(least.min(pause?)))
     }
 
+    /// Decides and takes the next step of one stored schedule. Returns the time until the schedule's next step.
     async fn step(
         &self,
         stored: &StoredSchedule,
         live: &[Process],
         now: SystemTime,
     ) -> Result<Duration, StoreError> {
-        let (store, name) = (self.bus.store(), &stored.name);
-        let own = self.schedules.iter().find(|it| it.name == *name);
+        let store = self.bus.store();
+        let name = &stored.name;
+        let own = self
+            .schedules
+            .iter()
+            .find(|schedule| schedule.name == *name);
+        // If the live processes define a schedule differently, the definition of the newest process is in effect.
         let mut newest_first = live.iter().rev();
         let in_effect = newest_first.find_map(|process| process.description.schedules.get(name));
         let step = match (own, in_effect) {
-            (None, None) => decide::abandoned(stored, now),
-            (None, Some(_)) => Step::Wait(CHECK_EVERY),
-            // This process takes over if the other one stops.
-            (Some(own), Some(other)) if own.definition != *other => Step::Wait(
+            (None, None) => decide::for_abandoned_schedule(stored, now),
+            (None, Some(_)) => ScheduleStep::Wait(CHECK_EVERY),
+            // Another process's definition is in effect. This process checks again at the period, in case the other
+            // process has stopped.
+            (Some(own), Some(other)) if own.definition != *other => ScheduleStep::Wait(
                 stored
                     .period
                     .duration_since(now)
                     .unwrap_or_default()
                     .max(RETRY),
             ),
-            (Some(own), _) => decide::own(own, stored, now),
+            (Some(own), _) => decide::for_own_schedule(own, stored, now),
         };
         let changed = match (step, own) {
-            (Step::Wait(pause), _) => return Ok(pause),
-            (Step::Set(_), None) => false,
-            (Step::Set(period), Some(own)) => {
+            (ScheduleStep::Wait(pause), _) => return Ok(pause),
+            (ScheduleStep::Set(_), None) => false,
+            (ScheduleStep::Set(period), Some(own)) => {
                 let targets: Vec<&str> = own.targets.iter().map(String::as_str).collect();
                 let event = own.event(self.bus.service(), period);
                 let set = store.set_period(stored, own.definition, period, &targets, &event);
                 set.await?
             }
-            (Step::Withdraw, _) => {
+            (ScheduleStep::Withdraw, _) => {
                 let withdrawn = store.withdraw_period(stored).await?;
                 if withdrawn && own.is_some() {
                     tracing::info!(schedule = name, "the schedule has changed");
@@ -192,9 +217,9 @@ impl<S: RuntimeStore> Scheduler<S> {
                 }
                 withdrawn
             }
-            (Step::Delete, _) => store.delete_schedule(stored).await?,
+            (ScheduleStep::Delete, _) => store.delete_schedule(stored).await?,
         };
-        // Otherwise another process was faster.
+        // If the row has not changed, another process has changed it first. The short pause lets that process finish.
         Ok(if changed { Duration::ZERO } else { RETRY / 10 })
     }
 }
