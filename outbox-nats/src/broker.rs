@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use crate::{
     api::Api,
-    connection::{Client, ConnectSettings},
-    consumer::{JetStreamSubscription, Reader},
-    dlq::{DeadLetterOptions, DeadLetters},
-    durable::position::{Positions, oldest_unsettled},
+    connection::{ConnectSettings, ReconnectingClient},
+    consumer::{ConsumerReader, JetStreamSubscription},
+    dlq::{DeadLetterOptions, Dlq},
+    durable::position::{DurablePositions, oldest_unsettled},
     inspect::{
         permissions,
         progress::{merge, of_durable, progress},
@@ -27,9 +27,9 @@ use crate::{
     ownership,
     provision::Provision,
     publisher::JetStreamPublisher,
-    scope::Scope,
+    scope::ServiceScope,
     stream::spec::StreamSpec,
-    subscription::{Delivery, JetStreamDelivery},
+    subscription::{AckSubject, JetStreamDelivery},
     topology::Topology,
 };
 
@@ -43,8 +43,8 @@ const MAX_DURABLE: usize = 240;
 #[derive(Clone)]
 pub struct JetStream {
     inner: Arc<Inner>,
-    scope: Scope,
-    letters: Arc<DeadLetters>,
+    scope: ServiceScope,
+    dlq: Arc<Dlq>,
 }
 
 /// The parts that all owners share.
@@ -54,30 +54,26 @@ pub(crate) struct Inner {
     pub(crate) provision: Arc<Provision>,
     pub(crate) domain: Option<String>,
     pub(crate) dead_letters: DeadLetterOptions,
-    pub(crate) positions: Positions,
+    pub(crate) positions: DurablePositions,
 }
 
 impl JetStream {
-    pub(crate) fn new(inner: impl Into<Arc<Inner>>, scope: Scope) -> Self {
+    pub(crate) fn new(inner: impl Into<Arc<Inner>>, scope: ServiceScope) -> Self {
         let inner = inner.into();
         let topology = inner.provision.topology;
-        let letters = Arc::new(DeadLetters::new(
+        let dlq = Arc::new(Dlq::new(
             inner.api.clone(),
             &scope,
             &inner.dead_letters,
             topology,
         ));
-        Self {
-            inner,
-            scope,
-            letters,
-        }
+        Self { inner, scope, dlq }
     }
 
     #[doc(hidden)]
     #[must_use]
     pub fn with_owner(&self, owner: &Owner) -> Self {
-        let scope = Scope {
+        let scope = ServiceScope {
             owner: Some(Arc::new(owner.clone())),
             ..self.scope.clone()
         };
@@ -96,18 +92,18 @@ impl JetStream {
         self.inner
             .api
             .client
-            .why_down()
+            .connect_error()
             .as_deref()
             .map(BrokerError::from)
     }
 
-    fn reader(&self, spec: &ConsumerSpec) -> Reader {
-        Reader {
+    fn reader(&self, spec: &ConsumerSpec) -> ConsumerReader {
+        ConsumerReader {
             api: self.inner.api.clone(),
             provision: Arc::clone(&self.inner.provision),
             positions: self.inner.positions.clone(),
             scope: self.scope.clone(),
-            letters: self.letters.stream.clone(),
+            dlq: self.dlq.stream.clone(),
             spec: spec.clone(),
             instance: None,
         }
@@ -157,8 +153,8 @@ impl PublishingBroker for JetStream {
             provision,
             ..
         } = &*self.inner;
-        let client = Client::open(settings.clone());
-        match client.first_outcome().await {
+        let client = ReconnectingClient::open(settings.clone());
+        match client.first_attempt().await {
             Ok(_) => {}
             Err(error) if error.kind == BrokerErrorKind::Configuration => {
                 return Err(BrokerError::from(&*error));
@@ -167,7 +163,7 @@ impl PublishingBroker for JetStream {
             Err(_) => {}
         }
         Ok(Arc::new(JetStreamPublisher::new(
-            api.over(client),
+            api.with_client(client),
             provision.clone(),
             self.scope.namespace.clone(),
             api.timeout,
@@ -219,10 +215,10 @@ impl SubscribingBroker for JetStream {
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
         // Another installation must not create a durable for a consumer that is new to the service.
-        self.letters.check_if_permitted().await?;
+        self.dlq.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
         let subscription = JetStreamSubscription::open(self.reader(spec)).await?;
-        self.letters.ensure().await?;
+        self.dlq.ensure().await?;
         Ok(subscription)
     }
 
@@ -232,9 +228,9 @@ impl SubscribingBroker for JetStream {
         instance: &Instance,
     ) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
-        self.letters.check_if_permitted().await?;
+        self.dlq.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
-        JetStreamSubscription::open(Reader {
+        JetStreamSubscription::open(ConsumerReader {
             instance: Some(*instance),
             ..self.reader(spec)
         })
@@ -271,8 +267,8 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn copy_dead_letter(&self, letter: &DeadLetter) -> Result<(), BrokerError> {
-        self.letters.check_if_permitted().await?;
-        self.letters.store(letter).await.map(drop)
+        self.dlq.check_if_permitted().await?;
+        self.dlq.store(letter).await.map(drop)
     }
 
     async fn delete_copy(
@@ -280,8 +276,8 @@ impl SubscribingBroker for JetStream {
         consumer: &str,
         origin: &StreamPosition,
     ) -> Result<(), BrokerError> {
-        self.letters.check_if_permitted().await?;
-        self.letters.delete(consumer, origin).await
+        self.dlq.check_if_permitted().await?;
+        self.dlq.delete(consumer, origin).await
     }
 }
 
@@ -289,7 +285,7 @@ impl SubscribingBroker for JetStream {
 #[doc(hidden)]
 impl Inspect for JetStream {
     async fn take_over(&self) -> Result<Vec<String>, BrokerError> {
-        ownership::take_over(&self.inner.api, &self.scope, &self.letters).await
+        ownership::take_over(&self.inner.api, &self.scope, &self.dlq).await
     }
 
     async fn remove_consumer(&self, name: &str) -> Result<bool, BrokerError> {
@@ -300,8 +296,8 @@ impl Inspect for JetStream {
 
     async fn consumers(&self) -> Result<Vec<ConsumerProgress>, BrokerError> {
         let Inner { api, positions, .. } = &*self.inner;
-        self.letters.check_if_permitted().await?;
-        progress(api, &self.scope, positions, &self.letters).await
+        self.dlq.check_if_permitted().await?;
+        progress(api, &self.scope, positions, &self.dlq).await
     }
 
     async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError> {
@@ -345,7 +341,7 @@ impl Inspect for JetStream {
     async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
         // The receipt comes from the database, and must not make this connection publish elsewhere.
         let is_subject = receipt.bytes().all(|byte| byte.is_ascii_graphic());
-        if !is_subject || Delivery::parse(receipt).is_none() {
+        if !is_subject || AckSubject::parse(receipt).is_none() {
             return Ok(false);
         }
         let delivery = JetStreamDelivery::new(self.inner.api.clone(), receipt.into());
@@ -353,7 +349,7 @@ impl Inspect for JetStream {
     }
 
     async fn find(&self, wanted: &MessageQuery) -> Result<Vec<FoundMessage>, BrokerError> {
-        find(&self.inner.api, &self.scope, &self.letters.stream, wanted).await
+        find(&self.inner.api, &self.scope, &self.dlq.stream, wanted).await
     }
 
     async fn server(&self) -> Result<ServerInfo, BrokerError> {
@@ -361,7 +357,7 @@ impl Inspect for JetStream {
         let version = api.client.current().map_or_else(String::new, |connection| {
             format!("NATS {}", connection.nats.server_info().version)
         });
-        let streams = event_streams(api, &self.scope, &self.letters.stream).await?;
+        let streams = event_streams(api, &self.scope, &self.dlq.stream).await?;
         let warnings = streams
             .iter()
             .flat_map(|(stream, info)| losses(stream, &info.config));
@@ -373,14 +369,7 @@ impl Inspect for JetStream {
         publishes: &[String],
         reads: &[(String, String)],
     ) -> Result<Vec<String>, BrokerError> {
-        permissions::missing(
-            &self.inner.api,
-            &self.scope,
-            &self.letters,
-            publishes,
-            reads,
-        )
-        .await
+        permissions::missing(&self.inner.api, &self.scope, &self.dlq, publishes, reads).await
     }
 
     async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError> {

@@ -7,13 +7,13 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use crate::{
     api::Api,
     broker::{Inner, JetStream},
-    connection::{Client, ConnectSettings},
+    connection::{ConnectSettings, ReconnectingClient},
     credentials::Credentials,
     dlq::DeadLetterOptions,
-    durable::position::Positions,
+    durable::position::DurablePositions,
     namespace::Namespace,
     provision::Provision,
-    scope::Scope,
+    scope::ServiceScope,
     servers::Servers,
     stream::spec::StreamSpec,
     text::chain,
@@ -279,7 +279,7 @@ impl JetStreamBuilder {
         #[cfg(feature = "ring")]
         #[allow(deprecated, reason = "this feature asks for ring")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
-        let scope = Scope {
+        let scope = ServiceScope {
             namespace: Namespace::new(self.namespace.as_deref())?,
             owner: None,
         };
@@ -297,8 +297,8 @@ impl JetStreamBuilder {
             connect_timeout: self.connect_timeout,
             ping_interval: self.ping_interval,
         });
-        let client = Client::open(settings.clone());
-        let connected = client.first_outcome().await;
+        let client = ReconnectingClient::open(settings.clone());
+        let connected = client.first_attempt().await;
         let api = Api::new(client, self.domain.as_deref(), self.request_timeout);
         let streams = self.streams.into_iter().map(|stream| stream.within(&scope));
         let provision = Arc::new(Provision::new(
@@ -326,7 +326,7 @@ impl JetStreamBuilder {
                 provision,
                 domain: self.domain,
                 dead_letters: self.dead_letters,
-                positions: Positions::default(),
+                positions: DurablePositions::default(),
             },
             scope,
         ))

@@ -1,6 +1,6 @@
 //! The parsers of foreign bytes.
 
-use crate::{servers::Servers, subscription::Delivery};
+use crate::{servers::Servers, subscription::AckSubject};
 
 /// Neither the server nor an error shows the credentials.
 pub fn server_url(url: &str) {
@@ -26,5 +26,5 @@ pub fn server_url(url: &str) {
 
 /// The reply subject of a delivered message.
 pub fn reply_subject(subject: &str) {
-    let _ = Delivery::parse(subject);
+    let _ = AckSubject::parse(subject);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use serde_json::Value;
 
-use crate::api::{Settings, metadata};
+use crate::api::{JsonSettings, metadata};
 
 /// The key of the namespace in the metadata of streams and durables.
 pub(crate) const KEY: &str = "outbox.namespace";
@@ -72,12 +72,12 @@ impl Namespace {
     }
 
     /// The namespace that a stream records, if it is another one.
-    pub(crate) fn other<'a>(&self, settings: &'a Settings) -> Option<&'a str> {
+    pub(crate) fn other<'a>(&self, settings: &'a JsonSettings) -> Option<&'a str> {
         metadata::get(settings, KEY).filter(|theirs| Some(*theirs) != self.get())
     }
 
     /// Puts the namespace in front of the stream names and subjects in a stream's settings.
-    pub(crate) fn apply(&self, settings: &mut Settings) {
+    pub(crate) fn apply(&self, settings: &mut JsonSettings) {
         for (field, value) in settings {
             match field.as_str() {
                 "mirror" => self.source(value),

@@ -3,10 +3,10 @@
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use crate::{
-    api::{Api, ConsumerInfo, Settings},
-    dlq::DeadLetters,
-    durable::{position::Positions, settings::mark},
-    scope::{Ownership, Scope, installation_of},
+    api::{Api, ConsumerInfo, JsonSettings},
+    dlq::Dlq,
+    durable::{position::DurablePositions, settings::mark},
+    scope::{Ownership, ServiceScope, installation_of},
 };
 
 /// A durable of the service that another installation owns, or that has no owner.
@@ -20,15 +20,15 @@ struct Candidate {
 /// Records the scope's owner in the service's durables and dead-letter stream. Returns the names of those that changed.
 pub(crate) async fn take_over(
     api: &Api,
-    scope: &Scope,
-    letters: &DeadLetters,
+    scope: &ServiceScope,
+    dlq: &Dlq,
 ) -> Result<Vec<String>, BrokerError> {
-    let queue = letters.settings().await?;
+    let queue = dlq.settings().await?;
     let queue = queue.map(|settings| (scope.ownership(&settings, None), settings));
     if let Some((Ownership::OtherName, settings)) = &queue {
-        letters.check(settings, false)?;
+        dlq.check(settings, false)?;
     }
-    let candidates = candidates(api, scope, letters).await?;
+    let candidates = candidates(api, scope, dlq).await?;
     let in_use = candidates.iter().find(|Candidate { consumer, info, .. }| {
         info.num_waiting > 0
             && scope.ownership(&info.config, Some(consumer)) == Ownership::OtherInstallation
@@ -64,16 +64,16 @@ pub(crate) async fn take_over(
         taken.push(name);
     }
     if let Some((Ownership::Unrecorded | Ownership::OtherInstallation, settings)) = queue {
-        letters.stamp(settings).await?;
-        taken.push(letters.stream.clone());
+        dlq.stamp(settings).await?;
+        taken.push(dlq.stream.clone());
     }
     Ok(taken)
 }
 
 async fn candidates(
     api: &Api,
-    scope: &Scope,
-    letters: &DeadLetters,
+    scope: &ServiceScope,
+    dlq: &Dlq,
 ) -> Result<Vec<Candidate>, BrokerError> {
     let streams = streams(api, scope).await?;
     let prefix = scope.durable("");
@@ -81,7 +81,7 @@ async fn candidates(
     let is_of_other_service = |consumer: &str| {
         let longer = streams
             .iter()
-            .filter_map(|stream| stream.strip_prefix(&letters.stream)?.strip_prefix('_'));
+            .filter_map(|stream| stream.strip_prefix(&dlq.stream)?.strip_prefix('_'));
         longer
             .map(|rest| format!("{rest}_"))
             .any(|rest| consumer.starts_with(&rest))
@@ -117,15 +117,15 @@ async fn candidates(
     Ok(candidates)
 }
 
-fn is_pull_durable(settings: &Settings) -> bool {
+fn is_pull_durable(settings: &JsonSettings) -> bool {
     settings.contains_key("durable_name") && !settings.contains_key("deliver_subject")
 }
 
 /// Deletes a consumer's durables in all streams. Returns whether there was one.
 pub(crate) async fn remove_consumer(
     api: &Api,
-    scope: &Scope,
-    positions: &Positions,
+    scope: &ServiceScope,
+    positions: &DurablePositions,
     consumer: &str,
 ) -> Result<bool, BrokerError> {
     let mut own = Vec::new();
@@ -151,7 +151,7 @@ pub(crate) async fn remove_consumer(
     Ok(!own.is_empty())
 }
 
-async fn streams(api: &Api, scope: &Scope) -> Result<Vec<String>, BrokerError> {
+async fn streams(api: &Api, scope: &ServiceScope) -> Result<Vec<String>, BrokerError> {
     let streams = scope.streams(api).await;
     streams.map_err(|error| error.while_doing("list the streams"))
 }

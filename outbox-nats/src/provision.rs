@@ -13,7 +13,7 @@ use outbox_core::broker::BrokerError;
 use parking_lot::Mutex;
 
 use crate::{
-    api::{Api, Settings},
+    api::{Api, JsonSettings},
     inspect::warnings::warn_of_losses,
     stream::spec::StreamSpec,
     text::chain,
@@ -101,10 +101,10 @@ impl Provision {
 
     /// Warns, once per stream, of settings with which it can lose events that were not handled. Returns its settings;
     /// none without the permission to read them.
-    pub(crate) async fn inspect(&self, stream: &str) -> Result<Settings, BrokerError> {
+    pub(crate) async fn inspect(&self, stream: &str) -> Result<JsonSettings, BrokerError> {
         let settings = match self.api.stream(stream).await {
             Ok(info) => info.config,
-            Err(error) if error.is_denied() => return Ok(Settings::new()),
+            Err(error) if error.is_denied() => return Ok(JsonSettings::new()),
             Err(error) => {
                 return Err(
                     error.while_doing(format_args!("read the settings of stream `{stream}`"))

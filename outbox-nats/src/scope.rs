@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use outbox_core::broker::{BrokerError, BrokerErrorKind, Owner};
 
 use crate::{
-    api::{Api, ApiError, Settings, metadata},
+    api::{Api, ApiError, JsonSettings, metadata},
     namespace::{self, Namespace},
 };
 
@@ -16,7 +16,7 @@ const CONSUMER: &str = "outbox.consumer";
 
 /// The namespace and the service on whose behalf the broker is used.
 #[derive(Debug, Clone)]
-pub(crate) struct Scope {
+pub(crate) struct ServiceScope {
     pub(crate) namespace: Namespace,
     /// Without an owner, names have no service and no owner is checked.
     pub(crate) owner: Option<Arc<Owner>>,
@@ -33,7 +33,7 @@ pub(crate) enum Ownership {
     OtherName,
 }
 
-impl Scope {
+impl ServiceScope {
     pub(crate) fn service(&self) -> Option<&str> {
         self.owner.as_ref().map(|owner| owner.service.as_ref())
     }
@@ -47,7 +47,11 @@ impl Scope {
     }
 
     /// The name of the consumer that a durable belongs to; `None` if the durable is outside this scope.
-    pub(crate) fn consumer<'a>(&self, durable: &'a str, settings: &Settings) -> Option<&'a str> {
+    pub(crate) fn consumer<'a>(
+        &self,
+        durable: &'a str,
+        settings: &JsonSettings,
+    ) -> Option<&'a str> {
         let consumer = durable.strip_prefix(&self.durable(""))?;
         let own = is_ours(settings)
             && metadata::get(settings, namespace::KEY) == self.namespace.get()
@@ -59,15 +63,15 @@ impl Scope {
     pub(crate) async fn streams(&self, api: &Api) -> Result<Vec<String>, ApiError> {
         let mut streams = api.streams().await?;
         if self.namespace.get().is_some() {
-            let carriers = api.streams_of(&self.namespace.subject(">")).await?;
+            let located = api.streams_of(&self.namespace.subject(">")).await?;
             let prefix = self.namespace.name("");
-            streams.retain(|stream| stream.starts_with(&prefix) || carriers.contains(stream));
+            streams.retain(|stream| stream.starts_with(&prefix) || located.contains(stream));
         }
         Ok(streams)
     }
 
     /// Records the owner in the settings of a consumer's durable, or of the dead-letter stream.
-    pub(crate) fn stamp(&self, settings: &mut Settings, consumer: Option<&str>) {
+    pub(crate) fn stamp(&self, settings: &mut JsonSettings, consumer: Option<&str>) {
         metadata::set(settings, namespace::KEY, self.namespace.get());
         if let Some(owner) = &self.owner {
             metadata::set(
@@ -81,7 +85,7 @@ impl Scope {
         }
     }
 
-    pub(crate) fn ownership(&self, settings: &Settings, consumer: Option<&str>) -> Ownership {
+    pub(crate) fn ownership(&self, settings: &JsonSettings, consumer: Option<&str>) -> Ownership {
         let Some(owner) = &self.owner else {
             return Ownership::Own;
         };
@@ -103,7 +107,7 @@ impl Scope {
     pub(crate) fn check(
         &self,
         what: &dyn fmt::Display,
-        settings: &Settings,
+        settings: &JsonSettings,
         consumer: Option<&str>,
         required: bool,
     ) -> Result<Ownership, BrokerError> {
@@ -145,12 +149,12 @@ impl Scope {
 }
 
 /// Whether a stream holds the dead letters of a service. No other stream records a service.
-pub(crate) fn holds_dead_letters(settings: &Settings) -> bool {
+pub(crate) fn holds_dead_letters(settings: &JsonSettings) -> bool {
     metadata::get(settings, SERVICE).is_some()
 }
 
 /// The recorded installation, as text for a message.
-pub(crate) fn installation_of(settings: &Settings) -> String {
+pub(crate) fn installation_of(settings: &JsonSettings) -> String {
     let [installation, database] =
         [INSTALLATION, DATABASE].map(|key| metadata::get(settings, key).unwrap_or_default());
     format!("installation {installation} (database `{database}`)")
@@ -167,6 +171,6 @@ fn names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> Stri
 }
 
 /// Whether the framework has made a consumer with these settings.
-fn is_ours(settings: &Settings) -> bool {
+fn is_ours(settings: &JsonSettings) -> bool {
     metadata::get(settings, "outbox") == Some("1")
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use outbox_core::{Headers, broker::WireMessage, wire::RAW_HEADERS};
 
 use crate::{
-    api::{Stored, readable},
+    api::{RawStreamMessage, parse_headers},
     namespace::{self, Namespace},
 };
 
@@ -44,13 +44,14 @@ pub(crate) fn received(
 }
 
 /// Whether the delivery of this message would end the connection.
-pub(crate) fn is_unreadable(stored: &Stored) -> bool {
+pub(crate) fn is_unreadable(stored: &RawStreamMessage) -> bool {
     // The answer is JSON, in which bytes of a subject that are no UTF-8 look like this.
-    stored.subject.contains(char::REPLACEMENT_CHARACTER) || readable(&stored.raw_headers).is_none()
+    stored.subject.contains(char::REPLACEMENT_CHARACTER)
+        || parse_headers(&stored.raw_headers).is_none()
 }
 
 /// As [`received`], for a message that was read from its stream. An unreadable message has only [`RAW_HEADERS`].
-pub(crate) fn from_stored(stored: Stored, namespace: &Namespace) -> WireMessage {
+pub(crate) fn from_stored(stored: RawStreamMessage, namespace: &Namespace) -> WireMessage {
     let headers = if is_unreadable(&stored) {
         let raw = stored
             .raw_headers

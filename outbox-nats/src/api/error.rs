@@ -5,7 +5,7 @@ use std::fmt;
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use serde::Deserialize;
 
-use crate::connection::CallError;
+use crate::connection::NatsRequestError;
 
 /// Codes of the JetStream API that are told apart.
 pub(crate) mod code {
@@ -62,8 +62,8 @@ impl fmt::Display for Refusal {
 
 #[derive(Debug, Clone)]
 pub(crate) enum ApiError {
-    Call {
-        error: CallError,
+    Request {
+        error: NatsRequestError,
         subject: String,
         jetstream: bool,
     },
@@ -80,8 +80,8 @@ impl ApiError {
     pub(crate) fn is_denied(&self) -> bool {
         matches!(
             self,
-            Self::Call {
-                error: CallError::Denied(_),
+            Self::Request {
+                error: NatsRequestError::Denied(_),
                 ..
             }
         )
@@ -94,20 +94,20 @@ impl ApiError {
 
     pub(crate) fn kind(&self) -> BrokerErrorKind {
         match self {
-            Self::Call {
-                error: CallError::Denied(_),
+            Self::Request {
+                error: NatsRequestError::Denied(_),
                 ..
             }
-            | Self::Call {
-                error: CallError::NoResponders,
+            | Self::Request {
+                error: NatsRequestError::NoResponders,
                 jetstream: false,
                 ..
             } => BrokerErrorKind::Configuration,
-            Self::Call {
-                error: CallError::Invalid(_),
+            Self::Request {
+                error: NatsRequestError::Invalid(_),
                 ..
             } => BrokerErrorKind::Refused,
-            Self::Call { .. } => BrokerErrorKind::Unavailable,
+            Self::Request { .. } => BrokerErrorKind::Unavailable,
             Self::Refused(refusal) => match refusal.err_code {
                 code::NOT_ENABLED
                 | code::NOT_ENABLED_FOR_ACCOUNT
@@ -131,20 +131,20 @@ impl std::error::Error for ApiError {}
 impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Call { error: CallError::Denied(text), subject, .. } => {
+            Self::Request { error: NatsRequestError::Denied(text), subject, .. } => {
                 write!(f, "the permission to publish on `{subject}` or to read the reply is missing: {text}")
             }
-            Self::Call { error: CallError::NoResponders, jetstream: false, .. } => f.write_str(
+            Self::Request { error: NatsRequestError::NoResponders, jetstream: false, .. } => f.write_str(
                 "JetStream is not available: the server runs without it (start it with `jetstream` enabled)",
             ),
-            Self::Call { error: CallError::NoResponders, subject, .. } => {
+            Self::Request { error: NatsRequestError::NoResponders, subject, .. } => {
                 write!(f, "no responders on `{subject}`: JetStream is not ready, or not enabled for this account")
             }
-            Self::Call { error: CallError::TimedOut, subject, .. } => {
+            Self::Request { error: NatsRequestError::TimedOut, subject, .. } => {
                 write!(f, "no answer to `{subject}` in time")
             }
-            Self::Call { error: CallError::Disconnected, .. } => f.write_str("the connection to NATS is down"),
-            Self::Call { error: CallError::Invalid(why), .. } => f.write_str(why),
+            Self::Request { error: NatsRequestError::Disconnected, .. } => f.write_str("the connection to NATS is down"),
+            Self::Request { error: NatsRequestError::Invalid(why), .. } => f.write_str(why),
             Self::Refused(refusal) => {
                 refusal.fmt(f)?;
                 if matches!(refusal.err_code, code::NOT_ENABLED | code::NOT_ENABLED_FOR_ACCOUNT) {

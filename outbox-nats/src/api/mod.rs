@@ -16,24 +16,24 @@ use serde_json::{Map, Value, json};
 
 pub(crate) use self::{
     error::{ApiError, Refusal, code},
-    stored::{Stored, origin, readable},
+    stored::{RawStreamMessage, origin, parse_headers},
 };
-use crate::connection::{CallError, Client};
+use crate::connection::{NatsRequestError, ReconnectingClient};
 
 /// The settings of a stream or a consumer, as JSON.
-pub(crate) type Settings = Map<String, Value>;
+pub(crate) type JsonSettings = Map<String, Value>;
 
 /// The JetStream API over a client.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
-    pub(crate) client: Client,
+    pub(crate) client: ReconnectingClient,
     /// The prefix of its subjects: `$JS.API`, or `$JS.<domain>.API`.
     prefix: String,
     pub(crate) timeout: Duration,
 }
 
 #[derive(Deserialize)]
-struct Answer<T> {
+struct ApiResponse<T> {
     error: Option<Refusal>,
     #[serde(flatten)]
     body: Option<T>,
@@ -42,12 +42,12 @@ struct Answer<T> {
 /// The settings and the state of a stream.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct StreamInfo {
-    pub(crate) config: Settings,
+    pub(crate) config: JsonSettings,
     #[serde(default)]
     pub(crate) state: StreamState,
     /// Has no `leader` during an election. The state can then be out of date.
     #[serde(default)]
-    pub(crate) cluster: Option<Settings>,
+    pub(crate) cluster: Option<JsonSettings>,
     /// When the stream was created. One that was deleted and created again has another time.
     #[serde(default)]
     pub(crate) created: String,
@@ -74,7 +74,7 @@ pub(crate) struct StreamState {
 /// The settings and the state of a consumer.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ConsumerInfo {
-    pub(crate) config: Settings,
+    pub(crate) config: JsonSettings,
     #[serde(default)]
     pub(crate) num_pending: u64,
     #[serde(default)]
@@ -82,10 +82,10 @@ pub(crate) struct ConsumerInfo {
     #[serde(default)]
     pub(crate) num_redelivered: u64,
     #[serde(default)]
-    pub(crate) delivered: Position,
+    pub(crate) delivered: SequenceInfo,
     /// Everything up to here is settled.
     #[serde(default)]
-    pub(crate) ack_floor: Position,
+    pub(crate) ack_floor: SequenceInfo,
     /// How many pull requests are open.
     #[serde(default)]
     pub(crate) num_waiting: u64,
@@ -103,7 +103,7 @@ pub(crate) struct ConsumerInfo {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct SequenceInfo {
     /// When the position last moved. Empty if it has not moved since the server started.
     #[serde(default)]
     pub(crate) last_active: String,
@@ -114,7 +114,7 @@ pub(crate) struct Position {
 }
 
 impl Api {
-    pub(crate) fn new(client: Client, domain: Option<&str>, timeout: Duration) -> Self {
+    pub(crate) fn new(client: ReconnectingClient, domain: Option<&str>, timeout: Duration) -> Self {
         let prefix = domain.map_or_else(
             || "$JS.API".to_owned(),
             |domain| format!("$JS.{domain}.API"),
@@ -127,7 +127,7 @@ impl Api {
     }
 
     /// The same API over another client.
-    pub(crate) fn over(&self, client: Client) -> Self {
+    pub(crate) fn with_client(&self, client: ReconnectingClient) -> Self {
         Self {
             client,
             ..self.clone()
@@ -148,8 +148,8 @@ impl Api {
         // A refused subject is not used again for a while, since the server logs an error each time.
         let connection = self.client.current();
         if let Some(text) = connection.and_then(|connection| connection.refused(&subject)) {
-            return Err(ApiError::Call {
-                error: CallError::Denied(text),
+            return Err(ApiError::Request {
+                error: NatsRequestError::Denied(text),
                 subject,
                 jetstream: true,
             });
@@ -161,7 +161,7 @@ impl Api {
         };
         let reply = self
             .client
-            .call(
+            .request(
                 &Subject::from(subject.as_str()),
                 None,
                 &payload,
@@ -170,13 +170,13 @@ impl Api {
             .await;
         match reply {
             Ok(reply) => {
-                let answer: Answer<Value> = parse(&reply.payload)?;
+                let answer: ApiResponse<Value> = parse(&reply.payload)?;
                 match answer {
-                    Answer {
+                    ApiResponse {
                         error: Some(refusal),
                         ..
                     } => Err(ApiError::Refused(refusal)),
-                    Answer { body, .. } => serde_json::from_value(body.unwrap_or_default())
+                    ApiResponse { body, .. } => serde_json::from_value(body.unwrap_or_default())
                         .map_err(|error| ApiError::Unreadable(error.to_string())),
                 }
             }
@@ -185,7 +185,7 @@ impl Api {
                     .client
                     .current()
                     .is_none_or(|connection| connection.nats.server_info().jetstream);
-                Err(ApiError::Call {
+                Err(ApiError::Request {
                     error,
                     subject,
                     jetstream,
@@ -242,7 +242,7 @@ impl Api {
     pub(crate) async fn create_stream(
         &self,
         name: &str,
-        settings: Settings,
+        settings: JsonSettings,
     ) -> Result<(), ApiError> {
         self.request::<Value>(&format!("STREAM.CREATE.{name}"), &Value::Object(settings))
             .await
@@ -252,7 +252,7 @@ impl Api {
     pub(crate) async fn update_stream(
         &self,
         name: &str,
-        settings: Settings,
+        settings: JsonSettings,
     ) -> Result<(), ApiError> {
         self.request::<Value>(&format!("STREAM.UPDATE.{name}"), &Value::Object(settings))
             .await
@@ -306,7 +306,7 @@ impl Api {
         &self,
         stream: &str,
         name: &str,
-        settings: &Settings,
+        settings: &JsonSettings,
         action: &str,
     ) -> Result<ConsumerInfo, ApiError> {
         let body = json!({ "stream_name": stream, "config": settings, "action": action });
@@ -324,10 +324,14 @@ impl Api {
     }
 
     /// A stored message; `None` if there is none (any more).
-    async fn message(&self, stream: &str, which: &Value) -> Result<Option<Stored>, ApiError> {
+    async fn message(
+        &self,
+        stream: &str,
+        which: &Value,
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
         #[derive(Deserialize)]
         struct Found {
-            message: stored::Encoded,
+            message: stored::Base64Message,
         }
         match self
             .request::<Found>(&format!("STREAM.MSG.GET.{stream}"), which)
@@ -343,7 +347,7 @@ impl Api {
         &self,
         stream: &str,
         sequence: u64,
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
         self.message(stream, &json!({ "seq": sequence })).await
     }
 
@@ -353,7 +357,7 @@ impl Api {
         stream: &str,
         filter: &str,
         sequence: u64,
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
         self.message(stream, &json!({ "seq": sequence, "next_by_subj": filter }))
             .await
     }
@@ -362,7 +366,7 @@ impl Api {
         &self,
         stream: &str,
         subject: &str,
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
         self.message(stream, &json!({ "last_by_subj": subject }))
             .await
     }
@@ -407,24 +411,24 @@ impl Api {
         }
         let reply = self
             .client
-            .call(
+            .request(
                 &Subject::from(subject),
                 Some(headers),
                 payload,
                 self.timeout,
             )
             .await;
-        let reply = reply.map_err(|error| ApiError::Call {
+        let reply = reply.map_err(|error| ApiError::Request {
             error,
             subject: subject.to_owned(),
             jetstream: true,
         })?;
-        match parse::<Answer<Value>>(&reply.payload)? {
-            Answer {
+        match parse::<ApiResponse<Value>>(&reply.payload)? {
+            ApiResponse {
                 error: Some(refusal),
                 ..
             } => Err(ApiError::Refused(refusal)),
-            Answer { body, .. } => serde_json::from_value::<Ack>(body.unwrap_or_default())
+            ApiResponse { body, .. } => serde_json::from_value::<Ack>(body.unwrap_or_default())
                 .map(|ack| ack.seq)
                 .map_err(|_| {
                     ApiError::Unreadable("something other than a stream answered".to_owned())
@@ -433,9 +437,13 @@ impl Api {
     }
 
     /// Settles a delivery: a request, so that it is known to have arrived.
-    pub(crate) async fn settle(&self, reply: &Subject, payload: Bytes) -> Result<(), CallError> {
+    pub(crate) async fn settle(
+        &self,
+        reply: &Subject,
+        payload: Bytes,
+    ) -> Result<(), NatsRequestError> {
         self.client
-            .call(reply, None, &payload, self.timeout)
+            .request(reply, None, &payload, self.timeout)
             .await
             .map(drop)
     }

@@ -10,7 +10,7 @@ use super::ApiError;
 
 /// A stored message.
 #[derive(Debug, Clone)]
-pub(crate) struct Stored {
+pub(crate) struct RawStreamMessage {
     pub(crate) subject: String,
     pub(crate) sequence: u64,
     /// The header block, byte for byte.
@@ -20,7 +20,7 @@ pub(crate) struct Stored {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Encoded {
+pub(super) struct Base64Message {
     subject: String,
     seq: u64,
     #[serde(default)]
@@ -30,14 +30,14 @@ pub(super) struct Encoded {
     time: String,
 }
 
-impl Encoded {
-    pub(super) fn decode(self) -> Result<Stored, ApiError> {
+impl Base64Message {
+    pub(super) fn decode(self) -> Result<RawStreamMessage, ApiError> {
         let bytes = |text: Option<String>| {
             STANDARD
                 .decode(text.unwrap_or_default())
                 .map_err(|error| ApiError::Unreadable(error.to_string()))
         };
-        Ok(Stored {
+        Ok(RawStreamMessage {
             subject: self.subject,
             sequence: self.seq,
             raw_headers: bytes(self.hdrs)?,
@@ -48,11 +48,11 @@ impl Encoded {
     }
 }
 
-impl Stored {
+impl RawStreamMessage {
     /// The headers, sorted by name as those of deliveries are; those of messages that we stored are
     /// always readable.
     pub(crate) fn headers(&self) -> Headers {
-        let headers = readable(&self.raw_headers).unwrap_or_default();
+        let headers = parse_headers(&self.raw_headers).unwrap_or_default();
         let mut sorted: Vec<_> = headers.iter().collect();
         sorted.sort_by_key(|(name, _)| *name);
         sorted
@@ -70,7 +70,7 @@ pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -
 
 /// Reads a header block as async-nats does; `None` if async-nats would not, and end its connection
 /// instead.
-pub(crate) fn readable(block: &[u8]) -> Option<Headers> {
+pub(crate) fn parse_headers(block: &[u8]) -> Option<Headers> {
     let mut headers = Headers::new();
     if block.is_empty() {
         return Some(headers);
@@ -106,7 +106,7 @@ pub(crate) fn readable(block: &[u8]) -> Option<Headers> {
 
 #[cfg(test)]
 mod tests {
-    use super::readable;
+    use super::parse_headers;
 
     #[test]
     fn tells_what_would_end_a_connection() {
@@ -119,15 +119,15 @@ mod tests {
             b"NATS/1.0\r\na: b\rc\r\n\r\n",
         ] {
             assert!(
-                readable(block).is_none(),
+                parse_headers(block).is_none(),
                 "{:?}",
                 String::from_utf8_lossy(block)
             );
         }
-        let headers = readable(b"NATS/1.0\r\na: b\r\nc:  d \r\na: e\r\n\r\n").unwrap();
+        let headers = parse_headers(b"NATS/1.0\r\na: b\r\nc:  d \r\na: e\r\n\r\n").unwrap();
         let headers: Vec<_> = headers.iter().collect();
         assert_eq!(headers, [("a", "b"), ("c", "d"), ("a", "e")]);
-        assert!(readable(b"").unwrap().is_empty());
-        assert!(readable(b"NATS/1.0 503\r\n\r\n").is_some());
+        assert!(parse_headers(b"").unwrap().is_empty());
+        assert!(parse_headers(b"NATS/1.0 503\r\n\r\n").is_some());
     }
 }

@@ -8,7 +8,7 @@ use async_nats::{
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use tokio::sync::mpsc;
 
-use super::single::Connection;
+use super::single::NatsConnection;
 use crate::{credentials::Credentials, servers::Servers, version::Version};
 
 /// Nothing listens there: see [`Dialer::dial`].
@@ -59,9 +59,9 @@ impl From<&DialError> for BrokerError {
 
 /// async-nats' error, displayed as its source, which says more than the error's own text.
 #[derive(Debug)]
-struct Refused(ConnectError);
+struct ConnectCause(ConnectError);
 
-impl fmt::Display for Refused {
+impl fmt::Display for ConnectCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.source() {
             Some(source) => write!(f, "{source}"),
@@ -70,7 +70,7 @@ impl fmt::Display for Refused {
     }
 }
 
-impl Error for Refused {
+impl Error for ConnectCause {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         self.0.source()?.source()
     }
@@ -78,7 +78,7 @@ impl Error for Refused {
 
 /// A connection that has just been made.
 pub(super) struct Connected {
-    pub(super) connection: Connection,
+    pub(super) connection: NatsConnection,
     pub(super) replies: Subscriber,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
 }
@@ -175,7 +175,7 @@ impl Dialer {
         let replies = client.subscribe(format!("{inbox}*")).await.map_err(lost)?;
         self.made += 1;
         Ok(Connected {
-            connection: Connection::new(self.made, client, inbox),
+            connection: NatsConnection::new(self.made, client, inbox),
             replies,
             events,
         })
@@ -236,7 +236,7 @@ impl Dialer {
             | ConnectErrorKind::Io
             | ConnectErrorKind::MaxReconnects => BrokerErrorKind::Unavailable,
         };
-        self.error(kind, "").because(Refused(error))
+        self.error(kind, "").because(ConnectCause(error))
     }
 
     fn error(&self, kind: BrokerErrorKind, why: &str) -> DialError {

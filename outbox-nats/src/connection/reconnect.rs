@@ -11,9 +11,9 @@ use tokio::{
 };
 
 use super::{
-    calls::{CallError, Reply},
     connect::{Connected, DialError, Dialer},
-    single::Connection,
+    multiplexer::{NatsRequestError, Reply},
+    single::NatsConnection,
     violation,
 };
 use crate::text::chain;
@@ -26,16 +26,16 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]
-pub(super) enum State {
+pub(super) enum ClientState {
     /// The first attempt, or the first after a loss, is running.
     Connecting,
-    Up(Arc<Connection>),
+    Up(Arc<NatsConnection>),
     /// The last attempt failed.
     Down(Arc<DialError>),
 }
 
 /// Runs until the last [`Client`](super::Client) is gone.
-pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
+pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<ClientState>) {
     let mut pause = FIRST_PAUSE;
     let mut logged: Option<(String, Instant)> = None;
     loop {
@@ -60,7 +60,7 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
                 } else {
                     longer(pause)
                 };
-                state.send_replace(State::Connecting);
+                state.send_replace(ClientState::Connecting);
             }
             Err(error) => {
                 log(&error, &mut logged);
@@ -71,7 +71,7 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<State>) {
                 } else {
                     pause
                 };
-                state.send_replace(State::Down(Arc::new(error)));
+                state.send_replace(ClientState::Down(Arc::new(error)));
                 pause = longer(pause);
             }
         }
@@ -99,14 +99,14 @@ fn log(error: &DialError, logged: &mut Option<(String, Instant)>) {
 }
 
 /// Serves one connection until it ends. Returns `true` if the client is no longer used.
-async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
+async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> bool {
     let Connected {
         connection,
         mut replies,
         mut events,
     } = connected;
     let connection = Arc::new(connection);
-    state.send_replace(State::Up(connection.clone()));
+    state.send_replace(ClientState::Up(connection.clone()));
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let closed = state.closed();
@@ -124,32 +124,34 @@ async fn serve(connected: Connected, state: &watch::Sender<State>) -> bool {
             Some(event) = events.recv() => if !note(&connection, &event) {
                 break false;
             },
-            _ = tick.tick() => connection.calls.expire(std::time::Instant::now()),
+            _ = tick.tick() => connection.multiplexer.expire(std::time::Instant::now()),
             () = &mut closed => break true,
         }
     };
-    connection.calls.close(&CallError::Disconnected);
+    connection
+        .multiplexer
+        .close(&NatsRequestError::Disconnected);
     // The connection also ends for other holders of the client, since it knows no other server.
     let _ = connection.nats.force_reconnect().now_or_never();
     over
 }
 
-fn answer(connection: &Connection, message: &Message) {
+fn answer(connection: &NatsConnection, message: &Message) {
     let Some(token) = message.subject.strip_prefix(connection.inbox.as_str()) else {
         return;
     };
     let reply = if message.status == Some(StatusCode::NO_RESPONDERS) {
-        Err(CallError::NoResponders)
+        Err(NatsRequestError::NoResponders)
     } else {
         Ok(Reply {
             payload: message.payload.clone(),
         })
     };
-    connection.calls.resolve(token, reply);
+    connection.multiplexer.resolve(token, reply);
 }
 
 /// Answers what has arrived besides, without a round through `select!` for each.
-fn answer_ready(connection: &Connection, replies: &mut Subscriber) {
+fn answer_ready(connection: &NatsConnection, replies: &mut Subscriber) {
     for _ in 0..256 {
         match replies.next().now_or_never() {
             Some(Some(message)) => answer(connection, &message),
@@ -159,7 +161,7 @@ fn answer_ready(connection: &Connection, replies: &mut Subscriber) {
 }
 
 /// Takes note of an event; `false` if the connection is over.
-fn note(connection: &Connection, event: &Event) -> bool {
+fn note(connection: &NatsConnection, event: &Event) -> bool {
     match event {
         Event::Disconnected | Event::Closed => return false,
         Event::ServerError(ServerError::Other(text)) => match violation::subject(text) {

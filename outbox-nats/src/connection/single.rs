@@ -15,7 +15,7 @@ use outbox_core::failpoint::Failpoint;
 use parking_lot::Mutex;
 use tokio::task::{Unconstrained, unconstrained};
 
-use super::calls::{CallError, Calls, PendingRequest, Reply};
+use super::multiplexer::{NatsRequestError, PendingRequest, Reply, ReplyMultiplexer};
 
 /// At most so many refused subjects are remembered.
 const MAX_REFUSED: usize = 256;
@@ -23,37 +23,37 @@ const MAX_REFUSED: usize = 256;
 const BELIEVED: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct NatsConnection {
     /// Each connection of a client has another one.
     pub(crate) number: u64,
     pub(crate) nats: async_nats::Client,
-    pub(super) calls: Arc<Calls>,
+    pub(super) multiplexer: Arc<ReplyMultiplexer>,
     /// The prefix of reply subjects, with its dot.
     pub(super) inbox: String,
-    refused: Mutex<HashMap<String, Refused>>,
+    refused: Mutex<HashMap<String, DeniedSubject>>,
 }
 
 /// A subject that the server refused.
 #[derive(Debug)]
-struct Refused {
+struct DeniedSubject {
     text: Arc<str>,
     at: Instant,
     /// A refused subscription stays refused for as long as the connection lives.
     lasting: bool,
 }
 
-impl Refused {
+impl DeniedSubject {
     fn holds(&self) -> bool {
         self.lasting || self.at.elapsed() < BELIEVED
     }
 }
 
-impl Connection {
+impl NatsConnection {
     pub(super) fn new(number: u64, nats: async_nats::Client, inbox: String) -> Self {
         Self {
             number,
             nats,
-            calls: Arc::default(),
+            multiplexer: Arc::default(),
             inbox,
             refused: Mutex::default(),
         }
@@ -66,8 +66,8 @@ impl Connection {
         headers: Option<HeaderMap>,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Sending<'_>, CallError> {
-        let (request, token) = self.calls.register(subject.clone(), timeout)?;
+    ) -> Result<SendRequest<'_>, NatsRequestError> {
+        let (request, token) = self.multiplexer.register(subject.clone(), timeout)?;
         let point = Failpoint::after(|| step(&subject, &payload) + ": sent");
         let reply = format!("{}{token:x}", self.inbox);
         let handing: BoxFuture<'_, _> = match headers {
@@ -77,7 +77,7 @@ impl Connection {
             ),
             None => Box::pin(self.nats.publish_with_reply(subject, reply, payload)),
         };
-        Ok(Sending {
+        Ok(SendRequest {
             request: Some(request),
             // Unconstrained: a task's budget must not delay the hand-over past that of a later message.
             handing: unconstrained(handing),
@@ -86,13 +86,13 @@ impl Connection {
     }
 
     /// A request and its reply.
-    pub(crate) async fn call(
+    pub(crate) async fn request(
         &self,
         subject: Subject,
         headers: Option<HeaderMap>,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<Reply, CallError> {
+    ) -> Result<Reply, NatsRequestError> {
         let point = Failpoint::after(|| step(&subject, &payload) + ": answered");
         let reply = self
             .send(subject, headers, payload, timeout)?
@@ -110,7 +110,7 @@ impl Connection {
         reply: Option<String>,
         payload: Bytes,
         timeout: Duration,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), NatsRequestError> {
         let point = Failpoint::after(|| step(&subject, &payload) + ": sent");
         let sending = async {
             match reply {
@@ -124,7 +124,7 @@ impl Connection {
                 point.passed();
                 Ok(())
             }
-            Err(_) => Err(CallError::TimedOut),
+            Err(_) => Err(NatsRequestError::TimedOut),
         }
     }
 
@@ -139,17 +139,18 @@ impl Connection {
     pub(super) fn refuse(&self, subject: &str, text: &Arc<str>) -> bool {
         let own_inbox = subject.strip_suffix('*') == Some(self.inbox.as_str());
         if own_inbox {
-            self.calls.close(&CallError::Denied(text.clone()));
+            self.multiplexer
+                .close(&NatsRequestError::Denied(text.clone()));
         } else {
-            self.calls.deny(subject, text);
+            self.multiplexer.deny(subject, text);
         }
         let mut refused = self.refused.lock();
-        let news = !refused.get(subject).is_some_and(Refused::holds);
+        let news = !refused.get(subject).is_some_and(DeniedSubject::holds);
         if news && refused.len() >= MAX_REFUSED {
             refused.clear();
         }
         let lasting = text.contains("for Subscription");
-        let refusal = Refused {
+        let refusal = DeniedSubject {
             text: text.clone(),
             at: Instant::now(),
             lasting,
@@ -163,15 +164,15 @@ impl Connection {
 ///
 /// There are many of them at a time, nearly all of which are soon done, so it is small, and what
 /// async-nats needs to hand a message over is on the heap for as long as that takes.
-pub(crate) struct Sending<'a> {
+pub(crate) struct SendRequest<'a> {
     /// `None` when it has been sent.
     request: Option<PendingRequest>,
     handing: Unconstrained<BoxFuture<'a, Result<(), PublishError>>>,
     point: Failpoint,
 }
 
-impl Future for Sending<'_> {
-    type Output = Result<PendingRequest, CallError>;
+impl Future for SendRequest<'_> {
+    type Output = Result<PendingRequest, NatsRequestError>;
 
     /// Ready when it is sent, or answered before that is known.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -181,7 +182,7 @@ impl Future for Sending<'_> {
             ready!(request.poll_early(cx));
         }
         self.point.passed();
-        Poll::Ready(self.request.take().ok_or(CallError::Disconnected))
+        Poll::Ready(self.request.take().ok_or(NatsRequestError::Disconnected))
     }
 }
 
@@ -199,13 +200,13 @@ fn step(subject: &str, payload: &[u8]) -> String {
     format!("message to {}", message.join("."))
 }
 
-fn unsent(error: &PublishError) -> CallError {
+fn unsent(error: &PublishError) -> NatsRequestError {
     match error.kind() {
-        PublishErrorKind::Send => CallError::Disconnected,
+        PublishErrorKind::Send => NatsRequestError::Disconnected,
         PublishErrorKind::InvalidSubject => {
-            CallError::Invalid("the subject is not valid".to_owned())
+            NatsRequestError::Invalid("the subject is not valid".to_owned())
         }
-        PublishErrorKind::MaxPayloadExceeded => CallError::Invalid(
+        PublishErrorKind::MaxPayloadExceeded => NatsRequestError::Invalid(
             std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string),
         ),
     }

@@ -22,17 +22,17 @@ use tokio::{sync::Mutex, task::JoinSet, time::timeout};
 
 use self::{
     new_streams::NewStreams,
-    problems::{Problems, Scope},
-    pulls::{Deliveries, Pulls, Stream},
-    watch::Watch,
+    problems::{ProblemTopic, StreamProblems},
+    pulls::{Deliveries, Pulls, SharedSubscription},
+    watch::PlanWatch,
 };
 use crate::{
     stream::locate::no_stream,
-    subscription::{BacklogQuery, Changed, StreamSubscription},
+    subscription::{BacklogQuery, ResubscribeSignal, StreamSubscription},
     text::chain,
 };
 
-pub(crate) use self::reader::Reader;
+pub(crate) use self::reader::ConsumerReader;
 
 /// How long several streams have to deliver the messages that wait in them.
 const ROUND_TRIP: Duration = Duration::from_millis(3);
@@ -43,12 +43,12 @@ const LAST_POSITION: Duration = Duration::from_millis(500);
 ///
 /// If you drop it without [`close`](Subscription::close), messages that have arrived are delivered again after the ack wait.
 pub(crate) struct JetStreamSubscription {
-    streams: Vec<Stream>,
+    streams: Vec<SharedSubscription>,
     /// One per stream.
     queries: Vec<BacklogQuery>,
     /// Not used for a single stream.
     pulls: Pulls,
-    problems: Problems,
+    problems: StreamProblems,
     /// Ends the watch when it is dropped.
     watch: Arc<JoinSet<()>>,
     /// Why a stream is not among `streams`.
@@ -60,20 +60,23 @@ pub(crate) struct JetStreamSubscription {
 
 impl JetStreamSubscription {
     /// Opens the durables. Fails if none can be opened, or if a setting is wrong at the consumer's first start in this process.
-    pub(crate) async fn open(reader: Reader) -> Result<Box<dyn Subscription>, BrokerError> {
+    pub(crate) async fn open(reader: ConsumerReader) -> Result<Box<dyn Subscription>, BrokerError> {
         let (name, consumer) = (reader.name(), reader.spec.name.clone());
         let is_running = !reader.positions.streams_of(&name).is_empty();
         let mut plan = Box::pin(reader.plan()).await?;
-        let (changed, parts) = (Changed::default(), std::mem::take(&mut plan.parts));
-        let in_parts = parts.iter().map(|part| &part.stream);
+        let (resubscribe, to_open) = (
+            ResubscribeSignal::default(),
+            std::mem::take(&mut plan.to_open),
+        );
+        let in_parts = to_open.iter().map(|planned| &planned.stream);
         let known = in_parts.chain(&plan.obsolete).cloned().collect();
-        let opening: Vec<_> = parts
+        let opening: Vec<_> = to_open
             .iter()
-            .map(|part| Box::pin(reader.open(part, &changed)))
+            .map(|planned| Box::pin(reader.open(planned, &resubscribe)))
             .collect();
         let opened = join_all(opening).await;
         let (mut streams, mut failed, mut errors) = (Vec::new(), Vec::new(), Vec::new());
-        for (part, opened) in parts.into_iter().zip(opened) {
+        for (planned, opened) in to_open.into_iter().zip(opened) {
             match opened {
                 Ok(stream) => streams.extend(stream),
                 Err(error) if error.kind() == BrokerErrorKind::PositionLost => return Err(error),
@@ -81,22 +84,22 @@ impl JetStreamSubscription {
                     return Err(error);
                 }
                 Err(error) => {
-                    failed.push(part);
+                    failed.push(planned);
                     errors.push(error);
                 }
             }
         }
-        if streams.is_empty() || plan.carriers.streams.is_empty() && !is_running {
+        if streams.is_empty() || plan.located.streams.is_empty() && !is_running {
             let subject = reader.subjects().into_iter().next().unwrap_or_default();
             return Err(errors
                 .pop()
                 .unwrap_or_else(|| no_stream(&reader.provision.streams, &subject)));
         }
-        let problems = Problems::default();
-        for (part, error) in failed.iter().zip(&errors) {
+        let problems = StreamProblems::default();
+        for (planned, error) in failed.iter().zip(&errors) {
             problems.set(
                 &consumer,
-                Scope::Stream(part.stream.clone()),
+                ProblemTopic::Stream(planned.stream.clone()),
                 Some(chain(error)),
             );
         }
@@ -110,14 +113,14 @@ impl JetStreamSubscription {
                 }
             }
         }
-        let new_streams = NewStreams::of(&reader, &plan.carriers, &changed);
-        let watch = Watch {
+        let new_streams = NewStreams::of(&reader, &plan.located, &resubscribe);
+        let watch = PlanWatch {
             known,
             reader,
             plan,
             failed,
             problems: problems.clone(),
-            changed,
+            resubscribe,
         };
         watch.report_missing();
         let mut task = JoinSet::new();
@@ -145,7 +148,7 @@ impl JetStreamSubscription {
                 .map(|it| Arc::new(Mutex::new(it)))
                 .collect(),
             queries,
-            problems: Problems::default(),
+            problems: StreamProblems::default(),
             watch: Arc::default(),
             unopened: None,
             new_streams: None,
@@ -250,7 +253,7 @@ impl Subscription for JetStreamSubscription {
             let message = "an ordered consumer waits until it can read all its streams";
             return Err(BrokerError::new(error.kind(), message).with_source(error));
         }
-        let single = |(stream, query): (Stream, BacklogQuery)| Self {
+        let single = |(stream, query): (SharedSubscription, BacklogQuery)| Self {
             streams: vec![stream],
             pulls: Pulls::new(1, query.durable.ack_wait),
             queries: vec![query],
@@ -265,14 +268,14 @@ impl Subscription for JetStreamSubscription {
     }
 }
 
-async fn close(stream: Stream) -> Deliveries {
+async fn close(stream: SharedSubscription) -> Deliveries {
     stream.lock().await.close().await
 }
 
 /// The backlog of the streams that answer. Fails if none does.
 async fn sum(
     queries: Vec<BacklogQuery>,
-    problems: Problems,
+    problems: StreamProblems,
 ) -> Result<ConsumerBacklog, BrokerError> {
     let asking: Vec<_> = queries.iter().cloned().map(BacklogQuery::ask).collect();
     let answers = join_all(asking).await;
@@ -297,7 +300,7 @@ async fn sum(
         let durable = &query.durable;
         problems.set(
             &durable.consumer,
-            Scope::Stream(durable.stream.clone()),
+            ProblemTopic::Stream(durable.stream.clone()),
             error,
         );
     }

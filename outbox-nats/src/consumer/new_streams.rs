@@ -7,22 +7,26 @@ use outbox_core::{
     subject::covers,
 };
 
-use super::reader::Reader;
+use super::reader::ConsumerReader;
 use crate::{
-    stream::{ensure::subjects, locate::Carriers},
-    subscription::Changed,
+    stream::{ensure::subjects, locate::LocatedStreams},
+    subscription::ResubscribeSignal,
 };
 
 pub(super) struct NewStreams {
     /// It has only the subjects that a new stream can carry.
-    reader: Reader,
-    known: Carriers,
-    changed: Changed,
+    reader: ConsumerReader,
+    known: LocatedStreams,
+    resubscribe: ResubscribeSignal,
 }
 
 impl NewStreams {
     /// `None` if the opened streams carry all of each subject. The subjects of two streams cannot overlap.
-    pub(super) fn of(reader: &Reader, known: &Carriers, changed: &Changed) -> Option<Self> {
+    pub(super) fn of(
+        reader: &ConsumerReader,
+        known: &LocatedStreams,
+        resubscribe: &ResubscribeSignal,
+    ) -> Option<Self> {
         let name = reader.name();
         let carried: Vec<_> = known
             .streams
@@ -39,7 +43,7 @@ impl NewStreams {
         (!known.denied && !reader.spec.subjects.is_empty()).then(|| Self {
             reader,
             known: known.clone(),
-            changed: changed.clone(),
+            resubscribe: resubscribe.clone(),
         })
     }
 
@@ -48,7 +52,7 @@ impl NewStreams {
         let Some(why) = self.reader.locate().await?.added_to(&self.known) else {
             return Ok(());
         };
-        let message = self.reader.subscribe_again(&self.changed, &why);
+        let message = self.reader.subscribe_again(&self.resubscribe, &why);
         Err(BrokerError::new(BrokerErrorKind::Other, message))
     }
 }

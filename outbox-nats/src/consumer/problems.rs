@@ -6,24 +6,24 @@ use parking_lot::Mutex;
 
 /// The topic of a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
+pub(super) enum ProblemTopic {
     /// Subjects that no stream carries.
     Subjects,
     Stream(String),
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Problems(Arc<Mutex<BTreeMap<Scope, String>>>);
+pub(super) struct StreamProblems(Arc<Mutex<BTreeMap<ProblemTopic, String>>>);
 
-impl Problems {
+impl StreamProblems {
     /// Sets or ends a problem. A new one is logged.
-    pub(super) fn set(&self, consumer: &str, scope: Scope, error: Option<String>) {
+    pub(super) fn set(&self, consumer: &str, topic: ProblemTopic, error: Option<String>) {
         let mut problems = self.0.lock();
         let Some(error) = error else {
-            problems.remove(&scope);
+            problems.remove(&topic);
             return;
         };
-        if problems.insert(scope, error.clone()).is_none() {
+        if problems.insert(topic, error.clone()).is_none() {
             tracing::warn!(consumer, error, "the consumer cannot read all its streams");
         }
     }

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::subscription::StreamSubscription;
 
-pub(super) type Stream = Arc<Mutex<StreamSubscription>>;
+pub(super) type SharedSubscription = Arc<Mutex<StreamSubscription>>;
 pub(super) type Deliveries = Vec<Delivered>;
 /// The place of a stream, the time of the arrival, and the result of the pull.
 type Pulled = (usize, Instant, Result<Deliveries, BrokerError>);
@@ -45,7 +45,7 @@ impl Pulls {
     /// Waits until `least` messages are ready. The streams share `demand`, so that few messages wait here for a handler. Cancel safe.
     pub(super) async fn fill(
         &mut self,
-        streams: &[Stream],
+        streams: &[SharedSubscription],
         least: usize,
         demand: usize,
     ) -> Result<(), BrokerError> {
@@ -58,12 +58,12 @@ impl Pulls {
                 .saturating_sub(self.ready.len())
                 .div_ceil(streams.len().max(1));
             while share > 0
-                && let Some(place) = self.idle.pop_front()
-                && let Some(stream) = streams.get(place).cloned()
+                && let Some(index) = self.idle.pop_front()
+                && let Some(stream) = streams.get(index).cloned()
             {
                 self.tasks.spawn(async move {
                     let pulled = stream.lock().await.pull(share).await;
-                    (place, Instant::now(), pulled)
+                    (index, Instant::now(), pulled)
                 });
             }
             if self.ready.len() >= least {
@@ -77,8 +77,8 @@ impl Pulls {
     }
 
     fn add(&mut self, pulled: Result<Pulled, JoinError>) -> Result<(), BrokerError> {
-        let (place, at, deliveries) = pulled.map_err(|_| ended())?;
-        self.idle.push_back(place);
+        let (index, at, deliveries) = pulled.map_err(|_| ended())?;
+        self.idle.push_back(index);
         self.ready
             .extend(deliveries?.into_iter().map(|delivered| (at, delivered)));
         Ok(())

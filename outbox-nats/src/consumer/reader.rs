@@ -6,39 +6,39 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, History, I
 use time::OffsetDateTime;
 
 use crate::{
-    api::{Api, Settings},
+    api::{Api, JsonSettings},
     durable::{
-        old_filters::conflict, position::Positions, settings::filters, spec::Durable,
+        old_filters::conflict, position::DurablePositions, settings::filters, spec::Durable,
         transform::stored_filter,
     },
     provision::Provision,
-    scope::{Scope, holds_dead_letters},
+    scope::{ServiceScope, holds_dead_letters},
     stream::{
         ensure::subjects,
-        locate::{Carriers, locate},
+        locate::{LocatedStreams, locate},
         sources::without_copies,
     },
-    subscription::{Changed, StreamSubscription},
+    subscription::{ResubscribeSignal, StreamSubscription},
     topology::Topology,
     version::Version,
 };
 
 /// One consumer of a service. It has a durable of the same name in each stream that it reads.
 #[derive(Debug, Clone)]
-pub(crate) struct Reader {
+pub(crate) struct ConsumerReader {
     pub(crate) api: Api,
     pub(crate) provision: Arc<Provision>,
-    pub(crate) positions: Positions,
-    pub(crate) scope: Scope,
+    pub(crate) positions: DurablePositions,
+    pub(crate) scope: ServiceScope,
     /// The name of the service's dead-letter stream.
-    pub(crate) letters: String,
+    pub(crate) dlq: String,
     pub(crate) spec: ConsumerSpec,
     pub(crate) instance: Option<Instance>,
 }
 
 /// A stream that is to be read.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Part {
+pub(super) struct PlannedStream {
     pub(super) stream: String,
     /// The consumer's subjects that the stream carries.
     pub(super) subjects: Vec<String>,
@@ -50,7 +50,7 @@ pub(super) struct Part {
     pub(super) is_added: bool,
 }
 
-impl Reader {
+impl ConsumerReader {
     /// The name of its durables.
     pub(crate) fn name(&self) -> String {
         let name = self.scope.durable(&self.spec.name);
@@ -69,17 +69,17 @@ impl Reader {
             .collect()
     }
 
-    pub(crate) async fn locate(&self) -> Result<Carriers, BrokerError> {
-        let mut carriers = locate(&self.api, &self.provision.streams, &self.subjects()).await?;
-        carriers.streams.remove(&self.letters);
-        Ok(carriers)
+    pub(crate) async fn locate(&self) -> Result<LocatedStreams, BrokerError> {
+        let mut located = locate(&self.api, &self.provision.streams, &self.subjects()).await?;
+        located.streams.remove(&self.dlq);
+        Ok(located)
     }
 
     /// Lets the next pull fail. Returns the text of its error.
-    pub(super) fn subscribe_again(&self, changed: &Changed, why: &str) -> String {
+    pub(super) fn subscribe_again(&self, resubscribe: &ResubscribeSignal, why: &str) -> String {
         let name = &self.spec.name;
         let message = format!("consumer `{name}` subscribes again, because {why}");
-        changed
+        resubscribe
             .get_or_init(|| (BrokerErrorKind::Other, message))
             .1
             .clone()
@@ -113,7 +113,7 @@ impl Reader {
         &self,
         stream: &str,
         subjects: &[String],
-        settings: &Settings,
+        settings: &JsonSettings,
     ) -> Result<Durable, BrokerError> {
         let spec = &self.spec;
         let subjects = match self.provision.copies(stream) {
@@ -154,19 +154,19 @@ impl Reader {
     /// Creates the durable of a part, or compares it with the code, and subscribes to it. `None` if the stream has no events.
     pub(super) async fn open(
         &self,
-        part: &Part,
-        changed: &Changed,
+        planned: &PlannedStream,
+        resubscribe: &ResubscribeSignal,
     ) -> Result<Option<StreamSubscription>, BrokerError> {
-        if self.is_foreign(part).await? {
+        if self.is_foreign(planned).await? {
             return Ok(None);
         }
-        let settings = self.provision.inspect(&part.stream).await?;
-        let mut durable = self.durable(&part.stream, &part.subjects, &settings)?;
-        durable.filters.extend(part.filters.iter().cloned());
-        durable.since = part.since;
+        let settings = self.provision.inspect(&planned.stream).await?;
+        let mut durable = self.durable(&planned.stream, &planned.subjects, &settings)?;
+        durable.filters.extend(planned.filters.iter().cloned());
+        durable.since = planned.since;
 
         let topology = self.topology();
-        let history = if part.is_added {
+        let history = if planned.is_added {
             History::Empty
         } else {
             self.spec.history
@@ -183,25 +183,29 @@ impl Reader {
             );
             return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
         }
-        let (api, changed) = (self.api.clone(), Arc::clone(changed));
+        let (api, resubscribe) = (self.api.clone(), Arc::clone(resubscribe));
         Ok(Some(StreamSubscription::new(
-            api, durable, position, &info, changed,
+            api,
+            durable,
+            position,
+            &info,
+            resubscribe,
         )))
     }
 
     /// Whether only a wildcard matches the stream, and the stream holds dead letters, another namespace, or data of NATS itself.
-    async fn is_foreign(&self, part: &Part) -> Result<bool, BrokerError> {
+    async fn is_foreign(&self, planned: &PlannedStream) -> Result<bool, BrokerError> {
         let has_wildcard = |subject: &String| subject.contains(['*', '>']);
-        if part.subjects.is_empty() || !part.subjects.iter().all(has_wildcard) {
+        if planned.subjects.is_empty() || !planned.subjects.iter().all(has_wildcard) {
             return Ok(false);
         }
-        let settings = match self.api.stream(&part.stream).await {
+        let settings = match self.api.stream(&planned.stream).await {
             Ok(info) => info.config,
             Err(error) if error.is_denied() => return Ok(false),
             Err(error) => {
                 return Err(error.while_doing(format_args!(
                     "read the settings of stream `{}`",
-                    part.stream
+                    planned.stream
                 )));
             }
         };
@@ -209,7 +213,10 @@ impl Reader {
         let is_internal = !subjects.is_empty() && subjects.iter().all(|it| it.starts_with('$'));
         let is_of_others = is_internal || self.scope.namespace.other(&settings).is_some();
         // A subject such as `$KV.settings.>` asks for this stream.
-        let is_named = part.subjects.iter().any(|it| !it.starts_with(['*', '>']));
+        let is_named = planned
+            .subjects
+            .iter()
+            .any(|it| !it.starts_with(['*', '>']));
         Ok(holds_dead_letters(&settings) || is_of_others && !is_named)
     }
 }

@@ -7,9 +7,9 @@ use outbox_core::{
     subject,
 };
 
-use super::reader::Reader;
+use super::reader::ConsumerReader;
 
-impl Reader {
+impl ConsumerReader {
     /// Keeps only the reader's subjects, unless one of them covers the `removed` subject. Returns whether none does.
     pub(crate) async fn unsubscribe(&self, removed: &str) -> Result<bool, BrokerError> {
         let Self {
@@ -63,21 +63,21 @@ impl Reader {
     async fn streams_to_change(&self, removed: &str) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.streams().await?;
         let subject = self.scope.namespace.subject(removed);
-        let carriers = match self.api.streams_of(&subject).await {
-            Ok(carriers) => carriers,
+        let located = match self.api.streams_of(&subject).await {
+            Ok(located) => located,
             Err(error) if error.is_denied() => Vec::new(),
             Err(error) => return Err(error.while_doing("find the stream of a removed handler")),
         };
         // No stream carries the result of a subject transform, so the message can be from any stream.
-        let is_transformed = carriers.is_empty();
-        if !is_transformed && carriers.iter().all(|stream| streams.contains(stream)) {
+        let is_transformed = located.is_empty();
+        if !is_transformed && located.iter().all(|stream| streams.contains(stream)) {
             return Ok(streams);
         }
         for stream in self.streams_to_search(&self.locate().await?).await? {
-            if streams.contains(&stream) || !is_transformed && !carriers.contains(&stream) {
+            if streams.contains(&stream) || !is_transformed && !located.contains(&stream) {
                 continue;
             }
-            let Some(existing) = self.look_into(&stream).await else {
+            let Some(existing) = self.find_durable(&stream).await else {
                 let message = format!(
                     "consumer `{}` cannot unsubscribe, because stream `{stream}` does not answer",
                     self.spec.name

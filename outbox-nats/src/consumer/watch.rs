@@ -9,12 +9,13 @@ use outbox_core::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    plan::Plan,
-    problems::{Problems, Scope},
-    reader::{Part, Reader},
+    plan::StreamPlan,
+    problems::{ProblemTopic, StreamProblems},
+    reader::{ConsumerReader, PlannedStream},
 };
 use crate::{
-    durable::moved::is_left, stream::locate::no_stream, subscription::Changed, text::chain,
+    durable::moved::has_unsettled, stream::locate::no_stream, subscription::ResubscribeSignal,
+    text::chain,
 };
 
 /// How often the server is asked for streams while the consumer waits for one.
@@ -23,18 +24,18 @@ const WAITING: Duration = Duration::from_secs(2);
 /// processes of a deploy start one after the other.
 const SEARCH: Duration = Duration::from_secs(60);
 
-pub(super) struct Watch {
+pub(super) struct PlanWatch {
     /// The streams whose durables the plan has dealt with.
     pub(super) known: Vec<String>,
-    pub(super) reader: Reader,
-    pub(super) plan: Plan,
+    pub(super) reader: ConsumerReader,
+    pub(super) plan: StreamPlan,
     /// The parts that could not be opened.
-    pub(super) failed: Vec<Part>,
-    pub(super) problems: Problems,
-    pub(super) changed: Changed,
+    pub(super) failed: Vec<PlannedStream>,
+    pub(super) problems: StreamProblems,
+    pub(super) resubscribe: ResubscribeSignal,
 }
 
-impl Watch {
+impl PlanWatch {
     /// Continues after a change. A standby of an ordered consumer does not subscribe again, and still reports the problems.
     pub(super) async fn run(mut self) {
         self.reader.instance = self.reader.instance.map(|it| Instance {
@@ -43,11 +44,11 @@ impl Watch {
         });
         let (mut searched, mut pause) = (Instant::now(), Periods::current().stream_watch);
         loop {
-            let Plan {
-                carriers, draining, ..
+            let StreamPlan {
+                located, draining, ..
             } = &self.plan;
             let waits =
-                !(carriers.missing.is_empty() && draining.is_empty() && self.failed.is_empty());
+                !(located.missing.is_empty() && draining.is_empty() && self.failed.is_empty());
             sleep(if waits {
                 WAITING
             } else {
@@ -61,32 +62,32 @@ impl Watch {
                 self.list_others().await;
                 (searched, pause) = (Instant::now(), SEARCH.min(pause * 2));
             }
-            self.ask_silent().await;
+            self.search_unresponsive().await;
         }
     }
 
     fn change(&self, why: &str) {
-        self.reader.subscribe_again(&self.changed, why);
+        self.reader.subscribe_again(&self.resubscribe, why);
     }
 
     pub(super) fn report_missing(&self) {
-        let Reader {
+        let ConsumerReader {
             provision, spec, ..
         } = &self.reader;
-        let missing = self.plan.carriers.missing.first();
+        let missing = self.plan.located.missing.first();
         let error = missing.map(|subject| no_stream(&provision.streams, subject).to_string());
-        self.problems.set(&spec.name, Scope::Subjects, error);
+        self.problems.set(&spec.name, ProblemTopic::Subjects, error);
     }
 
     async fn locate(&mut self) {
-        if self.plan.carriers.denied {
+        if self.plan.located.denied {
             return;
         }
-        let Ok(carriers) = self.reader.locate().await else {
+        let Ok(located) = self.reader.locate().await else {
             return;
         };
-        let before = std::mem::replace(&mut self.plan.carriers, carriers);
-        if let Some(why) = self.plan.carriers.added_to(&before) {
+        let before = std::mem::replace(&mut self.plan.located, located);
+        if let Some(why) = self.plan.located.added_to(&before) {
             self.change(&why);
         }
         self.report_missing();
@@ -96,7 +97,7 @@ impl Watch {
         let (api, name) = (&self.reader.api, self.reader.name());
         for (stream, filter) in &self.plan.draining {
             let left = match api.consumer(stream, &name).await {
-                Ok(info) => is_left(api, stream, &info, std::slice::from_ref(filter))
+                Ok(info) => has_unsettled(api, stream, &info, std::slice::from_ref(filter))
                     .await
                     .unwrap_or(true),
                 Err(error) => !error.is_missing(),
@@ -111,42 +112,42 @@ impl Watch {
     }
 
     async fn open_failed(&mut self) {
-        for part in std::mem::take(&mut self.failed) {
-            let is_wanted =
-                part.subjects.is_empty() || self.plan.carriers.streams.contains_key(&part.stream);
+        for planned in std::mem::take(&mut self.failed) {
+            let is_wanted = planned.subjects.is_empty()
+                || self.plan.located.streams.contains_key(&planned.stream);
             let error = match is_wanted {
-                true => self.reader.open(&part, &self.changed).await.err(),
+                true => self.reader.open(&planned, &self.resubscribe).await.err(),
                 false => None,
             };
             let error = error.filter(|error| error.kind() != BrokerErrorKind::PositionLost);
             let text = error.as_ref().map(|error| chain(error));
             self.problems.set(
                 &self.reader.spec.name,
-                Scope::Stream(part.stream.clone()),
+                ProblemTopic::Stream(planned.stream.clone()),
                 text,
             );
             match error {
-                Some(_) => self.failed.push(part),
-                None => self.change(&format!("stream `{}` has changed", part.stream)),
+                Some(_) => self.failed.push(planned),
+                None => self.change(&format!("stream `{}` has changed", planned.stream)),
             }
         }
     }
 
     /// Another build can have created a durable in another stream. After its rollback, no other process would read that durable.
     async fn list_others(&mut self) {
-        let carriers = &self.plan.carriers;
-        if let Ok(mut streams) = self.reader.streams_to_search(carriers).await {
-            streams.retain(|it| !self.known.contains(it) && !carriers.streams.contains_key(it));
-            self.plan.silent = streams;
+        let located = &self.plan.located;
+        if let Ok(mut streams) = self.reader.streams_to_search(located).await {
+            streams.retain(|it| !self.known.contains(it) && !located.streams.contains_key(it));
+            self.plan.unresponsive = streams;
         }
     }
 
-    async fn ask_silent(&mut self) {
-        for stream in std::mem::take(&mut self.plan.silent) {
-            match self.reader.look_into(&stream).await {
+    async fn search_unresponsive(&mut self) {
+        for stream in std::mem::take(&mut self.plan.unresponsive) {
+            match self.reader.find_durable(&stream).await {
                 Some(Some(_)) => self.change(&format!("it has a durable in stream `{stream}`")),
                 Some(None) => {}
-                None => self.plan.silent.push(stream),
+                None => self.plan.unresponsive.push(stream),
             }
         }
     }

@@ -9,7 +9,7 @@ use outbox_core::{
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::place::Place;
+use super::subjects::DlqKey;
 use crate::{text::one_line, wire};
 
 pub(crate) const CONSUMER: &str = "outbox-consumer";
@@ -48,12 +48,12 @@ pub(crate) fn originals(headers: &Headers) -> Headers {
 }
 
 /// The headers that identify the original.
-pub(crate) fn identity(place: &Place, message: &WireMessage) -> Headers {
+pub(crate) fn identity(key: &DlqKey, message: &WireMessage) -> Headers {
     let mut headers = Headers::new();
-    headers.append(CONSUMER, place.consumer.clone());
-    headers.append(STREAM, place.stream.clone());
-    headers.append(SEQUENCE, place.sequence.to_string());
-    headers.append(STORED_AT, time(place.stored_at));
+    headers.append(CONSUMER, key.consumer.clone());
+    headers.append(STREAM, key.stream.clone());
+    headers.append(SEQUENCE, key.sequence.to_string());
+    headers.append(STORED_AT, time(key.stored_at));
     let subject = one_line(&message.subject, MAX_SUBJECT);
     if subject != message.subject && message.subject.len() <= MAX_SUBJECT {
         headers.append(RAW_SUBJECT, STANDARD.encode(&message.subject));

@@ -12,16 +12,16 @@
 
 mod letter;
 mod owner;
-mod place;
 mod store;
+mod subjects;
 
 use outbox_core::broker::BrokerError;
 use serde_json::json;
 
-use self::place::{Place, Subjects};
+use self::subjects::{DlqKey, DlqSubjects};
 use crate::{
     api::{Api, ApiError},
-    scope::Scope,
+    scope::ServiceScope,
     stream::spec::StreamSpec,
     topology::Topology,
 };
@@ -37,19 +37,19 @@ pub(crate) struct DeadLetterOptions {
 
 /// The dead-letter queue.
 #[derive(Debug, Clone)]
-pub(crate) struct DeadLetters {
+pub(crate) struct Dlq {
     pub(crate) api: Api,
-    scope: Scope,
+    scope: ServiceScope,
     pub(crate) stream: String,
-    subjects: Subjects,
+    subjects: DlqSubjects,
     spec: StreamSpec,
     topology: Topology,
 }
 
-impl DeadLetters {
+impl Dlq {
     pub(crate) fn new(
         api: Api,
-        scope: &Scope,
+        scope: &ServiceScope,
         options: &DeadLetterOptions,
         topology: Topology,
     ) -> Self {
@@ -58,8 +58,8 @@ impl DeadLetters {
             Some(service) => (format!("{stream}_{service}"), format!("{prefix}.{service}")),
             None => (stream.clone(), prefix.clone()),
         };
-        let subjects = Subjects(scope.namespace.subject(&prefix));
-        let mut spec = StreamSpec::new(stream, [Subjects(prefix).all()])
+        let subjects = DlqSubjects(scope.namespace.subject(&prefix));
+        let mut spec = StreamSpec::new(stream, [DlqSubjects(prefix).all()])
             .setting("max_msgs_per_subject", json!(1))
             .setting("discard", json!("new"))
             .setting("discard_new_per_subject", json!(true))
@@ -84,13 +84,13 @@ impl DeadLetters {
     pub(crate) fn example(&self, consumer: &str, stream: &str) -> String {
         let (consumer, stream) = (consumer.to_owned(), stream.to_owned());
         let stored_at = time::OffsetDateTime::UNIX_EPOCH;
-        let place = Place {
+        let key = DlqKey {
             consumer,
             stream,
             sequence: 0,
             stored_at,
         };
-        self.subjects.letter(&place)
+        self.subjects.letter(&key)
     }
 
     fn failed(&self, what: &str, error: &ApiError) -> BrokerError {

@@ -2,14 +2,14 @@
 
 use outbox_core::broker::BrokerError;
 
-use super::DeadLetters;
+use super::Dlq;
 use crate::{
-    api::{ApiError, Settings, code},
+    api::{ApiError, JsonSettings, code},
     scope::Ownership,
     topology::Topology,
 };
 
-impl DeadLetters {
+impl Dlq {
     /// Creates or compares the stream, and records its owner if it has none.
     pub(crate) async fn ensure(&self) -> Result<(), BrokerError> {
         self.check_if_permitted().await?;
@@ -24,7 +24,7 @@ impl DeadLetters {
     /// Refuses a stream of another owner, if its settings may be read. For consumers, whose durables are checked too.
     pub(crate) async fn check_if_permitted(
         &self,
-    ) -> Result<Option<(Ownership, Settings)>, BrokerError> {
+    ) -> Result<Option<(Ownership, JsonSettings)>, BrokerError> {
         if self.scope.owner.is_none() {
             return Ok(None);
         }
@@ -40,7 +40,7 @@ impl DeadLetters {
 
     pub(crate) fn check(
         &self,
-        settings: &Settings,
+        settings: &JsonSettings,
         required: bool,
     ) -> Result<Ownership, BrokerError> {
         let what = format_args!("dead-letter stream `{}`", self.stream);
@@ -52,7 +52,7 @@ impl DeadLetters {
     }
 
     /// The stream's settings; `None` if the stream does not exist.
-    pub(crate) async fn settings(&self) -> Result<Option<Settings>, BrokerError> {
+    pub(crate) async fn settings(&self) -> Result<Option<JsonSettings>, BrokerError> {
         match self.api.stream(&self.stream).await {
             Ok(info) => Ok(Some(info.config)),
             Err(error) if error.is(code::STREAM_NOT_FOUND) => Ok(None),
@@ -60,7 +60,7 @@ impl DeadLetters {
         }
     }
 
-    pub(crate) async fn stamp(&self, mut settings: Settings) -> Result<(), BrokerError> {
+    pub(crate) async fn stamp(&self, mut settings: JsonSettings) -> Result<(), BrokerError> {
         self.scope.stamp(&mut settings, None);
         let updated = self.api.update_stream(&self.stream, settings).await;
         updated.map_err(|error| self.failed("record the owner", &error))

@@ -2,22 +2,22 @@
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, DeadLetter, StreamPosition};
 
-use super::{DeadLetters, letter, place::Place};
+use super::{Dlq, letter, subjects::DlqKey};
 use crate::{
     api::{ApiError, code},
-    connection::CallError,
+    connection::NatsRequestError,
     topology::Topology,
 };
 
 /// Refusals for the size of a message or its headers.
 const TOO_LARGE: [u32; 2] = [10_054, 10_097];
 
-impl DeadLetters {
+impl Dlq {
     /// Stores a letter, in two messages if it is too large for one. Returns its sequence.
     pub(crate) async fn store(&self, letter: &DeadLetter) -> Result<u64, BrokerError> {
         match self.try_store(letter).await {
             // The stream has gone: put it back and try once more.
-            Err(ApiError::Call { error: CallError::NoResponders, .. }) if self.topology != Topology::Verify => {
+            Err(ApiError::Request { error: NatsRequestError::NoResponders, .. }) if self.topology != Topology::Verify => {
                 self.ensure().await?;
                 self.try_store(letter).await
             }
@@ -39,10 +39,10 @@ impl DeadLetters {
     }
 
     async fn try_store(&self, letter: &DeadLetter) -> Result<u64, ApiError> {
-        let place = Place::new(&letter.consumer, &letter.origin);
-        let subject = self.subjects.letter(&place);
+        let key = DlqKey::new(&letter.consumer, &letter.origin);
+        let subject = self.subjects.letter(&key);
         let originals = letter::originals(&letter.message.headers);
-        let identity = letter::identity(&place, &letter.message);
+        let identity = letter::identity(&key, &letter.message);
         let mut history = letter::history(letter);
         let whole = letter::map([&originals, &identity, &history]);
         match self.put(&subject, &whole, &letter.message.payload).await {
@@ -51,11 +51,7 @@ impl DeadLetters {
         }
         let content = letter::map([&originals]);
         let body = self
-            .put(
-                &self.subjects.body(&place),
-                &content,
-                &letter.message.payload,
-            )
+            .put(&self.subjects.body(&key), &content, &letter.message.payload)
             .await?;
         history.append(letter::BODY, body.to_string());
         let pointer = letter::map([&identity, &history]);
@@ -96,9 +92,9 @@ impl DeadLetters {
         consumer: &str,
         origin: &StreamPosition,
     ) -> Result<(), BrokerError> {
-        let place = Place::new(consumer, origin);
+        let key = DlqKey::new(consumer, origin);
         let failed = |error| self.failed("delete the copy of a dead letter", &error);
-        for subject in [self.subjects.letter(&place), self.subjects.body(&place)] {
+        for subject in [self.subjects.letter(&key), self.subjects.body(&key)] {
             let found = match self.api.last_message(&self.stream, &subject).await {
                 Err(error) if error.is(code::STREAM_NOT_FOUND) => None,
                 found => found.map_err(failed)?,
@@ -116,11 +112,11 @@ impl DeadLetters {
 
 fn is_too_large(error: &ApiError) -> bool {
     match error {
-        ApiError::Call {
-            error: CallError::Invalid(_),
+        ApiError::Request {
+            error: NatsRequestError::Invalid(_),
             ..
         } => true,
         ApiError::Refused(refusal) => TOO_LARGE.contains(&refusal.err_code),
-        ApiError::Call { .. } | ApiError::Unreadable(_) => false,
+        ApiError::Request { .. } | ApiError::Unreadable(_) => false,
     }
 }

@@ -6,9 +6,9 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::{backfill_state::BackfillState, position::floor, settings::filters, spec::Durable};
+use super::{backfill_state::BackfillState, position::ack_floor, settings::filters, spec::Durable};
 use crate::{
-    api::{Api, ConsumerInfo, Stored, origin},
+    api::{Api, ConsumerInfo, RawStreamMessage, origin},
     namespace,
     text::chain,
     topology::Topology,
@@ -20,12 +20,12 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The backfill of one subscription.
 #[derive(Debug, Default)]
-pub(crate) struct Backfill {
+pub(crate) struct BackfillReader {
     /// The page that the next call confirms: the id of its backfill, and its last sequence.
     unconfirmed: Option<(Uuid, u64)>,
 }
 
-impl Backfill {
+impl BackfillReader {
     /// Confirms the previous page, and returns the next one. An empty page ends the backfill.
     pub(crate) async fn next_page(
         &mut self,
@@ -141,7 +141,7 @@ impl Durable {
             let others = filters(&info.config)
                 .into_iter()
                 .filter(|filter| !state.filters.contains(filter));
-            cursors.extend(others.map(|filter| (filter, state.after.max(floor(info)))));
+            cursors.extend(others.map(|filter| (filter, state.after.max(ack_floor(info)))));
         }
         // The next message of each filter.
         let mut heads = Vec::new();
@@ -160,7 +160,7 @@ impl Durable {
                 last = stored.sequence;
                 bytes += stored.raw_headers.len() + stored.payload.len();
                 let origin = origin(self.stream.clone(), last, stored.stored_at);
-                let is_known = (!in_order || last <= floor(info))
+                let is_known = (!in_order || last <= ack_floor(info))
                     && state
                         .delivered
                         .iter()
@@ -187,7 +187,7 @@ impl Durable {
         filter: &str,
         after: u64,
         until: u64,
-    ) -> Result<Option<Stored>, BrokerError> {
+    ) -> Result<Option<RawStreamMessage>, BrokerError> {
         if after >= until {
             return Ok(None);
         }

@@ -5,7 +5,7 @@ use outbox_core::subject::{covers, overlaps, union};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::api::{Settings, metadata};
+use crate::api::{JsonSettings, metadata};
 
 const KEY: &str = "outbox.backfill";
 
@@ -26,12 +26,12 @@ pub(crate) struct BackfillState {
 }
 
 impl BackfillState {
-    pub(crate) fn read(settings: &Settings) -> Self {
+    pub(crate) fn read(settings: &JsonSettings) -> Self {
         let state = metadata::get(settings, KEY).and_then(|text| serde_json::from_str(text).ok());
         state.unwrap_or_default()
     }
 
-    pub(crate) fn write(&self, settings: &mut Settings) {
+    pub(crate) fn write(&self, settings: &mut JsonSettings) {
         let text = serde_json::to_string(self)
             .ok()
             .filter(|_| self.is_pending());

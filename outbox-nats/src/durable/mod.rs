@@ -2,7 +2,6 @@
 
 pub(crate) mod backfill;
 pub(crate) mod backfill_state;
-pub(crate) mod compare;
 pub(crate) mod disjoint;
 pub(crate) mod moved;
 pub(crate) mod old_filters;
@@ -12,3 +11,4 @@ pub(crate) mod settings;
 pub(crate) mod spec;
 pub(crate) mod start;
 pub(crate) mod transform;
+pub(crate) mod truncation;

@@ -6,7 +6,7 @@ use outbox_core::subject::overlaps;
 use time::OffsetDateTime;
 
 use super::{
-    backfill_state::BackfillState, position::floor, settings::filters, transform::stored_filter,
+    backfill_state::BackfillState, position::ack_floor, settings::filters, transform::stored_filter,
 };
 use crate::{
     api::{Api, ApiError, ConsumerInfo, StreamInfo},
@@ -14,17 +14,21 @@ use crate::{
 };
 
 /// The filter of `subject` in a stream that no longer gets this subject, if the consumer's durable there has read it.
-pub(crate) fn left_behind(on: &StreamInfo, info: &ConsumerInfo, subject: &str) -> Option<String> {
-    let stored = stored_filter(&on.config, subject).ok()?;
+pub(crate) fn moved_filter(
+    stream_info: &StreamInfo,
+    info: &ConsumerInfo,
+    subject: &str,
+) -> Option<String> {
+    let stored = stored_filter(&stream_info.config, subject).ok()?;
     let was_read = filters(&info.config)
         .iter()
         .any(|filter| overlaps(filter, &stored));
-    (was_read && !carries(on, subject)).then_some(stored)
+    (was_read && !carries(stream_info, subject)).then_some(stored)
 }
 
 /// Whether a stream gets some subject that `filter` matches.
-pub(crate) fn carries(on: &StreamInfo, filter: &str) -> bool {
-    subjects(&on.config)
+pub(crate) fn carries(stream_info: &StreamInfo, filter: &str) -> bool {
+    subjects(&stream_info.config)
         .iter()
         .any(|subject| overlaps(subject, filter))
 }
@@ -41,7 +45,7 @@ pub(crate) async fn moved_at(
 
 /// Whether a stream holds messages for these `filters` that a durable has not settled. Its own count includes subjects
 /// that this consumer no longer handles.
-pub(crate) async fn is_left(
+pub(crate) async fn has_unsettled(
     api: &Api,
     stream: &str,
     info: &ConsumerInfo,
@@ -54,7 +58,7 @@ pub(crate) async fn is_left(
         return Ok(false);
     }
     for filter in filters {
-        match api.next_message(stream, filter, floor(info) + 1).await {
+        match api.next_message(stream, filter, ack_floor(info) + 1).await {
             Ok(None) => {}
             Ok(Some(_)) => return Ok(true),
             // Without the permission to look, the durable's count decides.

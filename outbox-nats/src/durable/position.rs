@@ -19,19 +19,19 @@ use parking_lot::{Mutex, MutexGuard};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::settings::filters;
-use crate::api::{Api, ConsumerInfo, Settings, StreamInfo, code};
+use crate::api::{Api, ConsumerInfo, JsonSettings, StreamInfo, code};
 
 /// The positions of all durables that this process reads.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Positions {
-    durables: Arc<Mutex<HashMap<(String, String), Position>>>,
+pub(crate) struct DurablePositions {
+    durables: Arc<Mutex<HashMap<(String, String), DurablePosition>>>,
     /// The permission to read messages from the streams is missing. It is not tried again, as each time the server logs an
     /// error, and so do we.
     pub(crate) denied: Arc<AtomicBool>,
 }
 
-impl Positions {
-    pub(crate) fn of(&self, stream: &str, name: &str) -> Position {
+impl DurablePositions {
+    pub(crate) fn of(&self, stream: &str, name: &str) -> DurablePosition {
         let mut positions = self.durables.lock();
         let key = (stream.to_owned(), name.to_owned());
         positions.entry(key).or_default().clone()
@@ -58,7 +58,7 @@ impl Positions {
 /// the stream.
 pub(crate) async fn oldest_unsettled(
     api: &Api,
-    positions: &Positions,
+    positions: &DurablePositions,
     stream: &str,
     name: &str,
 ) -> Result<Option<Duration>, BrokerError> {
@@ -90,7 +90,7 @@ pub(crate) struct Unsettled {
 /// The first message that was not settled at the time of `info`. `None` as with [`oldest_unsettled`].
 pub(crate) async fn first_unsettled(
     api: &Api,
-    positions: &Positions,
+    positions: &DurablePositions,
     stream: &str,
     name: &str,
     info: &ConsumerInfo,
@@ -100,7 +100,7 @@ pub(crate) async fn first_unsettled(
     }
     let mut found = Vec::new();
     for filter in filters(&info.config) {
-        match api.next_message(stream, &filter, floor(info) + 1).await {
+        match api.next_message(stream, &filter, ack_floor(info) + 1).await {
             Ok(Some(stored)) => {
                 let age = server_time(&info.ts) - stored.stored_at;
                 found.push(Unsettled {
@@ -125,16 +125,16 @@ pub(crate) async fn first_unsettled(
 
 /// The position of one durable, as this process knows it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Position(Arc<Mutex<Option<Known>>>);
+pub(crate) struct DurablePosition(Arc<Mutex<Option<KnownPosition>>>);
 
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct KnownPosition {
     /// When the stream was created: one that was made again has other numbers.
     pub(super) stream: String,
     /// When the durable was created.
     pub(super) durable: OffsetDateTime,
     /// Everything up to this sequence is settled.
-    pub(super) floor: u64,
+    pub(super) ack_floor: u64,
     /// The server's time when stream and durable were last compared, and agreed.
     pub(super) agreed: OffsetDateTime,
     /// The latest message that was delivered here: its sequence, and when it was stored.
@@ -142,13 +142,13 @@ pub(super) struct Known {
     /// The stream may have lost messages since then, so later deliveries are not kept in `seen`.
     pub(super) doubted: bool,
     /// The latest settings, with the filters and a pending backfill.
-    settings: Arc<Settings>,
+    settings: Arc<JsonSettings>,
     /// The stream's settings when the durable was opened. Empty without the permission to read them.
-    stream_settings: Arc<Settings>,
+    stream_settings: Arc<JsonSettings>,
 }
 
-impl Position {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Known>> {
+impl DurablePosition {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<KnownPosition>> {
         self.0.lock()
     }
 
@@ -168,10 +168,10 @@ impl Position {
         let stream = stream.map(|stream| stream.created.clone());
         let mut known = self.lock();
         let before = known.take().filter(|known| known.is_of(info));
-        *known = Some(Known {
+        *known = Some(KnownPosition {
             stream: stream.unwrap_or_default(),
             durable: server_time(&info.created),
-            floor: floor(info).max(before.as_ref().map_or(0, |known| known.floor)),
+            ack_floor: ack_floor(info).max(before.as_ref().map_or(0, |known| known.ack_floor)),
             agreed: server_time(&info.ts),
             seen: before.and_then(|known| known.seen),
             doubted: false,
@@ -185,20 +185,20 @@ impl Position {
         if let Some(known) = self.lock().as_mut()
             && known.is_of(info)
         {
-            known.floor = known.floor.max(floor(info));
+            known.ack_floor = known.ack_floor.max(ack_floor(info));
             known.settings = Arc::new(info.config.clone());
         }
     }
 
     /// The settings that the stream had when the durable was opened.
-    pub(crate) fn stream_settings(&self) -> Option<Arc<Settings>> {
+    pub(crate) fn stream_settings(&self) -> Option<Arc<JsonSettings>> {
         self.lock()
             .as_ref()
             .map(|known| known.stream_settings.clone())
     }
 
     /// The settings that the durable had when it was last seen.
-    pub(crate) fn settings(&self) -> Option<Settings> {
+    pub(crate) fn settings(&self) -> Option<JsonSettings> {
         self.lock().as_ref().map(|known| (*known.settings).clone())
     }
 
@@ -231,12 +231,12 @@ impl Position {
     }
 
     /// The known position of this durable. It is empty if others have created the durable again.
-    pub(super) fn of(&self, info: &ConsumerInfo) -> Option<Known> {
+    pub(super) fn of(&self, info: &ConsumerInfo) -> Option<KnownPosition> {
         self.lock().clone().filter(|known| known.is_of(info))
     }
 }
 
-impl Known {
+impl KnownPosition {
     /// The latest time at which the stream is known to have been complete.
     pub(super) fn sound(&self) -> OffsetDateTime {
         let seen = self.seen.map(|(_, stored_at)| stored_at);
@@ -252,7 +252,7 @@ impl Known {
 
 /// The sequence up to which everything is settled. For a consumer that did not start with the first message, server
 /// 2.10 reports an `ack_floor` of 0 until a message is settled.
-pub(crate) fn floor(info: &ConsumerInfo) -> u64 {
+pub(crate) fn ack_floor(info: &ConsumerInfo) -> u64 {
     if info.num_ack_pending == 0 {
         info.delivered.stream_seq
     } else {

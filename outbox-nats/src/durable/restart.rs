@@ -10,7 +10,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use super::{
-    position::{Position, floor, server_time},
+    position::{DurablePosition, ack_floor, server_time},
     spec::Durable,
     start::Start,
 };
@@ -25,7 +25,7 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(300);
 
 /// The state of a stream's last message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tail {
+enum StreamEnd {
     Complete,
     /// The stream has lost its last messages.
     Lost,
@@ -37,7 +37,7 @@ impl Durable {
         &self,
         api: &Api,
         stream: Option<&StreamInfo>,
-        position: &Position,
+        position: &DurablePosition,
         history: History,
     ) -> Result<Start, BrokerError> {
         let Self {
@@ -69,7 +69,7 @@ impl Durable {
         }
         let known = position.lock().clone();
         if let Some(known) = known {
-            let floor = known.floor;
+            let ack_floor = known.ack_floor;
             let created = stream.map_or("", |stream| &stream.created);
             if !created.is_empty() && !known.stream.is_empty() && created != known.stream {
                 tracing::warn!(
@@ -78,8 +78,10 @@ impl Durable {
                 );
                 return Ok(Start::Sequence(1));
             }
-            if self.tail(api, floor, known.seen).await? == Tail::Lost {
-                let time = self.resume_at(api, floor, known.sound() - MARGIN).await?;
+            if self.tail(api, ack_floor, known.seen).await? == StreamEnd::Lost {
+                let time = self
+                    .resume_at(api, ack_floor, known.sound() - MARGIN)
+                    .await?;
                 tracing::warn!(
                     "consumer `{name}` of stream `{on}` is created again, because the stream has lost its last messages; it \
                      starts with messages stored since {time}, and the inbox drops those that were handled"
@@ -88,9 +90,9 @@ impl Durable {
             }
             tracing::warn!(
                 "consumer `{name}` of stream `{on}` was deleted while it was in use; it is created again and continues \
-                 after message {floor}, since all messages up to it were acknowledged"
+                 after message {ack_floor}, since all messages up to it were acknowledged"
             );
-            return Ok(Start::Sequence(floor + 1));
+            return Ok(Start::Sequence(ack_floor + 1));
         }
         let now = stream.map_or_else(OffsetDateTime::now_utc, |stream| server_time(&stream.ts));
         if let Some(instance) = self.instance {
@@ -120,7 +122,7 @@ impl Durable {
     pub(crate) async fn new_start(
         &self,
         api: &Api,
-        position: &Position,
+        position: &DurablePosition,
         history: History,
         info: &ConsumerInfo,
     ) -> Result<Option<Start>, BrokerError> {
@@ -138,7 +140,9 @@ impl Durable {
             (None, History::Empty) => server_time(&info.created),
             (None, History::Unknown) => return Err(self.position_lost()),
         };
-        let time = self.resume_at(api, floor(info), latest - MARGIN).await?;
+        let time = self
+            .resume_at(api, ack_floor(info), latest - MARGIN)
+            .await?;
         Ok(Some(Start::Time(time)))
     }
 
@@ -146,7 +150,7 @@ impl Durable {
     pub(crate) async fn is_ahead(
         &self,
         api: &Api,
-        position: &Position,
+        position: &DurablePosition,
         info: &ConsumerInfo,
     ) -> Result<bool, BrokerError> {
         let reached = info.delivered.stream_seq;
@@ -154,7 +158,7 @@ impl Durable {
         let seen = position.of(info).and_then(|known| known.seen);
         let seen = seen.filter(|(sequence, _)| *sequence <= reached);
         let tail = self.tail(api, reached, seen).await?;
-        Ok(tail == Tail::Lost)
+        Ok(tail == StreamEnd::Lost)
     }
 
     /// Checks that the stream still has its last messages: that it goes up to `reached`, and that the message `seen`
@@ -164,7 +168,7 @@ impl Durable {
         api: &Api,
         reached: u64,
         seen: Option<(u64, OffsetDateTime)>,
-    ) -> Result<Tail, BrokerError> {
+    ) -> Result<StreamEnd, BrokerError> {
         let failed = |error: &ApiError| {
             error.while_doing(format_args!(
                 "compare stream `{}` with the position of `{}`",
@@ -175,21 +179,21 @@ impl Durable {
         for look in 1.. {
             match api.stream(&self.stream).await {
                 Ok(stream) if stream.state.last_seq >= reached => break,
-                Ok(_) if look >= LOOKS => return Ok(Tail::Lost),
+                Ok(_) if look >= LOOKS => return Ok(StreamEnd::Lost),
                 Ok(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
                 // Without the permission to read the stream, it counts as complete.
-                Err(error) if error.is_denied() => return Ok(Tail::Complete),
+                Err(error) if error.is_denied() => return Ok(StreamEnd::Complete),
                 Err(error) => return Err(failed(&error)),
             }
         }
         let Some((sequence, stored_at)) = seen else {
-            return Ok(Tail::Complete);
+            return Ok(StreamEnd::Complete);
         };
         match api.message_at(&self.stream, sequence).await {
             // Another message has its number.
-            Ok(Some(stored)) if stored.stored_at != stored_at => Ok(Tail::Lost),
+            Ok(Some(stored)) if stored.stored_at != stored_at => Ok(StreamEnd::Lost),
             Err(error) if !error.is_denied() => Err(failed(&error)),
-            _ => Ok(Tail::Complete),
+            _ => Ok(StreamEnd::Complete),
         }
     }
 
@@ -197,12 +201,12 @@ impl Durable {
     async fn resume_at(
         &self,
         api: &Api,
-        floor: u64,
+        ack_floor: u64,
         latest: OffsetDateTime,
     ) -> Result<OffsetDateTime, BrokerError> {
         let mut time = latest;
         for filter in &self.filters {
-            match api.next_message(&self.stream, filter, floor + 1).await {
+            match api.next_message(&self.stream, filter, ack_floor + 1).await {
                 Ok(Some(stored)) => time = time.min(stored.stored_at),
                 Ok(None) => {}
                 Err(error) if error.is_denied() => {}

@@ -13,13 +13,13 @@ use super::{
     backfill_state::BackfillState,
     disjoint::disjoint,
     old_filters::for_old_server,
-    position::Position,
+    position::DurablePosition,
     settings::{filters, mark, record_subjects, recorded_subjects, subscribe, subscribed},
     start::Start,
 };
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, Settings, StreamInfo, code},
-    scope::{Ownership, Scope},
+    api::{Api, ApiError, ConsumerInfo, JsonSettings, StreamInfo, code},
+    scope::{Ownership, ServiceScope},
     stream::spec::nanos,
     topology::{
         Topology,
@@ -38,7 +38,7 @@ pub(crate) struct Durable {
     pub(crate) name: String,
     /// The name of the consumer in the application.
     pub(crate) consumer: String,
-    pub(crate) scope: Scope,
+    pub(crate) scope: ServiceScope,
     /// The consumer's subjects in all streams, if the durable is to record them.
     pub(crate) all_subjects: Vec<String>,
     /// The subjects that its events are stored under.
@@ -61,8 +61,8 @@ impl fmt::Display for Durable {
 
 impl Durable {
     /// Without these a durable loses or strands messages, or does not work at all.
-    fn vital() -> Settings {
-        let mut settings = Settings::new();
+    fn vital() -> JsonSettings {
+        let mut settings = JsonSettings::new();
         settings.insert("ack_policy".to_owned(), json!("explicit"));
         settings.insert("max_deliver".to_owned(), json!(-1));
         settings.insert("backoff".to_owned(), json!([]));
@@ -73,7 +73,7 @@ impl Durable {
     }
 
     /// The settings that are compared with those on the server, except the filters.
-    fn required(&self) -> Settings {
+    fn required(&self) -> JsonSettings {
         let mut settings = Self::vital();
         settings.insert("ack_wait".to_owned(), nanos(self.ack_wait));
         if self.instance.is_some() {
@@ -84,7 +84,7 @@ impl Durable {
 
     /// The settings of a new durable. The server replaces those that are missing or zero by the stream's
     /// `consumer_limits`.
-    fn for_creation(&self, start: Start) -> Settings {
+    fn for_creation(&self, start: Start) -> JsonSettings {
         let mut settings = self.required();
         // Not every server accepts a null.
         settings.retain(|_, value| !value.is_null());
@@ -107,7 +107,7 @@ impl Durable {
         }
     }
 
-    fn stamp(&self, settings: &mut Settings) {
+    fn stamp(&self, settings: &mut JsonSettings) {
         // Operators' tools list only durables with the mark.
         if self.instance.is_none() {
             mark(settings);
@@ -128,9 +128,9 @@ impl Durable {
 
     /// A filter that the code needs and the durable on the server does not have.
     pub(crate) fn missing_filter(&self, info: &ConsumerInfo) -> Option<&String> {
-        let theirs = subscribed(&info.config);
-        let mut ours = self.filters.iter();
-        ours.find(|filter| !theirs.iter().any(|other| covers(other, filter)))
+        let actual = subscribed(&info.config);
+        let mut desired = self.filters.iter();
+        desired.find(|filter| !actual.iter().any(|other| covers(other, filter)))
     }
 
     /// Whether a message of `subject` comes only because a filter begins with a wildcard, which also matches each namespace.
@@ -154,7 +154,7 @@ impl Durable {
     pub(crate) async fn update(
         &self,
         api: &Api,
-        settings: &Settings,
+        settings: &JsonSettings,
     ) -> Result<ConsumerInfo, BrokerError> {
         let updated = api
             .put_consumer(&self.stream, &self.name, settings, "update")
@@ -164,7 +164,7 @@ impl Durable {
 
     /// Writes `new` filters into `settings`, with the backfill that they need. One update stores both, so a crash cannot
     /// separate them.
-    fn set_filters(&self, settings: &mut Settings, old: &Settings, new: &[String]) {
+    fn set_filters(&self, settings: &mut JsonSettings, old: &JsonSettings, new: &[String]) {
         // A subject that has moved here is not new to the consumer.
         let backfills = self.start == StartAt::Beginning || self.since.is_some();
         BackfillState::read(old)
@@ -180,12 +180,12 @@ impl Durable {
         api: &Api,
         info: &ConsumerInfo,
     ) -> Result<bool, BrokerError> {
-        let theirs = subscribed(&info.config);
+        let actual = subscribed(&info.config);
         let shared = self.filters.iter().flat_map(|own| {
-            if theirs.iter().any(|filter| covers(filter, own)) {
+            if actual.iter().any(|filter| covers(filter, own)) {
                 return vec![own];
             }
-            theirs
+            actual
                 .iter()
                 .filter(|filter| overlaps(own, filter))
                 .collect()
@@ -194,7 +194,7 @@ impl Durable {
         if needed.is_empty() {
             return Ok(false);
         }
-        let removed = theirs.iter().filter(|filter| !needed.contains(filter));
+        let removed = actual.iter().filter(|filter| !needed.contains(filter));
         let removed: Vec<&str> = removed.map(String::as_str).collect();
         if !removed.is_empty() {
             let mut settings = info.config.clone();
@@ -221,28 +221,31 @@ impl Durable {
         &self,
         api: &Api,
         topology: Topology,
-        position: &Position,
+        position: &DurablePosition,
         history: History,
     ) -> Result<ConsumerInfo, BrokerError> {
         let Self { stream, name, .. } = self;
-        let on = self.stream_info(api).await?;
-        let on = on.as_ref();
+        let stream_info = self.stream_info(api).await?;
+        let stream_info = stream_info.as_ref();
         // Tries again if another process creates it in between.
         for _ in 0..3 {
             let (start, old) = match api.consumer(stream, name).await {
                 Ok(info) => {
                     self.check_owner(&info, topology == Topology::Verify)?;
                     let Some(start) = self.new_start(api, position, history, &info).await? else {
-                        if limit_of_inactivity(on).is_some() {
-                            self.check_limits(on, &info)?;
+                        if limit_of_inactivity(stream_info).is_some() {
+                            self.check_limits(stream_info, &info)?;
                         }
                         let info = self.compare(api, topology, info).await?;
-                        self.check_limits(on, &info)?;
+                        self.check_limits(stream_info, &info)?;
                         let info = self.skip_empty_backfill(api, topology, info).await;
-                        position.opened(on, &info);
+                        position.opened(stream_info, &info);
                         return Ok(info);
                     };
-                    if !self.remove(api, topology, on, &info, start).await? {
+                    if !self
+                        .remove(api, topology, stream_info, &info, start)
+                        .await?
+                    {
                         continue;
                     }
                     (start, Some(info.config))
@@ -254,11 +257,12 @@ impl Durable {
                              so with `Topology::Ensure`"
                         )));
                     }
-                    if limit_of_inactivity(on).is_some() && self.instance.is_none() {
-                        return Err(self.expires(on, None));
+                    if limit_of_inactivity(stream_info).is_some() && self.instance.is_none() {
+                        return Err(self.expires(stream_info, None));
                     }
                     (
-                        self.first_start(api, on, position, history).await?,
+                        self.first_start(api, stream_info, position, history)
+                            .await?,
                         position.settings(),
                     )
                 }
@@ -281,8 +285,8 @@ impl Durable {
                         "created consumer `{name}` of stream `{stream}` for {}",
                         self.filters.join(", ")
                     );
-                    self.check_limits(on, &info)?;
-                    position.created(on, &info);
+                    self.check_limits(stream_info, &info)?;
+                    position.created(stream_info, &info);
                     return Ok(info);
                 }
                 Err(error)
@@ -316,7 +320,7 @@ impl Durable {
         &self,
         api: &Api,
         topology: Topology,
-        on: Option<&StreamInfo>,
+        stream_info: Option<&StreamInfo>,
         info: &ConsumerInfo,
         start: Start,
     ) -> Result<bool, BrokerError> {
@@ -340,7 +344,8 @@ impl Durable {
         );
         // A stream with interest retention drops messages that no consumer waits for. Until the durable is created
         // again, a stand-in waits for them.
-        let interest = on.and_then(|on| on.config.get("retention")) == Some(&json!("interest"));
+        let interest = stream_info.and_then(|stream_info| stream_info.config.get("retention"))
+            == Some(&json!("interest"));
         let stand_in = format!("{name}-stand-in");
         if interest {
             let mut settings = self.for_creation(Start::All);
@@ -361,22 +366,22 @@ impl Durable {
     /// Refuses a durable that the server deletes when no process pulls from it for a while.
     fn check_limits(
         &self,
-        on: Option<&StreamInfo>,
+        stream_info: Option<&StreamInfo>,
         info: &ConsumerInfo,
     ) -> Result<(), BrokerError> {
         match info.config.get("inactive_threshold") {
             Some(threshold)
                 if threshold.as_i64().unwrap_or_default() > 0 && self.instance.is_none() =>
             {
-                Err(self.expires(on, Some(threshold)))
+                Err(self.expires(stream_info, Some(threshold)))
             }
             _ => Ok(()),
         }
     }
 
-    fn expires(&self, on: Option<&StreamInfo>, threshold: Option<&Value>) -> BrokerError {
+    fn expires(&self, stream_info: Option<&StreamInfo>, threshold: Option<&Value>) -> BrokerError {
         let Self { stream, name, .. } = self;
-        let limit = limit_of_inactivity(on);
+        let limit = limit_of_inactivity(stream_info);
         let why = if limit.is_some() {
             format!(
                 "the `consumer_limits` of stream `{stream}` say so; remove `inactive_threshold` from them"
@@ -388,7 +393,7 @@ impl Durable {
         configuration(format!(
             "consumer `{name}` of stream `{stream}` would be deleted, and its position lost, whenever no process reads \
              it for {}: {why}",
-            diff::Shown("inactive_threshold", threshold)
+            diff::DisplayedSetting("inactive_threshold", threshold)
         ))
     }
 
@@ -399,17 +404,17 @@ impl Durable {
         info: ConsumerInfo,
     ) -> Result<ConsumerInfo, BrokerError> {
         let Self { stream, name, .. } = self;
-        let mut theirs = info.config.clone();
-        self.check_kind(&theirs)?;
+        let mut actual = info.config.clone();
+        self.check_kind(&actual)?;
         // One filter and several are different fields.
-        let present = filters(&theirs);
-        theirs.insert("filter_subjects".to_owned(), json!(present));
+        let present = filters(&actual);
+        actual.insert("filter_subjects".to_owned(), json!(present));
         let subscribed = subscribed(&info.config);
         let wanted = self.wanted_filters(topology, &subscribed);
-        let mut ours = self.required();
-        ours.insert("filter_subjects".to_owned(), json!(self.on_server(&wanted)));
-        let found = differences(&theirs, &ours);
-        let limit = theirs
+        let mut desired = self.required();
+        desired.insert("filter_subjects".to_owned(), json!(self.on_server(&wanted)));
+        let found = differences(&actual, &desired);
+        let limit = actual
             .get("max_ack_pending")
             .and_then(Value::as_i64)
             .unwrap_or(-1);
@@ -421,7 +426,7 @@ impl Durable {
         }
         let unrecorded = self.check_owner(&info, false)? == Ownership::Unrecorded;
         let has_other_subjects = !self.all_subjects.is_empty()
-            && recorded_subjects(&theirs).is_none_or(|recorded| recorded != self.all_subjects);
+            && recorded_subjects(&actual).is_none_or(|recorded| recorded != self.all_subjects);
         let is_outdated = topology != Topology::Verify
             && (has_other_subjects || self.missing_filter(&info).is_some());
         if found.is_empty() && !unrecorded && !is_outdated {
@@ -439,32 +444,32 @@ impl Durable {
                 diff::list(&found)
             );
         }
-        let mut settings = theirs;
+        let mut settings = actual;
         if unrecorded {
             tracing::info!("{self} records no owner, and is assigned to this installation");
             self.stamp(&mut settings);
         }
         record_subjects(&mut settings, &self.all_subjects);
         self.set_filters(&mut settings, &info.config, &wanted);
-        for Difference { field, ours, .. } in found {
+        for Difference { field, desired, .. } in found {
             if field == "priority_policy" {
                 settings.remove("priority_groups");
                 settings.remove("priority_timeout");
             }
-            settings.insert(field, ours);
+            settings.insert(field, desired);
         }
         self.update(api, &settings).await
     }
 
     /// The filters that the durable is to have. It keeps existing ones, because another build may handle them.
-    fn wanted_filters(&self, topology: Topology, theirs: &[String]) -> Vec<String> {
-        let ours = union(self.filters.iter().map(String::as_str));
+    fn wanted_filters(&self, topology: Topology, actual: &[String]) -> Vec<String> {
+        let desired = union(self.filters.iter().map(String::as_str));
         if topology == Topology::Verify {
-            return ours;
+            return desired;
         }
-        let extra = theirs
+        let extra = actual
             .iter()
-            .filter(|filter| !ours.iter().any(|own| covers(own, filter)));
+            .filter(|filter| !desired.iter().any(|own| covers(own, filter)));
         let extra: Vec<&str> = extra.map(String::as_str).collect();
         if !extra.is_empty() {
             tracing::info!(
@@ -472,14 +477,14 @@ impl Durable {
                 extra.join("`, `")
             );
         }
-        union(ours.iter().chain(theirs).map(String::as_str))
+        union(desired.iter().chain(actual).map(String::as_str))
     }
 
     /// A setting that cannot be changed.
-    fn check_kind(&self, theirs: &Settings) -> Result<(), BrokerError> {
+    fn check_kind(&self, actual: &JsonSettings) -> Result<(), BrokerError> {
         let Self { stream, name, .. } = self;
         let text = |field| {
-            theirs
+            actual
                 .get(field)
                 .and_then(Value::as_str)
                 .unwrap_or_default()
@@ -532,8 +537,11 @@ impl Durable {
 }
 
 /// After how much inactivity the server deletes the stream's consumers, if the stream limits that.
-fn limit_of_inactivity(on: Option<&StreamInfo>) -> Option<&Value> {
-    on?.config.get("consumer_limits")?.get("inactive_threshold")
+fn limit_of_inactivity(stream_info: Option<&StreamInfo>) -> Option<&Value> {
+    stream_info?
+        .config
+        .get("consumer_limits")?
+        .get("inactive_threshold")
 }
 
 fn configuration(message: String) -> BrokerError {

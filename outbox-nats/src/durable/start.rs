@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::json;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::api::Settings;
+use crate::api::JsonSettings;
 
 /// Where a durable starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum Start {
 }
 
 impl Start {
-    pub(crate) fn write(self, settings: &mut Settings) {
+    pub(crate) fn write(self, settings: &mut JsonSettings) {
         let (policy, option) = match self {
             Self::All => ("all", None),
             Self::New => ("new", None),

@@ -4,14 +4,14 @@ use outbox_core::subject::{covers, overlaps};
 
 use serde_json::Value;
 
-use crate::api::Settings;
+use crate::api::JsonSettings;
 
 /// The filter that matches, in a stream with these settings, what was published to `filter`.
 ///
 /// # Errors
 ///
 /// Why there is none.
-pub(crate) fn stored_filter(settings: &Settings, filter: &str) -> Result<String, String> {
+pub(crate) fn stored_filter(settings: &JsonSettings, filter: &str) -> Result<String, String> {
     let Some(transform) = settings.get("subject_transform") else {
         return Ok(filter.to_owned());
     };

@@ -9,9 +9,9 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use crate::{
     api::Api,
-    connection::{CallError, violated_subject},
-    dlq::DeadLetters,
-    scope::Scope,
+    connection::{NatsRequestError, violated_subject},
+    dlq::Dlq,
+    scope::ServiceScope,
 };
 
 /// Acknowledgements are not answered. A refusal comes at once.
@@ -30,8 +30,8 @@ enum Question {
 /// Describes each permission that is missing to publish to these subjects, and to read others: each with the name of its consumer.
 pub(crate) async fn missing(
     api: &Api,
-    scope: &Scope,
-    letters: &DeadLetters,
+    scope: &ServiceScope,
+    dlq: &Dlq,
     publishes: &[String],
     reads: &[(String, String)],
 ) -> Result<Vec<String>, BrokerError> {
@@ -53,7 +53,7 @@ pub(crate) async fn missing(
         }
         for request in ["GET", "DELETE"] {
             questions.insert(
-                api.subject(&format!("STREAM.MSG.{request}.{}", letters.stream)),
+                api.subject(&format!("STREAM.MSG.{request}.{}", dlq.stream)),
                 Question::Request,
             );
         }
@@ -64,7 +64,7 @@ pub(crate) async fn missing(
             }
             let acknowledgement = format!("$JS.ACK.{stream}.{durable}.outbox-check");
             questions.insert(acknowledgement, Question::Acknowledgement);
-            questions.insert(letters.example(consumer, stream), Question::Message);
+            questions.insert(dlq.example(consumer, stream), Question::Message);
         }
     }
     let asked = questions.iter().map(|(subject, question)| async move {
@@ -82,21 +82,24 @@ pub(crate) async fn missing(
         let to = Subject::from(subject.as_str());
         let answer = api
             .client
-            .call(&to, headers.as_ref(), &Bytes::from(payload), TIMEOUT)
+            .request(&to, headers.as_ref(), &Bytes::from(payload), TIMEOUT)
             .await;
         (subject, question, answer)
     });
     for (subject, question, answer) in join_all(asked).await {
         match (question, answer) {
-            (_, Err(CallError::Denied(text))) if violated_subject(&text) == Some(subject) => {
+            (_, Err(NatsRequestError::Denied(text)))
+                if violated_subject(&text) == Some(subject) =>
+            {
                 missing.push(format!(
                     "the user has no permission to publish to `{subject}`"
                 ));
             }
-            (Question::Message, Err(CallError::NoResponders)) => {
+            (Question::Message, Err(NatsRequestError::NoResponders)) => {
                 missing.push(format!("no stream stores messages for subject `{subject}`"));
             }
-            (_, Err(CallError::Disconnected)) | (Question::Message, Err(CallError::TimedOut)) => {
+            (_, Err(NatsRequestError::Disconnected))
+            | (Question::Message, Err(NatsRequestError::TimedOut)) => {
                 let message = format!("NATS has not answered for subject `{subject}`");
                 return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
             }

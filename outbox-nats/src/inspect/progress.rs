@@ -11,30 +11,27 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::stream_change::{created, micros};
 use crate::{
-    api::{Api, ConsumerInfo, Settings},
-    dlq::DeadLetters,
+    api::{Api, ConsumerInfo, JsonSettings},
+    dlq::Dlq,
     durable::{
-        position::{Positions, first_unsettled},
+        position::{DurablePositions, first_unsettled},
         settings::subscribed,
     },
-    scope::Scope,
+    scope::ServiceScope,
     stream::ensure::subjects,
 };
 
 /// The progress of the scope's consumers in all streams.
 pub(crate) async fn progress(
     api: &Api,
-    scope: &Scope,
-    positions: &Positions,
-    letters: &DeadLetters,
+    scope: &ServiceScope,
+    positions: &DurablePositions,
+    dlq: &Dlq,
 ) -> Result<Vec<ConsumerProgress>, BrokerError> {
     let streams = scope.streams(api).await;
     let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
     let mut all: Vec<ConsumerProgress> = Vec::new();
-    for stream in streams
-        .into_iter()
-        .filter(|stream| *stream != letters.stream)
-    {
+    for stream in streams.into_iter().filter(|stream| *stream != dlq.stream) {
         let durables = match api.consumers(&stream).await {
             Ok(durables) => durables,
             Err(error) if error.is_missing() => continue,
@@ -83,8 +80,8 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
 /// The progress of one durable. This needs only the permissions of its consumer.
 pub(crate) async fn of_durable(
     api: &Api,
-    scope: &Scope,
-    positions: &Positions,
+    scope: &ServiceScope,
+    positions: &DurablePositions,
     stream: &str,
     consumer: &str,
     info: &ConsumerInfo,
@@ -146,7 +143,7 @@ pub(crate) async fn of_durable(
 }
 
 /// Whether the filters match each message that a stream with these settings stores.
-fn is_unfiltered(stream: &Settings, filters: &[String]) -> bool {
+fn is_unfiltered(stream: &JsonSettings, filters: &[String]) -> bool {
     let is_matched = |subject: &String| filters.iter().any(|filter| covers(filter, subject));
     let has_other_subjects = ["mirror", "sources", "subject_transform"]
         .iter()
@@ -154,7 +151,7 @@ fn is_unfiltered(stream: &Settings, filters: &[String]) -> bool {
     !has_other_subjects && subjects(stream).iter().all(is_matched)
 }
 
-fn has(settings: &Settings, name: &str) -> bool {
+fn has(settings: &JsonSettings, name: &str) -> bool {
     settings.get(name).is_some_and(|it| !it.is_null())
 }
 

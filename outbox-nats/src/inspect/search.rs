@@ -15,10 +15,10 @@ use uuid::Uuid;
 
 use super::streams::event_streams;
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, Stored, origin},
-    durable::{position::floor, settings::filters},
+    api::{Api, ApiError, ConsumerInfo, RawStreamMessage, origin},
+    durable::{position::ack_floor, settings::filters},
     namespace::{self, Namespace},
-    scope::Scope,
+    scope::ServiceScope,
 };
 
 /// How many messages of a stream are read at least and at most, and how many of them at once.
@@ -32,12 +32,12 @@ const IN_FLIGHT: Duration = Duration::from_secs(3);
 /// Searches the streams of the namespace, except those of dead letters.
 pub(crate) async fn find(
     api: &Api,
-    scope: &Scope,
-    letters: &str,
+    scope: &ServiceScope,
+    dlq: &str,
     wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, BrokerError> {
     let mut found = Vec::new();
-    for (stream, info) in event_streams(api, scope, letters).await? {
+    for (stream, info) in event_streams(api, scope, dlq).await? {
         let messages = search(api, scope, &stream, info.state.last_seq, wanted).await;
         found.extend(messages.map_err(|error| {
             error.while_doing(format_args!("look for a message in stream `{stream}`"))
@@ -48,7 +48,7 @@ pub(crate) async fn find(
 
 async fn search(
     api: &Api,
-    scope: &Scope,
+    scope: &ServiceScope,
     stream: &str,
     last: u64,
     wanted: &MessageQuery,
@@ -125,7 +125,7 @@ async fn first_since(
 fn matching(
     namespace: &Namespace,
     stream: &str,
-    stored: Stored,
+    stored: RawStreamMessage,
     wanted: &MessageQuery,
 ) -> Option<(String, FoundMessage)> {
     let mut message = WireMessage {
@@ -168,5 +168,5 @@ fn matching(
 /// Whether a consumer has not settled a message, or perhaps not.
 fn may_lack(info: &ConsumerInfo, subject: &str, sequence: u64) -> bool {
     let mut filters = filters(&info.config).into_iter();
-    sequence > floor(info) && filters.any(|filter| subject::matches(&filter, subject))
+    sequence > ack_floor(info) && filters.any(|filter| subject::matches(&filter, subject))
 }

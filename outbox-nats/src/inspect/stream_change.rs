@@ -7,7 +7,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     api::{Api, ApiError, StreamInfo},
-    durable::position::Positions,
+    durable::position::DurablePositions,
 };
 
 /// A restart of the server can move the time of creation a little. In microseconds.
@@ -35,7 +35,7 @@ pub(super) fn created(stream: &StreamInfo) -> i64 {
 
 pub(crate) async fn stream_change(
     api: &Api,
-    positions: &Positions,
+    positions: &DurablePositions,
     then: &StreamWindow,
 ) -> Result<StreamChange, BrokerError> {
     let name = &then.stream;

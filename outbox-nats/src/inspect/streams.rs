@@ -5,19 +5,19 @@ use outbox_core::{broker::BrokerError, subject::covers};
 use crate::{
     api::{Api, ApiError, StreamInfo},
     durable::settings::filters,
-    scope::{Scope, holds_dead_letters},
+    scope::{ServiceScope, holds_dead_letters},
 };
 
 /// The streams of the scope's namespace, without dead-letter streams. `letters` is the scope's own one.
 pub(crate) async fn event_streams(
     api: &Api,
-    scope: &Scope,
-    letters: &str,
+    scope: &ServiceScope,
+    dlq: &str,
 ) -> Result<Vec<(String, StreamInfo)>, BrokerError> {
     let streams = scope.streams(api).await;
     let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
     let mut found = Vec::new();
-    for stream in streams.into_iter().filter(|stream| stream != letters) {
+    for stream in streams.into_iter().filter(|stream| stream != dlq) {
         match api.stream(&stream).await {
             Ok(info)
                 if holds_dead_letters(&info.config)

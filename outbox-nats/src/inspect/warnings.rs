@@ -3,7 +3,7 @@
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use serde_json::Value;
 
-use crate::api::Settings;
+use crate::api::JsonSettings;
 
 /// Warns of settings by which a stream can lose events that nobody has handled.
 ///
@@ -12,7 +12,7 @@ use crate::api::Settings;
 /// A setting with which it does not work at all.
 pub(crate) fn warn_of_losses(
     name: &str,
-    settings: &Settings,
+    settings: &JsonSettings,
     news: bool,
 ) -> Result<(), BrokerError> {
     if is_set(settings, "no_ack") {
@@ -28,12 +28,12 @@ pub(crate) fn warn_of_losses(
     Ok(())
 }
 
-fn is_set(settings: &Settings, field: &str) -> bool {
+fn is_set(settings: &JsonSettings, field: &str) -> bool {
     settings.get(field).and_then(Value::as_bool) == Some(true)
 }
 
 /// How a stream can lose events that nobody has handled.
-pub(crate) fn losses(name: &str, settings: &Settings) -> Vec<String> {
+pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<String> {
     let text = |field: &str| {
         settings
             .get(field)

@@ -4,7 +4,7 @@ use outbox_core::broker::{FailureKind, PublishFailure};
 
 use crate::{
     api::Refusal,
-    connection::{CallError, violated_subject},
+    connection::{NatsRequestError, violated_subject},
 };
 
 /// Refusals that concern this one message although their code is that of a server's trouble.
@@ -33,29 +33,31 @@ pub(super) fn refused(subject: &str, refusal: &Refusal) -> PublishFailure {
     PublishFailure::new(kind, format!("subject `{subject}`: {refusal}"))
 }
 
-pub(super) fn failed(subject: &str, error: &CallError) -> PublishFailure {
+pub(super) fn failed(subject: &str, error: &NatsRequestError) -> PublishFailure {
     let (kind, why) = match error {
-        CallError::Disconnected => (FailureKind::Disconnected, "the connection to NATS is down"),
-        CallError::TimedOut => (
+        NatsRequestError::Disconnected => {
+            (FailureKind::Disconnected, "the connection to NATS is down")
+        }
+        NatsRequestError::TimedOut => (
             FailureKind::TimedOut,
             "no confirmation in time; it may have been stored",
         ),
-        CallError::NoResponders => (
+        NatsRequestError::NoResponders => (
             FailureKind::NoStream,
             "no stream carries it, or its stream has no leader",
         ),
-        CallError::Denied(text) if violated_subject(text) == Some(subject) => {
+        NatsRequestError::Denied(text) if violated_subject(text) == Some(subject) => {
             (FailureKind::Rejected, text.as_ref())
         }
         // The inbox, without which nothing is ever confirmed: not this message's fault.
-        CallError::Denied(text) => (FailureKind::Unavailable, text.as_ref()),
-        CallError::Invalid(why) => (FailureKind::Rejected, why.as_str()),
+        NatsRequestError::Denied(text) => (FailureKind::Unavailable, text.as_ref()),
+        NatsRequestError::Invalid(why) => (FailureKind::Rejected, why.as_str()),
     };
     PublishFailure::new(kind, format!("subject `{subject}`: {why}"))
 }
 
 pub(super) fn disconnected(subject: &str) -> PublishFailure {
-    failed(subject, &CallError::Disconnected)
+    failed(subject, &NatsRequestError::Disconnected)
 }
 
 #[cfg(test)]
@@ -105,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_refused_inbox_is_not_the_fault_of_the_message() {
-        let text = |text: &str| CallError::Denied(text.into());
+        let text = |text: &str| NatsRequestError::Denied(text.into());
         let publish = r#"Permissions Violation for Publish to "a.b""#;
         assert_eq!(failed("a.b", &text(publish)).kind(), FailureKind::Rejected);
         let inbox = r#"Permissions Violation for Subscription to "_INBOX.a.b.*""#;

@@ -5,7 +5,7 @@
 
 use outbox_core::broker::{BrokerError, Confirmed};
 
-use crate::api::{Api, ApiError, code, readable};
+use crate::api::{Api, ApiError, code, parse_headers};
 
 pub(super) async fn has_lost(api: &Api, message: &Confirmed) -> Result<bool, BrokerError> {
     let Confirmed {
@@ -21,7 +21,7 @@ pub(super) async fn has_lost(api: &Api, message: &Confirmed) -> Result<bool, Bro
     match api.message_at(stream, *sequence).await {
         // After a loss, the stream gives the sequences of the lost messages to others.
         Ok(Some(stored)) => {
-            let headers = readable(&stored.raw_headers).unwrap_or_default();
+            let headers = parse_headers(&stored.raw_headers).unwrap_or_default();
             let stored = headers.get("ce-id").and_then(|text| text.parse().ok());
             return Ok(stored != Some(*id));
         }

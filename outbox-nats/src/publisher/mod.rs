@@ -24,7 +24,7 @@ use serde::Deserialize;
 use self::failure::{disconnected, failed, refused};
 use crate::{
     api::{Api, Refusal},
-    connection::{CallError, Reply},
+    connection::{NatsRequestError, Reply},
     namespace::{self, Namespace},
     provision::Provision,
     wire,
@@ -42,7 +42,7 @@ pub(crate) struct JetStreamPublisher {
     provision: Arc<Provision>,
     namespace: Namespace,
     ack_timeout: Duration,
-    names: Arc<Names>,
+    stream_names: Arc<StreamNames>,
 }
 
 /// The confirmation as the server writes it.
@@ -69,7 +69,7 @@ impl JetStreamPublisher {
             provision,
             namespace,
             ack_timeout,
-            names: Arc::default(),
+            stream_names: Arc::default(),
         }
     }
 }
@@ -82,7 +82,7 @@ impl Publisher for JetStreamPublisher {
     ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
         // Weak: neither this future nor its wait keeps the connection open.
         let connection = self.api.client.current().as_ref().map(Arc::downgrade);
-        let names = self.names.clone();
+        let stream_names = self.stream_names.clone();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
         let prepared = prepare(message, &self.namespace);
@@ -108,10 +108,10 @@ impl Publisher for JetStreamPublisher {
             match reply {
                 Ok(reply) => {
                     point.passed();
-                    confirmed(&subject, &reply, &names)
+                    confirmed(&subject, &reply, &stream_names)
                 }
                 Err(error) => {
-                    if matches!(error, CallError::NoResponders)
+                    if matches!(error, NatsRequestError::NoResponders)
                         && let Some(provision) = provision.upgrade()
                     {
                         provision.stream_is_missing(&subject);
@@ -180,14 +180,18 @@ fn deduplication_id(message: &WireMessage) -> Option<String> {
     })
 }
 
-fn confirmed(subject: &str, reply: &Reply, names: &Names) -> Result<PublishAck, PublishFailure> {
+fn confirmed(
+    subject: &str,
+    reply: &Reply,
+    stream_names: &StreamNames,
+) -> Result<PublishAck, PublishFailure> {
     match serde_json::from_slice::<PubAck<'_>>(&reply.payload) {
         Ok(PubAck {
             error: Some(refusal),
             ..
         }) => Err(refused(subject, &refusal)),
         Ok(ack) if ack.seq > 0 && !ack.stream.is_empty() => Ok(PublishAck {
-            stream: names.intern(&ack.stream),
+            stream: stream_names.intern(&ack.stream),
             sequence: ack.seq,
             duplicate: ack.duplicate,
         }),
@@ -202,20 +206,20 @@ fn confirmed(subject: &str, reply: &Reply, names: &Names) -> Result<PublishAck, 
 
 /// The names of streams, each kept once.
 #[derive(Debug, Default)]
-struct Names(Mutex<Vec<Arc<str>>>);
+struct StreamNames(Mutex<Vec<Arc<str>>>);
 
-impl Names {
+impl StreamNames {
     fn intern(&self, name: &str) -> Arc<str> {
-        let mut names = self.0.lock();
-        if let Some(known) = names.iter().find(|known| ***known == *name) {
+        let mut stream_names = self.0.lock();
+        if let Some(known) = stream_names.iter().find(|known| ***known == *name) {
             return known.clone();
         }
         let new: Arc<str> = Arc::from(name);
         // There are few streams. Answers with ever new names must not fill the memory.
-        if names.len() >= 64 {
-            names.clear();
+        if stream_names.len() >= 64 {
+            stream_names.clear();
         }
-        names.push(new.clone());
+        stream_names.push(new.clone());
         new
     }
 }
@@ -238,7 +242,7 @@ mod tests {
             &Reply {
                 payload: Bytes::from_static(text.as_bytes()),
             },
-            &Names::default(),
+            &StreamNames::default(),
         )
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::spec::StreamSpec;
 use crate::{
-    api::{Api, ApiError, Settings, code, metadata},
+    api::{Api, ApiError, JsonSettings, code, metadata},
     topology::{
         Topology,
         diff::{self, Difference, differences},
@@ -19,7 +19,7 @@ impl StreamSpec {
     /// Creates, compares or changes the stream.
     pub(crate) async fn ensure(&self, api: &Api, topology: Topology) -> Result<(), BrokerError> {
         let name = &self.name;
-        let theirs = match api.stream(name).await {
+        let actual = match api.stream(name).await {
             Ok(info) => info.config,
             Err(error) if error.is(code::STREAM_NOT_FOUND) => {
                 return match topology {
@@ -37,7 +37,7 @@ impl StreamSpec {
                 return Err(error.while_doing(format_args!("read the settings of stream `{name}`")));
             }
         };
-        self.compare(api, topology, theirs).await
+        self.compare(api, topology, actual).await
     }
 
     /// Creates the stream if it does not exist, and leaves it alone if it does.
@@ -120,23 +120,23 @@ impl StreamSpec {
         &self,
         api: &Api,
         topology: Topology,
-        theirs: Settings,
+        actual: JsonSettings,
     ) -> Result<(), BrokerError> {
         let name = &self.name;
-        if let Some(other) = self.namespace.other(&theirs) {
+        if let Some(other) = self.namespace.other(&actual) {
             return Err(configuration(format!(
                 "stream `{name}` belongs to namespace `{other}`; choose another name for the stream or the namespace"
             )));
         }
-        let mut ours = self.settings.clone();
+        let mut desired = self.settings.clone();
         // As the server does when it creates a stream: ids are not remembered for longer than messages.
         if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
-            && (1..window_of(&theirs)).contains(&age)
+            && (1..window_of(&actual)).contains(&age)
         {
-            ours.entry("duplicate_window").or_insert(json!(age));
+            desired.entry("duplicate_window").or_insert(json!(age));
         }
         if !self.copies() {
-            let carried = subjects(&theirs);
+            let carried = subjects(&actual);
             let missing = self
                 .subjects
                 .iter()
@@ -145,7 +145,7 @@ impl StreamSpec {
                 Topology::Ensure => union(carried.iter().chain(&self.subjects).map(String::as_str)),
                 Topology::Apply | Topology::Verify => self.subjects.clone(),
             };
-            ours.insert(
+            desired.insert(
                 "subjects".to_owned(),
                 json!(if missing || topology == Topology::Apply {
                     wanted
@@ -154,7 +154,7 @@ impl StreamSpec {
                 }),
             );
         }
-        let found = differences(&theirs, &ours);
+        let found = differences(&actual, &desired);
         if found.is_empty() {
             return Ok(());
         }
@@ -183,13 +183,13 @@ impl StreamSpec {
             "stream `{name}` differs and is changed: {}",
             diff::list(&apply)
         );
-        let mut settings = theirs.clone();
+        let mut settings = actual.clone();
         settings.extend(
             apply
                 .into_iter()
-                .map(|difference| (difference.field, difference.ours)),
+                .map(|difference| (difference.field, difference.desired)),
         );
-        metadata::copy(&theirs, &mut settings);
+        metadata::copy(&actual, &mut settings);
         api.update_stream(name, settings)
             .await
             .map_err(|error| self.refused("change", &error))
@@ -197,13 +197,13 @@ impl StreamSpec {
 }
 
 /// How long the server remembers ids, in nanoseconds.
-fn window_of(theirs: &Settings) -> u64 {
-    let window = theirs.get("duplicate_window").and_then(Value::as_u64);
+fn window_of(actual: &JsonSettings) -> u64 {
+    let window = actual.get("duplicate_window").and_then(Value::as_u64);
     window.unwrap_or_default()
 }
 
 /// The subjects in a stream's settings.
-pub(crate) fn subjects(settings: &Settings) -> Vec<String> {
+pub(crate) fn subjects(settings: &JsonSettings) -> Vec<String> {
     let listed = settings.get("subjects").and_then(Value::as_array);
     listed
         .into_iter()

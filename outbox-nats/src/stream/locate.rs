@@ -12,7 +12,7 @@ use crate::api::Api;
 
 /// Which streams carry a consumer's subjects.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Carriers {
+pub(crate) struct LocatedStreams {
     /// The subjects of each stream. A subject with wildcards can have several streams.
     pub(crate) streams: BTreeMap<String, Vec<String>>,
     /// The subjects that no stream carries.
@@ -21,7 +21,7 @@ pub(crate) struct Carriers {
     pub(crate) denied: bool,
 }
 
-impl Carriers {
+impl LocatedStreams {
     /// Describes a stream that carries a subject which it did not carry `before`.
     pub(crate) fn added_to(&self, before: &Self) -> Option<String> {
         self.streams.iter().find_map(|(stream, subjects)| {
@@ -38,8 +38,8 @@ pub(crate) async fn locate(
     api: &Api,
     specs: &[StreamSpec],
     subjects: &[String],
-) -> Result<Carriers, BrokerError> {
-    let mut carriers = Carriers::default();
+) -> Result<LocatedStreams, BrokerError> {
+    let mut located = LocatedStreams::default();
     for subject in subjects {
         let copy = specs
             .iter()
@@ -51,7 +51,7 @@ pub(crate) async fn locate(
         let streams = match streams {
             Ok(streams) => streams,
             Err(error) if error.is_denied() => {
-                carriers.denied = true;
+                located.denied = true;
                 let streams = configured(specs, subject);
                 if streams.is_empty() {
                     let message = format!(
@@ -69,17 +69,17 @@ pub(crate) async fn locate(
             }
         };
         if streams.is_empty() {
-            carriers.missing.push(subject.clone());
+            located.missing.push(subject.clone());
         }
         for stream in streams {
-            carriers
+            located
                 .streams
                 .entry(stream)
                 .or_default()
                 .push(subject.clone());
         }
     }
-    Ok(carriers)
+    Ok(located)
 }
 
 fn configured(specs: &[StreamSpec], subject: &str) -> Vec<String> {

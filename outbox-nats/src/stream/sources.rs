@@ -6,10 +6,10 @@ use outbox_core::subject::{intersection, overlaps};
 use serde_json::Value;
 
 use super::ensure::subjects;
-use crate::api::Settings;
+use crate::api::JsonSettings;
 
 /// Narrows `filters` to the stream's subjects, if it copies a stream of the same account and domain.
-pub(crate) fn without_copies(stream: &Settings, filters: &[String]) -> Vec<String> {
+pub(crate) fn without_copies(stream: &JsonSettings, filters: &[String]) -> Vec<String> {
     let sources = stream.get("sources").and_then(Value::as_array);
     let is_local = |source: &Value| source.get("external").is_none_or(Value::is_null);
     if !sources.into_iter().flatten().any(is_local) {

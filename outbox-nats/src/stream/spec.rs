@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::{
-    api::{Settings, metadata},
+    api::{JsonSettings, metadata},
     namespace::Namespace,
-    scope::Scope,
+    scope::ServiceScope,
 };
 
 /// A stream that the application needs.
@@ -31,10 +31,10 @@ use crate::{
 pub struct StreamSpec {
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
-    pub(super) settings: Settings,
+    pub(super) settings: JsonSettings,
     pub(super) namespace: Namespace,
     /// Settings with the metadata that outbox adds to a new stream. They are not compared.
-    stamp: Settings,
+    stamp: JsonSettings,
 }
 
 impl StreamSpec {
@@ -49,9 +49,9 @@ impl StreamSpec {
         Self {
             name: name.into(),
             subjects: subjects.into_iter().map(Into::into).collect(),
-            settings: Settings::new(),
+            settings: JsonSettings::new(),
             namespace: Namespace::default(),
-            stamp: Settings::new(),
+            stamp: JsonSettings::new(),
         }
     }
 
@@ -87,7 +87,7 @@ impl StreamSpec {
     }
 
     /// The stream as the server has it: in the scope's namespace, and with the scope's owner.
-    pub(crate) fn within(mut self, scope: &Scope) -> Self {
+    pub(crate) fn within(mut self, scope: &ServiceScope) -> Self {
         let namespace = &scope.namespace;
         self.name = namespace.name(&self.name);
         for subject in &mut self.subjects {
@@ -117,8 +117,8 @@ impl StreamSpec {
         self.subjects.iter().any(|subject| covers(subject, filter))
     }
 
-    pub(super) fn for_creation(&self) -> Settings {
-        let mut settings = Settings::new();
+    pub(super) fn for_creation(&self) -> JsonSettings {
+        let mut settings = JsonSettings::new();
         settings.insert("name".to_owned(), json!(self.name));
         if !self.copies() {
             settings.insert("subjects".to_owned(), json!(self.subjects));

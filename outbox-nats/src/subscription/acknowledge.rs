@@ -8,7 +8,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle, async_tr
 
 use crate::{
     api::Api,
-    connection::{CallError, Connection},
+    connection::{NatsConnection, NatsRequestError},
     text::one_line,
 };
 
@@ -33,15 +33,17 @@ impl JetStreamDelivery {
             .map_err(|error| self.error(what, &error))
     }
 
-    fn error(&self, what: &str, error: &CallError) -> BrokerError {
+    fn error(&self, what: &str, error: &NatsRequestError) -> BrokerError {
         let (kind, why) = match error {
-            CallError::Disconnected | CallError::TimedOut => (BrokerErrorKind::Unavailable, ""),
-            CallError::NoResponders => (
+            NatsRequestError::Disconnected | NatsRequestError::TimedOut => {
+                (BrokerErrorKind::Unavailable, "")
+            }
+            NatsRequestError::NoResponders => (
                 BrokerErrorKind::Unavailable,
                 ": its consumer is gone or has no leader",
             ),
-            CallError::Denied(_) => (BrokerErrorKind::Configuration, ""),
-            CallError::Invalid(_) => (BrokerErrorKind::Other, ""),
+            NatsRequestError::Denied(_) => (BrokerErrorKind::Configuration, ""),
+            NatsRequestError::Invalid(_) => (BrokerErrorKind::Other, ""),
         };
         let message = format!("could not {what} the message of `{}`{why}", self.reply);
         BrokerError::new(kind, message).with_source(error.clone())
@@ -71,15 +73,15 @@ impl DeliveryHandle for JetStreamDelivery {
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {
-        let failed = |error: &CallError| self.error("keep", error);
+        let failed = |error: &NatsRequestError| self.error("keep", error);
         let connection = self
             .api
             .client
             .current()
-            .ok_or_else(|| failed(&CallError::Disconnected))?;
-        let refused = |connection: &Connection| connection.refused(&self.reply);
+            .ok_or_else(|| failed(&NatsRequestError::Disconnected))?;
+        let refused = |connection: &NatsConnection| connection.refused(&self.reply);
         if let Some(text) = refused(&connection) {
-            return Err(failed(&CallError::Denied(text)));
+            return Err(failed(&NatsRequestError::Denied(text)));
         }
         let sent = connection.publish(
             self.reply.clone(),

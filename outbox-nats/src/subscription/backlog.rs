@@ -9,19 +9,19 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerBacklog};
 
 use crate::{
     api::Api,
-    durable::{backfill_state::BackfillState, position::Position, spec::Durable},
+    durable::{backfill_state::BackfillState, position::DurablePosition, spec::Durable},
 };
 
 /// Set when a consumer has to subscribe again. Its next pull returns this error.
-pub(crate) type Changed = Arc<OnceLock<(BrokerErrorKind, String)>>;
+pub(crate) type ResubscribeSignal = Arc<OnceLock<(BrokerErrorKind, String)>>;
 
 /// Does not borrow the subscription, so that pulling goes on meanwhile.
 #[derive(Debug, Clone)]
 pub(crate) struct BacklogQuery {
     pub(super) api: Api,
     pub(crate) durable: Durable,
-    pub(super) position: Position,
-    pub(super) changed: Changed,
+    pub(super) position: DurablePosition,
+    pub(super) resubscribe: ResubscribeSignal,
 }
 
 impl BacklogQuery {
@@ -30,18 +30,18 @@ impl BacklogQuery {
             api,
             durable,
             position,
-            changed,
+            resubscribe,
         } = &self;
         let info = api.consumer(&durable.stream, &durable.name).await;
         let info = info
             .map_err(|error| error.while_doing(format_args!("ask for the backlog of {durable}")))?;
         if let Err(error) = durable.check_owner(&info, true) {
-            changed.get_or_init(|| (error.kind(), error.to_string()));
+            resubscribe.get_or_init(|| (error.kind(), error.to_string()));
             return Err(error);
         }
         if let Some(filter) = durable.missing_filter(&info) {
             let message = format!("{durable} no longer has the filter `{filter}`");
-            changed.get_or_init(|| (BrokerErrorKind::Other, message));
+            resubscribe.get_or_init(|| (BrokerErrorKind::Other, message));
         }
         position.update(&info);
         let mut backlog = ConsumerBacklog::default();

@@ -4,7 +4,7 @@ use async_nats::Message;
 use bytes::Bytes;
 use outbox_core::{broker::Delivered, subject::matches};
 
-use super::{Delivery, JetStreamDelivery, StreamSubscription};
+use super::{AckSubject, JetStreamDelivery, StreamSubscription};
 use crate::{
     api::{Api, origin},
     durable::{
@@ -34,7 +34,7 @@ impl StreamSubscription {
                 continue;
             }
             let delivered = delivered(&self.api, &self.durable.scope.namespace, message);
-            if let Some(place) = message.reply.as_deref().and_then(Delivery::parse) {
+            if let Some(place) = message.reply.as_deref().and_then(AckSubject::parse) {
                 self.position.delivered(place.sequence, place.stored_at);
             }
             self.arrived.pop_front();
@@ -62,7 +62,7 @@ impl StreamSubscription {
 /// Makes a delivery of a message; `None` if it is none.
 fn delivered(api: &Api, namespace: &Namespace, message: &Message) -> Option<Delivered> {
     let reply = message.reply.clone()?;
-    let Some(delivery) = Delivery::parse(&reply) else {
+    let Some(delivery) = AckSubject::parse(&reply) else {
         tracing::warn!(
             "a message on `{}` that no stream delivered is ignored",
             one_line(&message.subject, 200)

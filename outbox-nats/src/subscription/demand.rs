@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 /// known; only the total is. It is exact: a message takes one off, and the status that ends a
 /// request says how many of it were still open.
 #[derive(Debug, Default)]
-pub(super) struct Demand {
+pub(super) struct PullDemand {
     outstanding: usize,
     /// The batch size of each request that has not been ended by a status.
     requests: BTreeMap<u64, usize>,
     next: u64,
 }
 
-impl Demand {
+impl PullDemand {
     /// How many more to ask for, if it is worth a request: `wanted` counts those asked for before.
     pub(super) fn shortfall(&self, wanted: usize) -> Option<usize> {
         let missing = wanted.saturating_sub(self.outstanding);
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn asks_in_lumps_and_never_for_more_than_wanted() {
-        let mut demand = Demand::default();
+        let mut demand = PullDemand::default();
         assert_eq!(demand.shortfall(16), Some(16));
         demand.requested(1, 16);
         assert_eq!(demand.shortfall(16), None);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn nothing_leaks_without_exact_statuses() {
-        let mut demand = Demand::default();
+        let mut demand = PullDemand::default();
         demand.requested(1, 10);
         demand.requested(2, 5);
         demand.ended(1, None);

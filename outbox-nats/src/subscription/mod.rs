@@ -15,12 +15,12 @@
 //! | messages waited unread here for half of the ack wait | they are dropped: others have them by now |
 //! | a stored message has headers that end our connection | see the source of `unreadable` |
 
+mod ack_subject;
 mod acknowledge;
 mod backlog;
 mod deliver;
 mod demand;
-mod pull_requests;
-mod reply;
+mod pull_inbox;
 mod status;
 mod steps;
 mod unreadable;
@@ -39,25 +39,28 @@ use outbox_core::broker::{
 use serde_json::Value;
 
 use self::{
-    pull_requests::{Arrival, Inbox, Timing},
-    unreadable::Losses,
+    pull_inbox::{Arrival, PullInbox, PullTiming},
+    unreadable::ConnectionLosses,
 };
 use crate::{
     api::{Api, ConsumerInfo},
-    durable::{backfill::Backfill, compare::Comparison, position::Position, spec::Durable},
+    durable::{
+        backfill::BackfillReader, position::DurablePosition, spec::Durable,
+        truncation::TruncationCheck,
+    },
 };
 
 pub(crate) use self::acknowledge::JetStreamDelivery;
 pub(crate) use self::{
-    backlog::{BacklogQuery, Changed},
-    reply::Delivery,
+    ack_subject::AckSubject,
+    backlog::{BacklogQuery, ResubscribeSignal},
 };
 
 /// Short, since a request that outlives its silent network swallows a message until the ack wait.
-const EXPIRES: Duration = Duration::from_secs(8);
+const REQUEST_EXPIRY: Duration = Duration::from_secs(8);
 const HEARTBEAT: Duration = Duration::from_secs(3);
 /// How long the end of a subscription, or of a request that has expired, may take.
-const END: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The deliveries of one durable.
 ///
@@ -66,37 +69,37 @@ const END: Duration = Duration::from_secs(1);
 pub(crate) struct StreamSubscription {
     api: Api,
     durable: Durable,
-    position: Position,
-    timing: Timing,
+    position: DurablePosition,
+    timing: PullTiming,
     pull_subject: Subject,
-    inbox: Option<Inbox>,
+    inbox: Option<PullInbox>,
     arrived: VecDeque<Message>,
     /// Deliveries for the next pull: those that a dropped pull had prepared, and messages that were read from the
     /// stream because the server cannot deliver them.
     ready: VecDeque<Delivered>,
-    losses: Losses,
+    losses: ConnectionLosses,
     /// When new pull requests are to expire; `None` for their usual life.
-    expire: Option<Instant>,
+    expires_at: Option<Instant>,
     /// When arrivals were last looked at.
-    looked: Instant,
+    last_polled: Instant,
     paused_until: Option<Instant>,
     /// There was a connection before.
-    connected: bool,
-    comparison: Comparison,
-    backfill: Backfill,
-    changed: Changed,
+    has_connected: bool,
+    truncation_check: TruncationCheck,
+    backfill: BackfillReader,
+    resubscribe: ResubscribeSignal,
     /// The durable is to be looked up before it is asked again.
-    doubtful: bool,
+    needs_lookup: bool,
 }
 
 impl StreamSubscription {
     pub(crate) fn new(
         api: Api,
         durable: Durable,
-        position: Position,
+        position: DurablePosition,
         info: &ConsumerInfo,
 
-        changed: Changed,
+        resubscribe: ResubscribeSignal,
     ) -> Self {
         let pull_subject = api
             .subject(&format!(
@@ -110,9 +113,10 @@ impl StreamSubscription {
                 .and_then(Value::as_u64)
                 .filter(|limit| *limit > 0)
         };
-        let expires =
-            limit("max_expires").map_or(EXPIRES, |nanos| EXPIRES.min(Duration::from_nanos(nanos)));
-        let timing = Timing {
+        let expires = limit("max_expires").map_or(REQUEST_EXPIRY, |nanos| {
+            REQUEST_EXPIRY.min(Duration::from_nanos(nanos))
+        });
+        let timing = PullTiming {
             expires,
             heartbeat: HEARTBEAT.min(expires / 2),
             max_batch: limit("max_batch")
@@ -129,15 +133,15 @@ impl StreamSubscription {
             inbox: None,
             arrived: VecDeque::new(),
             ready: VecDeque::new(),
-            losses: Losses::default(),
-            expire: None,
-            looked: Instant::now(),
+            losses: ConnectionLosses::default(),
+            expires_at: None,
+            last_polled: Instant::now(),
             paused_until: None,
-            connected: false,
-            comparison: Comparison::default(),
-            backfill: Backfill::default(),
-            changed,
-            doubtful: false,
+            has_connected: false,
+            truncation_check: TruncationCheck::default(),
+            backfill: BackfillReader::default(),
+            resubscribe,
+            needs_lookup: false,
         }
     }
 }
@@ -148,7 +152,7 @@ impl StreamSubscription {
             api: self.api.clone(),
             durable: self.durable.clone(),
             position: self.position.clone(),
-            changed: self.changed.clone(),
+            resubscribe: self.resubscribe.clone(),
         }
     }
 
@@ -156,7 +160,7 @@ impl StreamSubscription {
     async fn next(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
             self.check_unchanged()?;
-            self.comparison.check(&self.durable)?;
+            self.truncation_check.check(&self.durable)?;
             self.drop_stale()?;
             self.listen().await?;
             self.gather()?;
@@ -173,7 +177,7 @@ impl StreamSubscription {
 
     /// Waits until no pull request is open, so that nothing is sent any more.
     async fn end_requests(&mut self) -> Result<(), BrokerError> {
-        match tokio::time::timeout(END, self.expired()).await {
+        match tokio::time::timeout(END_TIMEOUT, self.expired()).await {
             Ok(expired) => expired,
             Err(_) => {
                 tracing::debug!("{self}: the end of a pull request was not confirmed");
@@ -198,7 +202,7 @@ impl StreamSubscription {
 #[async_trait]
 impl Subscription for StreamSubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        self.expire = None;
+        self.expires_at = None;
         self.timing.no_wait = false;
         self.next(demand.max(1)).await
     }
@@ -209,7 +213,7 @@ impl Subscription for StreamSubscription {
         within: Duration,
     ) -> Result<Vec<Delivered>, BrokerError> {
         if !within.is_zero() {
-            self.expire = Some(Instant::now() + within);
+            self.expires_at = Some(Instant::now() + within);
             self.timing.no_wait = false;
             let next = tokio::time::timeout(within, self.next(demand.max(1))).await;
             if let Ok(pulled) = next {
@@ -238,7 +242,7 @@ impl Subscription for StreamSubscription {
     }
 
     async fn close(&mut self) -> Vec<Delivered> {
-        self.backfill = Backfill::default();
+        self.backfill = BackfillReader::default();
         let mut inbox = self.inbox.take();
         let rest = async {
             let inbox = inbox.as_mut()?;
@@ -247,11 +251,11 @@ impl Subscription for StreamSubscription {
                 match inbox.next().await {
                     Arrival::Message(message) => self.arrived.push_back(*message),
                     Arrival::Status(_) => {}
-                    Arrival::Over => return Some(()),
+                    Arrival::Closed => return Some(()),
                 }
             }
         };
-        let ended = tokio::time::timeout(END, rest).await;
+        let ended = tokio::time::timeout(END_TIMEOUT, rest).await;
         if !matches!(ended, Ok(Some(()))) {
             tracing::debug!(
                 "{}: the server did not confirm the end of the subscription; messages in flight are delivered again \

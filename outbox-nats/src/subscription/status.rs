@@ -6,7 +6,7 @@ use crate::text::one_line;
 
 /// A status message, reduced to what follows from it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum PullStatus {
     /// The request is alive.
     Heartbeat,
     /// The request is over; `left` of its messages were still to come.
@@ -21,7 +21,7 @@ pub(super) enum Status {
     Unusable { why: String },
 }
 
-impl Status {
+impl PullStatus {
     pub(super) fn of(message: &Message) -> Option<Self> {
         let code = message.status?.as_u16();
         // Any client that knows the inbox can write it.
@@ -58,12 +58,12 @@ mod tests {
 
     use super::*;
 
-    fn status(code: u16, description: &str, pending: Option<&str>) -> Option<Status> {
+    fn status(code: u16, description: &str, pending: Option<&str>) -> Option<PullStatus> {
         let mut headers = HeaderMap::new();
         if let Some(pending) = pending {
             headers.insert("Nats-Pending-Messages", pending);
         }
-        Status::of(&Message {
+        PullStatus::of(&Message {
             subject: "inbox.1".into(),
             reply: None,
             payload: Bytes::new(),
@@ -76,19 +76,25 @@ mod tests {
 
     #[test]
     fn every_known_status_has_its_meaning() {
-        assert_eq!(status(100, "Idle Heartbeat", None), Some(Status::Heartbeat));
+        assert_eq!(
+            status(100, "Idle Heartbeat", None),
+            Some(PullStatus::Heartbeat)
+        );
         assert_eq!(
             status(408, "Request Timeout", Some("3")),
-            Some(Status::Ended { left: Some(3) })
+            Some(PullStatus::Ended { left: Some(3) })
         );
         assert_eq!(
             status(404, "No Messages", None),
-            Some(Status::Ended { left: None })
+            Some(PullStatus::Ended { left: None })
         );
-        assert_eq!(status(409, "Consumer Deleted", None), Some(Status::Deleted));
+        assert_eq!(
+            status(409, "Consumer Deleted", None),
+            Some(PullStatus::Deleted)
+        );
         assert!(matches!(
             status(409, "Consumer is push based", None),
-            Some(Status::Unusable { .. })
+            Some(PullStatus::Unusable { .. })
         ));
         for why in [
             "Leadership Change",
@@ -100,11 +106,11 @@ mod tests {
             assert!(
                 matches!(
                     status(409, why, Some("1")),
-                    Some(Status::Paused { left: Some(1), .. })
+                    Some(PullStatus::Paused { left: Some(1), .. })
                 ),
                 "{why}"
             );
         }
-        assert_eq!(status(503, "", None), Some(Status::NoResponders));
+        assert_eq!(status(503, "", None), Some(PullStatus::NoResponders));
     }
 }

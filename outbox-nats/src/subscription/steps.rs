@@ -9,8 +9,8 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use super::{
     StreamSubscription,
-    pull_requests::{Arrival, Inbox},
-    status::Status,
+    pull_inbox::{Arrival, PullInbox},
+    status::PullStatus,
 };
 
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
@@ -21,13 +21,13 @@ impl StreamSubscription {
     pub(super) fn take(&mut self, arrival: Arrival) -> Result<(), BrokerError> {
         match arrival {
             Arrival::Message(message) => self.arrived.push_back(*message),
-            Arrival::Over => {
+            Arrival::Closed => {
                 if let Some(inbox) = self.inbox.take() {
                     self.losses.connection_lost(inbox.demand.outstanding() > 0);
                 }
             }
-            Arrival::Status(Status::Heartbeat | Status::Ended { .. }) => {}
-            Arrival::Status(Status::Paused { why, .. }) => {
+            Arrival::Status(PullStatus::Heartbeat | PullStatus::Ended { .. }) => {}
+            Arrival::Status(PullStatus::Paused { why, .. }) => {
                 tracing::info!("{self}: the server ended a pull request: {why}");
                 // A new leader may have fewer messages than the last one.
                 if why.to_ascii_lowercase().contains("leader") {
@@ -35,14 +35,14 @@ impl StreamSubscription {
                 }
                 self.paused_until = Some(Instant::now() + SHORT_PAUSE);
             }
-            Arrival::Status(Status::NoResponders) => {
-                self.doubtful = true;
+            Arrival::Status(PullStatus::NoResponders) => {
+                self.needs_lookup = true;
                 self.paused_until = Some(Instant::now() + SHORT_PAUSE);
             }
-            Arrival::Status(Status::Deleted) => {
+            Arrival::Status(PullStatus::Deleted) => {
                 return Err(self.error(BrokerErrorKind::Other, "was deleted"));
             }
-            Arrival::Status(Status::Unusable { why }) => {
+            Arrival::Status(PullStatus::Unusable { why }) => {
                 return Err(self.error(
                     BrokerErrorKind::Configuration,
                     format_args!("cannot be pulled from: {why}"),
@@ -53,20 +53,20 @@ impl StreamSubscription {
     }
 
     fn compare(&mut self) {
-        self.comparison
+        self.truncation_check
             .start(&self.api, &self.durable, &self.position);
     }
 
     /// Fails if the durable was changed, so that the caller subscribes again.
     pub(super) fn check_unchanged(&self) -> Result<(), BrokerError> {
-        match self.changed.get() {
+        match self.resubscribe.get() {
             Some((kind, message)) => Err(BrokerError::new(*kind, message.as_str())),
             None => Ok(()),
         }
     }
 
     pub(super) fn gather(&mut self) -> Result<(), BrokerError> {
-        while let Some(arrival) = self.inbox.as_mut().and_then(Inbox::ready) {
+        while let Some(arrival) = self.inbox.as_mut().and_then(PullInbox::ready) {
             self.take(arrival)?;
         }
         Ok(())
@@ -74,8 +74,8 @@ impl StreamSubscription {
 
     /// Drops what may have waited here for longer than its ack wait: nobody looked for a while.
     pub(super) fn drop_stale(&mut self) -> Result<(), BrokerError> {
-        let gap = self.looked.elapsed();
-        self.looked = Instant::now();
+        let gap = self.last_polled.elapsed();
+        self.last_polled = Instant::now();
         if gap > self.durable.ack_wait / 2 {
             self.gather()?;
             if !self.arrived.is_empty() {
@@ -94,15 +94,15 @@ impl StreamSubscription {
         if self.inbox.is_some() {
             return Ok(());
         }
-        let connection = self.api.client.up().await?;
+        let connection = self.api.client.connected().await?;
         if self.losses.are_suspicious() {
             let found = self.losses.look_into(&self.api, &self.durable).await;
             self.ready.extend(found);
         }
-        match Inbox::open(connection).await {
+        match PullInbox::open(connection).await {
             Ok(inbox) => {
                 self.inbox = Some(inbox);
-                if std::mem::replace(&mut self.connected, true) {
+                if std::mem::replace(&mut self.has_connected, true) {
                     self.compare();
                 }
             }
@@ -115,7 +115,7 @@ impl StreamSubscription {
     /// Looks the durable up after something strange; `false` if it does not answer. It is not asked
     /// for messages until it does: they might be sent to where nobody hears them.
     async fn look_up(&mut self) -> Result<bool, BrokerError> {
-        if !self.doubtful {
+        if !self.needs_lookup {
             return Ok(true);
         }
         match self
@@ -131,11 +131,11 @@ impl StreamSubscription {
                 self.paused_until = Some(Instant::now() + LONG_PAUSE);
             }
             Ok(_) | Err(_) => {
-                self.doubtful = false;
+                self.needs_lookup = false;
                 self.compare();
             }
         }
-        Ok(!self.doubtful)
+        Ok(!self.needs_lookup)
     }
 
     pub(super) async fn ask(&mut self, demand: usize) -> Result<(), BrokerError> {
@@ -168,10 +168,10 @@ impl StreamSubscription {
                 self.durable.stream
             );
             inbox.demand.reset();
-            self.doubtful = true;
+            self.needs_lookup = true;
             return Ok(());
         }
-        let timing = self.timing.until(self.expire);
+        let timing = self.timing.until(self.expires_at);
         // If it is not sent, the connection has ended, and the next call reports that.
         if let Some(batch) = inbox.demand.shortfall(demand)
             && inbox.ask(&self.pull_subject, batch, &timing).await.is_err()
@@ -183,7 +183,7 @@ impl StreamSubscription {
 
     /// Waits for an arrival, or until something else may be due.
     pub(super) async fn wait(&mut self) -> Result<(), BrokerError> {
-        if self.doubtful && self.paused_until.is_none() {
+        if self.needs_lookup && self.paused_until.is_none() {
             return Ok(());
         }
         let mut rest = Duration::from_secs(1).min(self.durable.ack_wait / 4);

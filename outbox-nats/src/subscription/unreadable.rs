@@ -17,7 +17,7 @@ use outbox_core::broker::Delivered;
 
 use super::JetStreamDelivery;
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, Stored, origin},
+    api::{Api, ApiError, ConsumerInfo, RawStreamMessage, origin},
     durable::spec::Durable,
     wire,
 };
@@ -33,11 +33,11 @@ const MEMORY: Duration = Duration::from_secs(600);
 
 /// How often connections broke while messages were expected.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct ConnectionLosses {
     last: Option<Instant>,
     /// Where the next search goes on, if the last did not reach the end.
     from: u64,
-    suspicion: Option<Reach>,
+    suspicion: Option<SearchRange>,
     searched: Option<Instant>,
     /// The permission to search is missing, which each try would put into the server's log and ours.
     denied: bool,
@@ -45,14 +45,14 @@ pub(super) struct Losses {
 
 /// The range to search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum SearchRange {
     /// The last delivery.
     Recent,
     /// All that is delivered and not settled.
     All,
 }
 
-impl Losses {
+impl ConnectionLosses {
     pub(super) fn connection_lost(&mut self, expecting: bool) {
         if !expecting {
             return;
@@ -62,7 +62,11 @@ impl Losses {
             .searched
             .is_none_or(|searched| searched.elapsed() > PAUSE);
         if rested && (again || !self.denied) {
-            self.suspicion = Some(if again { Reach::All } else { Reach::Recent });
+            self.suspicion = Some(if again {
+                SearchRange::All
+            } else {
+                SearchRange::Recent
+            });
         }
         self.last = Some(Instant::now());
     }
@@ -77,14 +81,14 @@ impl Losses {
     pub(super) async fn look_into(&mut self, api: &Api, durable: &Durable) -> Vec<Delivered> {
         let found = match self.suspicion {
             None => return Vec::new(),
-            Some(Reach::Recent) => {
+            Some(SearchRange::Recent) => {
                 let searching = tokio::time::timeout(HASTE, search_recent(api, durable)).await;
                 self.denied = matches!(&searching, Ok(Err(error)) if error.is_denied());
                 // If it failed and there is one, the next loss tells.
                 let found = searching.ok().and_then(Result::ok).unwrap_or_default();
                 Ok((found, self.from))
             }
-            Some(Reach::All) => search(api, durable, self.from).await,
+            Some(SearchRange::All) => search(api, durable, self.from).await,
         };
         self.suspicion = None;
         // A search that was worth it may be repeated at once: where one is, others may follow.
@@ -171,7 +175,12 @@ async fn between(
     Ok(found)
 }
 
-fn delivery(api: &Api, durable: &Durable, stored: Stored, last_delivery: u64) -> Delivered {
+fn delivery(
+    api: &Api,
+    durable: &Durable,
+    stored: RawStreamMessage,
+    last_delivery: u64,
+) -> Delivered {
     // The server finds the delivery by the message's sequence; of the delivery's own it only wants
     // to know that it is not an old one.
     let reply = format!(

@@ -4,46 +4,48 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::api::{Settings, metadata};
+use crate::api::{JsonSettings, metadata};
 
 /// One setting that differs.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Difference {
     pub(crate) field: String,
-    pub(crate) theirs: Value,
-    pub(crate) ours: Value,
+    pub(crate) actual: Value,
+    pub(crate) desired: Value,
 }
 
 /// The settings of `ours` that differ in `theirs`; an absent one counts as its zero value.
-pub(crate) fn differences(theirs: &Settings, ours: &Settings) -> Vec<Difference> {
-    ours.iter()
-        .filter_map(|(field, ours)| {
-            let theirs = theirs.get(field).unwrap_or(&Value::Null);
-            (!same(theirs, ours)).then(|| Difference {
+pub(crate) fn differences(actual: &JsonSettings, desired: &JsonSettings) -> Vec<Difference> {
+    desired
+        .iter()
+        .filter_map(|(field, desired)| {
+            let actual = actual.get(field).unwrap_or(&Value::Null);
+            (!same(actual, desired)).then(|| Difference {
                 field: field.clone(),
-                theirs: theirs.clone(),
-                ours: ours.clone(),
+                actual: actual.clone(),
+                desired: desired.clone(),
             })
         })
         .collect()
 }
 
-fn same(theirs: &Value, ours: &Value) -> bool {
-    if is_zero(theirs) && is_zero(ours) {
+fn same(actual: &Value, desired: &Value) -> bool {
+    if is_zero(actual) && is_zero(desired) {
         return true;
     }
-    match (theirs, ours) {
-        (Value::Array(theirs), Value::Array(ours)) => {
-            let found = |one| ours.iter().any(|other| same(one, other));
-            theirs.len() == ours.len() && theirs.iter().all(found)
+    match (actual, desired) {
+        (Value::Array(actual), Value::Array(desired)) => {
+            let found = |one| desired.iter().any(|other| same(one, other));
+            actual.len() == desired.len() && actual.iter().all(found)
         }
-        (Value::Object(theirs), Value::Object(ours)) => {
-            theirs.keys().chain(ours.keys()).all(|name| {
-                let value = |settings: &Settings| settings.get(name).cloned().unwrap_or_default();
-                is_added(name) || same(&value(theirs), &value(ours))
+        (Value::Object(actual), Value::Object(desired)) => {
+            actual.keys().chain(desired.keys()).all(|name| {
+                let value =
+                    |settings: &JsonSettings| settings.get(name).cloned().unwrap_or_default();
+                is_added(name) || same(&value(actual), &value(desired))
             })
         }
-        _ => theirs == ours,
+        _ => actual == desired,
     }
 }
 
@@ -76,22 +78,22 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             field,
-            theirs,
-            ours,
+            actual,
+            desired,
         } = self;
         write!(
             f,
             "`{field}` is {} on the server and {} in the code",
-            Shown(field, theirs),
-            Shown(field, ours)
+            DisplayedSetting(field, actual),
+            DisplayedSetting(field, desired)
         )
     }
 }
 
 /// A value as a person reads it: JetStream counts durations in nanoseconds.
-pub(crate) struct Shown<'a>(pub(crate) &'a str, pub(crate) &'a Value);
+pub(crate) struct DisplayedSetting<'a>(pub(crate) &'a str, pub(crate) &'a Value);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for DisplayedSetting<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DURATIONS: [&str; 4] = [
             "ack_wait",
@@ -116,19 +118,19 @@ mod tests {
 
     use super::*;
 
-    fn settings(value: &Value) -> Settings {
+    fn settings(value: &Value) -> JsonSettings {
         value.as_object().cloned().unwrap_or_default()
     }
 
     #[test]
     fn names_field_and_both_values() {
-        let theirs = settings(
+        let actual = settings(
             &json!({ "ack_wait": 30_000_000_000u64, "filter_subjects": ["b", "a"], "other": 1 }),
         );
-        let ours = settings(
+        let desired = settings(
             &json!({ "ack_wait": 5_000_000_000u64, "filter_subjects": ["a", "b"], "backoff": [] }),
         );
-        let found = differences(&theirs, &ours);
+        let found = differences(&actual, &desired);
         assert_eq!(
             list(&found),
             "`ack_wait` is 30s on the server and 5s in the code"
@@ -137,14 +139,14 @@ mod tests {
 
     #[test]
     fn what_the_server_adds_is_no_difference() {
-        let differ = |theirs: Value, ours: Value| {
-            let (theirs, ours) = (json!({ "x": theirs }), json!({ "x": ours }));
-            !differences(&settings(&theirs), &settings(&ours)).is_empty()
+        let differ = |actual: Value, desired: Value| {
+            let (actual, desired) = (json!({ "x": actual }), json!({ "x": desired }));
+            !differences(&settings(&actual), &settings(&desired)).is_empty()
         };
-        let theirs = json!({ "team": "shop", "_nats.level": "1", "_nats.ver": "2.12.0" });
-        assert!(!differ(theirs.clone(), json!({ "team": "shop" })));
-        assert!(differ(theirs.clone(), json!({ "team": "mall" })));
-        assert!(differ(theirs, json!({})));
+        let actual = json!({ "team": "shop", "_nats.level": "1", "_nats.ver": "2.12.0" });
+        assert!(!differ(actual.clone(), json!({ "team": "shop" })));
+        assert!(differ(actual.clone(), json!({ "team": "mall" })));
+        assert!(differ(actual, json!({})));
         assert!(!differ(
             json!([{ "name": "A" }]),
             json!([{ "name": "A", "opt_start_seq": 0 }])

@@ -27,7 +27,7 @@ pub(crate) struct Reply {
 
 /// Why there is no reply.
 #[derive(Debug, Clone)]
-pub(crate) enum CallError {
+pub(crate) enum NatsRequestError {
     /// The connection is down, or went down while waiting.
     Disconnected,
     TimedOut,
@@ -39,7 +39,7 @@ pub(crate) enum CallError {
     Invalid(String),
 }
 
-impl fmt::Display for CallError {
+impl fmt::Display for NatsRequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Disconnected => "the connection to NATS is down",
@@ -51,80 +51,80 @@ impl fmt::Display for CallError {
     }
 }
 
-impl std::error::Error for CallError {}
+impl std::error::Error for NatsRequestError {}
 
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
-    slots: Mutex<Slots>,
+pub(crate) struct ReplyMultiplexer {
+    slots: Mutex<RequestTable>,
 }
 
 #[derive(Debug, Default)]
-struct Slots {
-    slots: Vec<Slot>,
+struct RequestTable {
+    slots: Vec<RequestSlot>,
     free: Vec<usize>,
     /// Set once nothing can be answered any more.
-    closed: Option<CallError>,
+    closed: Option<NatsRequestError>,
 }
 
 #[derive(Debug, Default)]
-struct Slot {
+struct RequestSlot {
     /// Counts the uses of this slot, so that a late reply never reaches a later call.
-    round: u32,
-    call: Option<Call>,
+    generation: u32,
+    call: Option<OpenRequest>,
 }
 
 #[derive(Debug)]
-struct Call {
+struct OpenRequest {
     subject: Subject,
     deadline: Instant,
-    sender: oneshot::Sender<Result<Reply, CallError>>,
+    sender: oneshot::Sender<Result<Reply, NatsRequestError>>,
 }
 
-impl Calls {
+impl ReplyMultiplexer {
     /// Registers a call; returns the request to wait with and the token of the reply subject.
     pub(crate) fn register(
         self: &Arc<Self>,
         subject: Subject,
         timeout: Duration,
-    ) -> Result<(PendingRequest, u64), CallError> {
+    ) -> Result<(PendingRequest, u64), NatsRequestError> {
         let mut slots = self.lock();
         if let Some(error) = &slots.closed {
             return Err(error.clone());
         }
         let (sender, receiver) = oneshot::channel();
         let index = slots.free.pop().unwrap_or_else(|| {
-            slots.slots.push(Slot::default());
+            slots.slots.push(RequestSlot::default());
             slots.slots.len() - 1
         });
         let deadline = Instant::now() + timeout;
-        let round = match slots.slots.get_mut(index) {
+        let generation = match slots.slots.get_mut(index) {
             Some(slot) => {
-                slot.round = slot.round.wrapping_add(1);
-                slot.call = Some(Call {
+                slot.generation = slot.generation.wrapping_add(1);
+                slot.call = Some(OpenRequest {
                     subject,
                     deadline,
                     sender,
                 });
-                slot.round
+                slot.generation
             }
             None => 0,
         };
         drop(slots);
         let request = PendingRequest {
-            calls: self.clone(),
+            multiplexer: self.clone(),
             index,
-            round,
-            waiting: Waiting::For(receiver),
+            generation,
+            waiting: ReplyState::For(receiver),
         };
-        Ok((request, token(index, round)))
+        Ok((request, token(index, generation)))
     }
 
     /// Passes a reply to the caller that waits for it.
-    pub(crate) fn resolve(&self, token: &str, result: Result<Reply, CallError>) {
-        let Some((index, round)) = parse(token) else {
+    pub(crate) fn resolve(&self, token: &str, result: Result<Reply, NatsRequestError>) {
+        let Some((index, generation)) = parse(token) else {
             return;
         };
-        if let Some(call) = self.take(index, round) {
+        if let Some(call) = self.take(index, generation) {
             let _ = call.sender.send(result);
         }
     }
@@ -133,24 +133,24 @@ impl Calls {
     pub(crate) fn deny(&self, subject: &str, text: &Arc<str>) {
         self.end(
             |call| call.subject.as_str() == subject,
-            &CallError::Denied(text.clone()),
+            &NatsRequestError::Denied(text.clone()),
         );
     }
 
     /// Ends all calls whose time is over.
     pub(crate) fn expire(&self, now: Instant) {
-        self.end(|call| call.deadline <= now, &CallError::TimedOut);
+        self.end(|call| call.deadline <= now, &NatsRequestError::TimedOut);
     }
 
     /// Ends all calls, and every later one at once.
-    pub(crate) fn close(&self, error: &CallError) {
+    pub(crate) fn close(&self, error: &NatsRequestError) {
         self.lock().closed.get_or_insert(error.clone());
         self.end(|_| true, error);
     }
 
-    fn end(&self, over: impl Fn(&Call) -> bool, error: &CallError) {
+    fn end(&self, over: impl Fn(&OpenRequest) -> bool, error: &NatsRequestError) {
         let mut slots = self.lock();
-        let Slots { slots, free, .. } = &mut *slots;
+        let RequestTable { slots, free, .. } = &mut *slots;
         for (index, slot) in slots.iter_mut().enumerate() {
             if slot.call.as_ref().is_some_and(&over)
                 && let Some(call) = slot.call.take()
@@ -161,18 +161,18 @@ impl Calls {
         }
     }
 
-    fn take(&self, index: usize, round: u32) -> Option<Call> {
+    fn take(&self, index: usize, generation: u32) -> Option<OpenRequest> {
         let mut slots = self.lock();
         let slot = slots
             .slots
             .get_mut(index)
-            .filter(|slot| slot.round == round)?;
+            .filter(|slot| slot.generation == generation)?;
         let call = slot.call.take()?;
         slots.free.push(index);
         Some(call)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slots> {
+    fn lock(&self) -> MutexGuard<'_, RequestTable> {
         self.slots.lock()
     }
 }
@@ -180,37 +180,41 @@ impl Calls {
 /// Waits for the reply of one call; dropping it forgets the call.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
-    calls: Arc<Calls>,
+    multiplexer: Arc<ReplyMultiplexer>,
     index: usize,
-    round: u32,
-    waiting: Waiting,
+    generation: u32,
+    waiting: ReplyState,
 }
 
 #[derive(Debug)]
-enum Waiting {
-    For(oneshot::Receiver<Result<Reply, CallError>>),
+enum ReplyState {
+    For(oneshot::Receiver<Result<Reply, NatsRequestError>>),
     /// It came before anybody asked.
-    Early(Result<Reply, CallError>),
+    Early(Result<Reply, NatsRequestError>),
     Over,
 }
 
 impl PendingRequest {
     /// The reply. Not to be awaited again after it resolved.
-    pub(crate) async fn reply(&mut self) -> Result<Reply, CallError> {
+    pub(crate) async fn reply(&mut self) -> Result<Reply, NatsRequestError> {
         let reply = match &mut self.waiting {
-            Waiting::For(receiver) => receiver.await.unwrap_or(Err(CallError::Disconnected)),
-            Waiting::Early(reply) => std::mem::replace(reply, Err(CallError::Disconnected)),
-            Waiting::Over => Err(CallError::Disconnected),
+            ReplyState::For(receiver) => receiver
+                .await
+                .unwrap_or(Err(NatsRequestError::Disconnected)),
+            ReplyState::Early(reply) => {
+                std::mem::replace(reply, Err(NatsRequestError::Disconnected))
+            }
+            ReplyState::Over => Err(NatsRequestError::Disconnected),
         };
-        self.waiting = Waiting::Over;
+        self.waiting = ReplyState::Over;
         reply
     }
 
     /// Waits until the reply is there, and leaves it there.
     pub(super) fn poll_early(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Waiting::For(receiver) = &mut self.waiting {
+        if let ReplyState::For(receiver) = &mut self.waiting {
             let reply = ready!(receiver.poll_unpin(cx));
-            self.waiting = Waiting::Early(reply.unwrap_or(Err(CallError::Disconnected)));
+            self.waiting = ReplyState::Early(reply.unwrap_or(Err(NatsRequestError::Disconnected)));
         }
         Poll::Ready(())
     }
@@ -218,14 +222,14 @@ impl PendingRequest {
 
 impl Drop for PendingRequest {
     fn drop(&mut self) {
-        if matches!(self.waiting, Waiting::For(_)) {
-            drop(self.calls.take(self.index, self.round));
+        if matches!(self.waiting, ReplyState::For(_)) {
+            drop(self.multiplexer.take(self.index, self.generation));
         }
     }
 }
 
-fn token(index: usize, round: u32) -> u64 {
-    (u64::from(round) << 32) | (index as u64 & 0xffff_ffff)
+fn token(index: usize, generation: u32) -> u64 {
+    (u64::from(generation) << 32) | (index as u64 & 0xffff_ffff)
 }
 
 fn parse(token: &str) -> Option<(usize, u32)> {
@@ -240,14 +244,14 @@ fn parse(token: &str) -> Option<(usize, u32)> {
 mod tests {
     use super::*;
 
-    fn reply() -> Result<Reply, CallError> {
+    fn reply() -> Result<Reply, NatsRequestError> {
         Ok(Reply {
             payload: Bytes::new(),
         })
     }
 
-    fn waiting(calls: &Calls) -> usize {
-        calls
+    fn waiting(multiplexer: &ReplyMultiplexer) -> usize {
+        multiplexer
             .lock()
             .slots
             .iter()
@@ -259,14 +263,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_reply_reaches_its_call_once() {
-        let calls = Arc::new(Calls::default());
-        let (mut first, token) = calls.register("a".into(), LONG).unwrap();
+        let multiplexer = Arc::new(ReplyMultiplexer::default());
+        let (mut first, token) = multiplexer.register("a".into(), LONG).unwrap();
         let token = format!("{token:x}");
-        calls.resolve(&token, reply());
+        multiplexer.resolve(&token, reply());
         assert!(first.reply().await.is_ok());
-        let (mut second, _) = calls.register("a".into(), LONG).unwrap();
+        let (mut second, _) = multiplexer.register("a".into(), LONG).unwrap();
         // A late second reply to the first call, whose slot is used again.
-        calls.resolve(&token, reply());
+        multiplexer.resolve(&token, reply());
         assert!(
             tokio::time::timeout(Duration::from_millis(5), second.reply())
                 .await
@@ -276,24 +280,33 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_leaks() {
-        let calls = Arc::new(Calls::default());
-        let (dropped, _) = calls.register("a".into(), LONG).unwrap();
+        let multiplexer = Arc::new(ReplyMultiplexer::default());
+        let (dropped, _) = multiplexer.register("a".into(), LONG).unwrap();
         drop(dropped);
-        let (mut expired, _) = calls.register("b".into(), Duration::ZERO).unwrap();
-        let (mut denied, _) = calls.register("c".into(), LONG).unwrap();
-        let (mut closed, _) = calls.register("d".into(), LONG).unwrap();
-        calls.expire(Instant::now());
-        calls.deny("c", &"no".into());
-        calls.close(&CallError::Disconnected);
-        assert!(matches!(expired.reply().await, Err(CallError::TimedOut)));
-        assert!(matches!(denied.reply().await, Err(CallError::Denied(_))));
-        assert!(matches!(closed.reply().await, Err(CallError::Disconnected)));
+        let (mut expired, _) = multiplexer.register("b".into(), Duration::ZERO).unwrap();
+        let (mut denied, _) = multiplexer.register("c".into(), LONG).unwrap();
+        let (mut closed, _) = multiplexer.register("d".into(), LONG).unwrap();
+        multiplexer.expire(Instant::now());
+        multiplexer.deny("c", &"no".into());
+        multiplexer.close(&NatsRequestError::Disconnected);
         assert!(matches!(
-            calls.register("e".into(), LONG),
-            Err(CallError::Disconnected)
+            expired.reply().await,
+            Err(NatsRequestError::TimedOut)
         ));
-        assert_eq!(waiting(&calls), 0);
-        let slots = calls.lock();
+        assert!(matches!(
+            denied.reply().await,
+            Err(NatsRequestError::Denied(_))
+        ));
+        assert!(matches!(
+            closed.reply().await,
+            Err(NatsRequestError::Disconnected)
+        ));
+        assert!(matches!(
+            multiplexer.register("e".into(), LONG),
+            Err(NatsRequestError::Disconnected)
+        ));
+        assert_eq!(waiting(&multiplexer), 0);
+        let slots = multiplexer.lock();
         assert_eq!(slots.slots.len(), slots.free.len());
     }
 }

@@ -4,14 +4,14 @@ use time::OffsetDateTime;
 
 /// Where a delivery comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Delivery {
+pub(crate) struct AckSubject {
     pub(crate) stream: String,
     pub(crate) sequence: u64,
     pub(crate) deliveries: u64,
     pub(crate) stored_at: OffsetDateTime,
 }
 
-impl Delivery {
+impl AckSubject {
     /// Reads `$JS.ACK.<stream>.<consumer>.<deliveries>.<sequence>.<consumer sequence>.<time>.<pending>`,
     /// or the newer form with `<domain>.<account hash>` before the stream.
     pub(crate) fn parse(reply: &str) -> Option<Self> {
@@ -36,14 +36,14 @@ impl Delivery {
 
 #[cfg(test)]
 mod tests {
-    use super::Delivery;
+    use super::AckSubject;
 
     #[test]
     fn reads_both_forms() {
-        let old = Delivery::parse("$JS.ACK.S.c.2.17.23.1700000000000000001.5").unwrap();
-        let new = Delivery::parse("$JS.ACK._.hash.S.c.2.17.23.1700000000000000001.5").unwrap();
+        let old = AckSubject::parse("$JS.ACK.S.c.2.17.23.1700000000000000001.5").unwrap();
+        let new = AckSubject::parse("$JS.ACK._.hash.S.c.2.17.23.1700000000000000001.5").unwrap();
         let newest =
-            Delivery::parse("$JS.ACK.d.hash.S.c.2.17.23.1700000000000000001.5.token").unwrap();
+            AckSubject::parse("$JS.ACK.d.hash.S.c.2.17.23.1700000000000000001.5.token").unwrap();
         assert_eq!(
             (old.stream.as_str(), old.sequence, old.deliveries),
             ("S", 17, 2)
@@ -61,7 +61,7 @@ mod tests {
             "_INBOX.a.b",
             "$JS.ACK.S.c.2.17.23.1.5.6",
         ] {
-            assert_eq!(Delivery::parse(other), None, "{other}");
+            assert_eq!(AckSubject::parse(other), None, "{other}");
         }
     }
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use tokio::{task::JoinSet, time::sleep};
 
-use super::{position::Position, spec::Durable};
+use super::{position::DurablePosition, spec::Durable};
 use crate::{api::Api, text::chain};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that compares a durable with its stream. It returns `true` if the durable is ahead.
 #[derive(Debug, Default)]
-pub(crate) struct Comparison(JoinSet<bool>);
+pub(crate) struct TruncationCheck(JoinSet<bool>);
 
-impl Comparison {
+impl TruncationCheck {
     /// Compares the durable with its stream, which may have lost messages when the connection or the leader was lost.
     /// Runs in a task: if the connection breaks often, deliveries must not wait for it.
-    pub(crate) fn start(&mut self, api: &Api, durable: &Durable, position: &Position) {
+    pub(crate) fn start(&mut self, api: &Api, durable: &Durable, position: &DurablePosition) {
         position.doubt();
         let (api, durable) = (api.clone(), durable.clone());
         let position = position.clone();

@@ -8,14 +8,14 @@ use time::OffsetDateTime;
 /// The identity of a dead letter: the consumer, and the stored message. The time is part of it because
 /// sequences are used again after a server lost the end of a stream, or a stream was made anew.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DlqKey {
     pub(crate) consumer: String,
     pub(crate) stream: String,
     pub(crate) sequence: u64,
     pub(crate) stored_at: OffsetDateTime,
 }
 
-impl Place {
+impl DlqKey {
     pub(crate) fn new(consumer: &str, origin: &StreamPosition) -> Self {
         Self {
             consumer: consumer.to_owned(),
@@ -26,7 +26,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for DlqKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.stored_at.unix_timestamp_nanos();
         write!(
@@ -39,19 +39,19 @@ impl fmt::Display for Place {
 
 /// The subjects of one dead-letter stream.
 #[derive(Debug, Clone)]
-pub(crate) struct Subjects(pub(super) String);
+pub(crate) struct DlqSubjects(pub(super) String);
 
-impl Subjects {
+impl DlqSubjects {
     pub(crate) fn all(&self) -> String {
         format!("{}.>", self.0)
     }
 
-    pub(crate) fn letter(&self, place: &Place) -> String {
-        format!("{}.letter.{place}", self.0)
+    pub(crate) fn letter(&self, key: &DlqKey) -> String {
+        format!("{}.letter.{key}", self.0)
     }
 
     /// Where the body of a letter is that is too large for one message.
-    pub(crate) fn body(&self, place: &Place) -> String {
-        format!("{}.letter.{place}.body", self.0)
+    pub(crate) fn body(&self, key: &DlqKey) -> String {
+        format!("{}.letter.{key}.body", self.0)
     }
 }

@@ -10,15 +10,15 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use serde_json::json;
 
-use super::{demand::Demand, reply::Delivery, status::Status};
-use crate::connection::{CallError, Connection};
+use super::{ack_subject::AckSubject, demand::PullDemand, status::PullStatus};
+use crate::connection::{NatsConnection, NatsRequestError};
 
 /// The shortest life of a pull request: with a life of zero, the server would never end it.
 const SHORTEST: Duration = Duration::from_millis(5);
 
 /// How long a pull request lives, and how often the server says that it still does.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Timing {
+pub(super) struct PullTiming {
     pub(super) expires: Duration,
     pub(super) heartbeat: Duration,
     /// The most messages that the durable lets a request ask for.
@@ -27,7 +27,7 @@ pub(super) struct Timing {
     pub(super) no_wait: bool,
 }
 
-impl Timing {
+impl PullTiming {
     /// The same for a request that is to expire at `end`.
     pub(super) fn until(mut self, end: Option<Instant>) -> Self {
         if let Some(end) = end {
@@ -51,38 +51,38 @@ impl Timing {
 #[derive(Debug)]
 pub(super) enum Arrival {
     Message(Box<Message>),
-    Status(Status),
+    Status(PullStatus),
     /// The connection is over.
-    Over,
+    Closed,
 }
 
 #[derive(Debug)]
-pub(super) struct Inbox {
-    pub(super) connection: Arc<Connection>,
+pub(super) struct PullInbox {
+    pub(super) connection: Arc<NatsConnection>,
     subscriber: Subscriber,
     /// The prefix of the reply subjects of requests, with its dot.
     prefix: String,
-    pub(super) demand: Demand,
-    heard: Instant,
+    pub(super) demand: PullDemand,
+    last_arrival: Instant,
     /// How many messages were read, statuses included.
     read: u64,
 }
 
-impl Inbox {
-    pub(super) async fn open(connection: Arc<Connection>) -> Result<Self, CallError> {
+impl PullInbox {
+    pub(super) async fn open(connection: Arc<NatsConnection>) -> Result<Self, NatsRequestError> {
         let prefix = format!("{}.", connection.nats.new_inbox());
         let subscribing = connection.nats.subscribe(format!("{prefix}*"));
         let subscriber = match tokio::time::timeout(Duration::from_secs(5), subscribing).await {
             Ok(Ok(subscriber)) => subscriber,
-            Ok(Err(_)) => return Err(CallError::Disconnected),
-            Err(_) => return Err(CallError::TimedOut),
+            Ok(Err(_)) => return Err(NatsRequestError::Disconnected),
+            Err(_) => return Err(NatsRequestError::TimedOut),
         };
         Ok(Self {
             connection,
             subscriber,
             prefix,
-            demand: Demand::default(),
-            heard: Instant::now(),
+            demand: PullDemand::default(),
+            last_arrival: Instant::now(),
             read: 0,
         })
     }
@@ -92,8 +92,8 @@ impl Inbox {
         &mut self,
         subject: &Subject,
         batch: usize,
-        timing: &Timing,
-    ) -> Result<(), CallError> {
+        timing: &PullTiming,
+    ) -> Result<(), NatsRequestError> {
         let batch = batch.min(timing.max_batch);
         let request = if timing.no_wait {
             json!({ "batch": batch, "no_wait": true })
@@ -108,7 +108,7 @@ impl Inbox {
         let reply = format!("{}{number}", self.prefix);
         let payload = Bytes::from(request.to_string());
         if self.demand.outstanding() == 0 {
-            self.heard = Instant::now();
+            self.last_arrival = Instant::now();
         }
         self.connection
             .publish(
@@ -139,30 +139,30 @@ impl Inbox {
 
     fn sort(&mut self, message: Option<Message>) -> Arrival {
         let Some(message) = message else {
-            return Arrival::Over;
+            return Arrival::Closed;
         };
-        self.heard = Instant::now();
+        self.last_arrival = Instant::now();
         self.read += 1;
         // A stored message may carry any status line that its publisher liked; only its reply
         // subject tells that it is a delivery.
         let delivered = message
             .reply
             .as_ref()
-            .is_some_and(|reply| Delivery::parse(reply).is_some());
+            .is_some_and(|reply| AckSubject::parse(reply).is_some());
         let number = message
             .subject
             .strip_prefix(self.prefix.as_str())
             .and_then(|number| number.parse().ok());
-        match (delivered, number, Status::of(&message)) {
+        match (delivered, number, PullStatus::of(&message)) {
             (false, Some(number), Some(status)) => {
                 match &status {
-                    Status::Ended { left } | Status::Paused { left, .. } => {
+                    PullStatus::Ended { left } | PullStatus::Paused { left, .. } => {
                         self.demand.ended(number, *left)
                     }
-                    Status::NoResponders | Status::Deleted | Status::Unusable { .. } => {
-                        self.demand.reset()
-                    }
-                    Status::Heartbeat => {}
+                    PullStatus::NoResponders
+                    | PullStatus::Deleted
+                    | PullStatus::Unusable { .. } => self.demand.reset(),
+                    PullStatus::Heartbeat => {}
                 }
                 Arrival::Status(status)
             }
@@ -174,8 +174,8 @@ impl Inbox {
     }
 
     /// Whether requests are open and the server has been silent about them for too long.
-    pub(super) fn is_silent(&self, timing: &Timing) -> bool {
-        self.demand.outstanding() > 0 && self.heard.elapsed() > timing.silence_timeout()
+    pub(super) fn is_silent(&self, timing: &PullTiming) -> bool {
+        self.demand.outstanding() > 0 && self.last_arrival.elapsed() > timing.silence_timeout()
     }
 
     /// Why the server refuses this inbox, if it does.
@@ -190,14 +190,14 @@ impl Inbox {
     /// of messages that is beyond all that may be in flight, and what is missing to that number is
     /// filled up with refusals: a pull request that cannot be read is answered with a status. Server
     /// and client count the same messages, so nothing is sent that is not received.
-    pub(super) async fn end(&mut self, subject: &Subject) -> Result<(), CallError> {
+    pub(super) async fn end(&mut self, subject: &Subject) -> Result<(), NatsRequestError> {
         if self.demand.outstanding() == 0 {
             let ended = self.subscriber.unsubscribe().await;
-            return ended.map_err(|_| CallError::Disconnected);
+            return ended.map_err(|_| NatsRequestError::Disconnected);
         }
         let more = self.demand.most_in_flight();
         let ended = self.subscriber.unsubscribe_after(self.read + more).await;
-        ended.map_err(|_| CallError::Disconnected)?;
+        ended.map_err(|_| NatsRequestError::Disconnected)?;
         for _ in 0..more {
             let (reply, unreadable) = (format!("{}0", self.prefix), Bytes::from_static(b"{"));
             self.connection
