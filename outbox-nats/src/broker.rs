@@ -401,7 +401,7 @@ fn check_name(name: &str) -> Result<(), BrokerError> {
 impl fmt::Debug for JetStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JetStream")
-            .field("servers", &self.inner.settings.servers.shown())
+            .field("servers", &self.inner.settings.servers.display_addresses())
             .field("namespace", &self.scope.namespace.get())
             .field("connected", &self.is_connected())
             .finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! How a [`JetStream`] is set up.
+//! Collects the settings of a [`JetStream`], and makes its first connection.
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use crate::{
     api::Api,
     broker::{Inner, JetStream},
-    connection::{ConnectSettings, ReconnectingClient},
+    connection::{ClientCertificate, ConnectSettings, ReconnectingClient},
     credentials::Credentials,
     dlq::DeadLetterOptions,
     durable::position::DurablePositions,
@@ -63,7 +63,7 @@ pub struct JetStreamBuilder {
     name: String,
     require_tls: bool,
     root_certificates: Vec<PathBuf>,
-    client_certificate: Option<(PathBuf, PathBuf)>,
+    client_certificate: Option<ClientCertificate>,
     connect_timeout: Duration,
     ping_interval: Duration,
     request_timeout: Duration,
@@ -171,7 +171,10 @@ impl JetStreamBuilder {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.client_certificate = Some((certificate.into(), key.into()));
+        self.client_certificate = Some(ClientCertificate {
+            certificate: certificate.into(),
+            key: key.into(),
+        });
         self
     }
 
@@ -333,7 +336,7 @@ impl JetStreamBuilder {
     }
 }
 
-/// Asks whether there is JetStream at all, so that nothing else times out without a reason.
+/// Checks that the server has JetStream. Without this check, later requests would fail with less helpful errors.
 async fn check_jetstream(api: &Api) -> Result<(), BrokerError> {
     match api.account().await {
         Err(error) if error.is_denied() => Ok(()),

@@ -1,4 +1,4 @@
-//! Server URLs: parsed once, their credentials taken out so that no log can show them.
+//! Parses the URLs of the servers, and separates the credentials from them so that no log can show the credentials.
 
 use std::{collections::BTreeSet, io};
 
@@ -11,12 +11,12 @@ use crate::credentials::Credentials;
 #[derive(Debug, Clone)]
 pub(crate) struct Servers {
     pub(crate) addresses: Vec<ServerAddr>,
-    /// Of the first URL that has any.
+    /// The credentials of the first URL that has any.
     pub(crate) credentials: Option<Credentials>,
 }
 
 impl Servers {
-    /// Reads URLs; each may be a comma-separated list.
+    /// Parses URLs. Each string may be a comma-separated list.
     pub(crate) fn parse(urls: &[String]) -> Result<Self, BrokerError> {
         let mut servers = Self {
             addresses: Vec::new(),
@@ -50,7 +50,7 @@ impl Servers {
             self.credentials = credentials(&address);
         }
         let mut url = address.into_inner();
-        // Both fail only for URLs that cannot have a host.
+        // These two setters fail only for a URL without a host, which was refused above.
         let _ = url.set_username("");
         let _ = url.set_password(None);
         let address = ServerAddr::from_url(url).map_err(|error| {
@@ -60,8 +60,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Hosts and ports, for messages.
-    pub(crate) fn shown(&self) -> String {
+    /// Returns the hosts and ports, for logs and errors.
+    pub(crate) fn display_addresses(&self) -> String {
         self.addresses
             .iter()
             .map(shown)
@@ -69,7 +69,8 @@ impl Servers {
             .join(", ")
     }
 
-    /// Sorted hosts and ports, to compare with those of other processes. The loopback addresses have one spelling.
+    /// Returns the sorted hosts and ports, for a comparison with those of other processes. All loopback addresses
+    /// become `localhost`.
     pub(crate) fn comparable(&self) -> Vec<String> {
         let addresses = self.addresses.iter().map(|address| {
             match address.host().to_ascii_lowercase().as_str() {
@@ -101,19 +102,12 @@ fn credentials(address: &ServerAddr) -> Option<Credentials> {
     })
 }
 
-/// Undoes percent-encoding; what is no valid escape stays.
+/// Decodes percent-encoding. An invalid escape is kept as it is.
 fn decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&first, tail)) = rest.split_first() {
-        let escaped = (first == b'%')
-            .then(|| tail.get(..2))
-            .flatten()
-            // `from_str_radix` also accepts a sign.
-            .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match escaped {
+        match escaped_byte(rest) {
             Some(byte) => {
                 bytes.push(byte);
                 rest = tail.get(2..).unwrap_or_default();
@@ -125,6 +119,16 @@ fn decode(text: &str) -> String {
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns the byte of the `%XX` escape with which `text` begins, if there is one.
+fn escaped_byte(text: &[u8]) -> Option<u8> {
+    let digits = text.strip_prefix(b"%")?.get(..2)?;
+    // `from_str_radix` would also accept a sign.
+    if !digits.iter().all(u8::is_ascii_hexdigit) {
+        return None;
+    }
+    u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
 }
 
 fn configuration(message: impl Into<String>) -> BrokerError {
@@ -146,7 +150,7 @@ mod tests {
             panic!("no user")
         };
         assert_eq!((user.as_str(), password.as_str()), ("us@er", "p#/s"));
-        assert_eq!(servers.shown(), "127.0.0.1:4222, [::1]:4223");
+        assert_eq!(servers.display_addresses(), "127.0.0.1:4222, [::1]:4223");
         let debug = format!("{servers:?}");
         assert!(
             !debug.contains("p#/s") && !debug.contains("p%23"),

@@ -147,7 +147,7 @@ impl Api {
         let subject = self.subject(suffix);
         // A refused subject is not used again for a while, since the server logs an error each time.
         let connection = self.client.current();
-        if let Some(text) = connection.and_then(|connection| connection.refused(&subject)) {
+        if let Some(text) = connection.and_then(|connection| connection.denial(&subject)) {
             return Err(ApiError::Request {
                 error: NatsRequestError::Denied(text),
                 subject,

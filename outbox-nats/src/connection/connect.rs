@@ -1,4 +1,4 @@
-//! Opens connections.
+//! Opens connections to NATS, with the reconnection of async-nats switched off.
 
 use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use super::single::NatsConnection;
 use crate::{credentials::Credentials, servers::Servers, version::Version};
 
-/// Nothing listens there: see [`Dialer::dial`].
+/// An address at which nothing listens. [`Dialer::dial`] uses it to keep async-nats from reconnecting.
 const NOWHERE: &str = "nats://127.0.0.1:0";
 
-/// How to connect.
+/// The builder's settings for each new connection.
 #[derive(Clone)]
 pub(crate) struct ConnectSettings {
     pub(crate) servers: Servers,
@@ -23,12 +23,19 @@ pub(crate) struct ConnectSettings {
     pub(crate) name: String,
     pub(crate) require_tls: bool,
     pub(crate) root_certificates: Vec<PathBuf>,
-    pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
+    pub(crate) client_certificate: Option<ClientCertificate>,
     pub(crate) connect_timeout: Duration,
     pub(crate) ping_interval: Duration,
 }
 
-/// Why there is no connection.
+/// The files with which the client authenticates in TLS.
+#[derive(Clone)]
+pub(crate) struct ClientCertificate {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+}
+
+/// The failure of an attempt to connect. Unlike a `BrokerError`, it can be cloned for all waiting callers.
 #[derive(Debug, Clone)]
 pub(crate) struct DialError {
     pub(crate) kind: BrokerErrorKind,
@@ -37,7 +44,7 @@ pub(crate) struct DialError {
 }
 
 impl DialError {
-    fn because(mut self, cause: impl Error + Send + Sync + 'static) -> Self {
+    fn with_cause(mut self, cause: impl Error + Send + Sync + 'static) -> Self {
         self.cause = Some(Arc::new(cause));
         self
     }
@@ -57,7 +64,7 @@ impl From<&DialError> for BrokerError {
     }
 }
 
-/// async-nats' error, displayed as its source, which says more than the error's own text.
+/// An error of async-nats that is displayed as its source, because the source has the details.
 #[derive(Debug)]
 struct ConnectCause(ConnectError);
 
@@ -83,13 +90,14 @@ pub(super) struct Connected {
     pub(super) events: mpsc::UnboundedReceiver<Event>,
 }
 
+/// Opens the successive connections of one client.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     settings: Arc<ConnectSettings>,
-    /// Other servers of the cluster, as the last connection was told.
+    /// The cluster's other servers, which the server announced on the last connection.
     discovered: Vec<ServerAddr>,
-    /// How many connections were made.
-    made: u64,
+    /// The number of connections so far, which is also the number of the latest connection.
+    connection_count: u64,
 }
 
 impl Dialer {
@@ -97,20 +105,19 @@ impl Dialer {
         Self {
             settings,
             discovered: Vec::new(),
-            made: 0,
+            connection_count: 0,
         }
     }
 
-    pub(super) fn shown(&self) -> String {
-        self.settings.servers.shown()
+    pub(super) fn display_addresses(&self) -> String {
+        self.settings.servers.display_addresses()
     }
 
-    /// Makes a connection that lives once.
+    /// Opens a connection that ends when it breaks, and never reconnects.
     ///
-    /// async-nats would reconnect automatically, keep what was queued and send it later, and go on
-    /// trying for ever after all its handles are gone. So once connected, its list of servers is
-    /// replaced by a place where nothing listens: when the connection breaks, it ends together
-    /// with its queue, and we make the next one.
+    /// async-nats would reconnect automatically, and then send old requests from its queue. It would also keep trying
+    /// after all its handles are dropped. So after the handshake, its list of servers is replaced by [`NOWHERE`]. A
+    /// broken connection then ends together with its queue, and the caller dials again.
     pub(super) async fn dial(&mut self) -> Result<Connected, DialError> {
         let mut addresses = self.settings.servers.addresses.clone();
         addresses.extend(self.discovered.iter().cloned());
@@ -146,7 +153,7 @@ impl Dialer {
         let client = options
             .connect(addresses)
             .await
-            .map_err(|error| self.refused(error))?;
+            .map_err(|error| self.connect_error(error))?;
         let version = client.server_info().version;
         if Version::parse(&version).is_none_or(|version| version < Version::OLDEST) {
             return Err(self.error(
@@ -158,24 +165,21 @@ impl Dialer {
             ));
         }
         self.discover(&client).await;
-        let lost = |_| {
+        let lost = || {
             self.error(
                 BrokerErrorKind::Unavailable,
                 "the connection was lost at once",
             )
         };
-        client.set_server_pool(NOWHERE).await.map_err(lost)?;
+        client.set_server_pool(NOWHERE).await.map_err(|_| lost())?;
         let inbox = format!("{}.", client.new_inbox());
-        let lost = |_| {
-            self.error(
-                BrokerErrorKind::Unavailable,
-                "the connection was lost at once",
-            )
-        };
-        let replies = client.subscribe(format!("{inbox}*")).await.map_err(lost)?;
-        self.made += 1;
+        let replies = client
+            .subscribe(format!("{inbox}*"))
+            .await
+            .map_err(|_| lost())?;
+        self.connection_count += 1;
         Ok(Connected {
-            connection: NatsConnection::new(self.made, client, inbox),
+            connection: NatsConnection::new(self.connection_count, client, inbox),
             replies,
             events,
         })
@@ -193,7 +197,7 @@ impl Dialer {
         for path in &settings.root_certificates {
             options = options.add_root_certificates(path.clone());
         }
-        if let Some((certificate, key)) = &settings.client_certificate {
+        if let Some(ClientCertificate { certificate, key }) = &settings.client_certificate {
             options = options.add_client_certificate(certificate.clone(), key.clone());
         }
         if let Some(prefix) = &settings.inbox_prefix {
@@ -208,11 +212,12 @@ impl Dialer {
             Some(credentials) => credentials.apply(options).await.map_err(|error| {
                 let why = format!("the {credentials:?} cannot be read");
                 self.error(BrokerErrorKind::Configuration, &why)
-                    .because(error)
+                    .with_cause(error)
             }),
         }
     }
 
+    /// Remembers the servers that the cluster has announced, so that the next attempt can try them too.
     async fn discover(&mut self, client: &Client) {
         if let Ok(pool) = client.server_pool().await {
             self.discovered = pool
@@ -225,7 +230,7 @@ impl Dialer {
         }
     }
 
-    fn refused(&self, error: ConnectError) -> DialError {
+    fn connect_error(&self, error: ConnectError) -> DialError {
         let kind = match error.kind() {
             ConnectErrorKind::ServerParse
             | ConnectErrorKind::Authentication
@@ -236,7 +241,7 @@ impl Dialer {
             | ConnectErrorKind::Io
             | ConnectErrorKind::MaxReconnects => BrokerErrorKind::Unavailable,
         };
-        self.error(kind, "").because(ConnectCause(error))
+        self.error(kind, "").with_cause(ConnectCause(error))
     }
 
     fn error(&self, kind: BrokerErrorKind, why: &str) -> DialError {
@@ -248,7 +253,7 @@ impl Dialer {
             kind,
             text: format!(
                 "could not connect to NATS at {}{with}{colon}{why}",
-                self.shown()
+                self.display_addresses()
             ),
             cause: None,
         }

@@ -1,4 +1,4 @@
-//! A NATS client that replaces its connection when the connection is lost.
+//! Provides a NATS client that replaces its connection when the connection is lost.
 
 mod connect;
 mod multiplexer;
@@ -18,27 +18,28 @@ use self::{
     reconnect::{ClientState, supervise},
 };
 pub(crate) use self::{
-    connect::{ConnectSettings, DialError},
+    connect::{ClientCertificate, ConnectSettings, DialError},
     multiplexer::{NatsRequestError, Reply},
     single::NatsConnection,
     violation::subject as violated_subject,
 };
 
-/// A handle on a supervised connection; when the last one is dropped, the connection closes.
+/// A handle of a connection that a background task replaces when it is lost. Dropping the last handle closes the
+/// connection.
 #[derive(Debug, Clone)]
 pub(crate) struct ReconnectingClient {
     state: watch::Receiver<ClientState>,
 }
 
 impl ReconnectingClient {
-    /// Starts connecting.
+    /// Spawns the task that connects, and returns without waiting for the connection.
     pub(crate) fn open(settings: Arc<ConnectSettings>) -> Self {
         let (sender, state) = watch::channel(ClientState::Connecting);
         tokio::spawn(supervise(Dialer::new(settings), sender));
         Self { state }
     }
 
-    /// The connection, if it is up.
+    /// Returns the current connection, or `None` while the client is not connected.
     pub(crate) fn current(&self) -> Option<Arc<NatsConnection>> {
         match &*self.state.borrow() {
             ClientState::Up(connection) => Some(connection.clone()),
@@ -46,7 +47,7 @@ impl ReconnectingClient {
         }
     }
 
-    /// Waits for the connection or for the first failure to make it.
+    /// Waits until an attempt to connect has succeeded or failed.
     pub(crate) async fn first_attempt(&self) -> Result<Arc<NatsConnection>, Arc<DialError>> {
         let mut state = self.state.clone();
         let outcome = state
@@ -78,7 +79,8 @@ impl ReconnectingClient {
         }
     }
 
-    /// A request that may be repeated: when a connection is lost, it is sent again over the next.
+    /// Sends a request and waits for its reply. If the connection is lost before the time-out, the request is sent
+    /// again on the next connection, so the request must be idempotent.
     pub(crate) async fn request(
         &self,
         subject: &Subject,
@@ -98,7 +100,7 @@ impl ReconnectingClient {
                 .await
             {
                 Err(NatsRequestError::Disconnected) if Instant::now() < deadline => {
-                    // The next connection is another one, or this one's end is about to be seen.
+                    // The state can still show the lost connection. The pause prevents a busy loop until it changes.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 reply => return reply,
@@ -106,7 +108,7 @@ impl ReconnectingClient {
         }
     }
 
-    /// Why the last attempt to connect failed, if the client is down for that.
+    /// Returns the error of the last attempt to connect, if that attempt has failed.
     pub(crate) fn connect_error(&self) -> Option<Arc<DialError>> {
         match &*self.state.borrow() {
             ClientState::Down(error) => Some(error.clone()),

@@ -1,10 +1,10 @@
-//! The reply multiplexer: passes each reply of a connection to its request.
+//! Passes each reply that arrives on a connection to the request that waits for it.
 //!
-//! All requests of a connection share one inbox subscription; the last token of the reply subject
-//! says whose reply it is. An entry lives until its reply, its time-out, the end of the connection,
-//! a refusal of its subject, or the drop of its [`PendingRequest`], whichever comes first.
+//! All requests of a connection share one subscription for their replies. The last token of a reply's subject
+//! identifies the request. A request stays open until its reply arrives, its deadline passes, the connection ends, the
+//! server denies its subject, or its [`PendingRequest`] is dropped.
 //!
-//! With the requests of async-nats, the relay is a tenth slower.
+//! async-nats has a multiplexer too, but with that one the relay is a tenth slower.
 
 use std::{
     fmt,
@@ -19,23 +19,23 @@ use futures_util::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-/// A reply, reduced to what is needed.
+/// The reply to a request. No caller needs the reply's headers.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) payload: Bytes,
 }
 
-/// Why there is no reply.
+/// The reason why a request has got no reply.
 #[derive(Debug, Clone)]
 pub(crate) enum NatsRequestError {
     /// The connection is down, or went down while waiting.
     Disconnected,
     TimedOut,
-    /// Nobody listens on the subject.
+    /// The server has no subscriber for the request's subject.
     NoResponders,
-    /// The server refused the subject; its text.
+    /// The server has denied a permission that the request needs. The value is the server's error text.
     Denied(Arc<str>),
-    /// The client refused to send it; why.
+    /// async-nats has refused to send the request, for the given reason.
     Invalid(String),
 }
 
@@ -53,24 +53,27 @@ impl fmt::Display for NatsRequestError {
 
 impl std::error::Error for NatsRequestError {}
 
+/// The open requests of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyMultiplexer {
-    slots: Mutex<RequestTable>,
+    table: Mutex<RequestTable>,
 }
 
 #[derive(Debug, Default)]
 struct RequestTable {
     slots: Vec<RequestSlot>,
+    /// The indices of the slots without a request.
     free: Vec<usize>,
-    /// Set once nothing can be answered any more.
+    /// The error for all new requests. It is set when the connection can receive no more replies.
     closed: Option<NatsRequestError>,
 }
 
 #[derive(Debug, Default)]
 struct RequestSlot {
-    /// Counts the uses of this slot, so that a late reply never reaches a later call.
+    /// The number of requests that have used this slot. A late reply has an old generation, so it cannot reach the
+    /// slot's next request.
     generation: u32,
-    call: Option<OpenRequest>,
+    request: Option<OpenRequest>,
 }
 
 #[derive(Debug)]
@@ -80,141 +83,173 @@ struct OpenRequest {
     sender: oneshot::Sender<Result<Reply, NatsRequestError>>,
 }
 
+/// The identity of a request. In hexadecimal, it is the last token of the request's reply subject.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RequestId {
+    index: usize,
+    generation: u32,
+}
+
+impl RequestId {
+    fn parse(token: &str) -> Option<Self> {
+        let bits = u64::from_str_radix(token, 16).ok()?;
+        Some(Self {
+            index: usize::try_from(bits & 0xffff_ffff).ok()?,
+            generation: u32::try_from(bits >> 32).ok()?,
+        })
+    }
+}
+
+impl fmt::LowerHex for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let high = u64::from(self.generation) << 32;
+        let low = self.index as u64 & 0xffff_ffff;
+        fmt::LowerHex::fmt(&(high | low), f)
+    }
+}
+
 impl ReplyMultiplexer {
-    /// Registers a call; returns the request to wait with and the token of the reply subject.
+    /// Registers a request before it is sent, and returns the handle that waits for its reply.
     pub(crate) fn register(
         self: &Arc<Self>,
         subject: Subject,
         timeout: Duration,
-    ) -> Result<(PendingRequest, u64), NatsRequestError> {
-        let mut slots = self.lock();
-        if let Some(error) = &slots.closed {
+    ) -> Result<PendingRequest, NatsRequestError> {
+        let mut table = self.lock();
+        if let Some(error) = &table.closed {
             return Err(error.clone());
         }
         let (sender, receiver) = oneshot::channel();
-        let index = slots.free.pop().unwrap_or_else(|| {
-            slots.slots.push(RequestSlot::default());
-            slots.slots.len() - 1
+        let id = table.insert(OpenRequest {
+            subject,
+            deadline: Instant::now() + timeout,
+            sender,
         });
-        let deadline = Instant::now() + timeout;
-        let generation = match slots.slots.get_mut(index) {
-            Some(slot) => {
-                slot.generation = slot.generation.wrapping_add(1);
-                slot.call = Some(OpenRequest {
-                    subject,
-                    deadline,
-                    sender,
-                });
-                slot.generation
-            }
-            None => 0,
-        };
-        drop(slots);
-        let request = PendingRequest {
+        drop(table);
+        Ok(PendingRequest {
             multiplexer: self.clone(),
-            index,
-            generation,
-            waiting: ReplyState::For(receiver),
-        };
-        Ok((request, token(index, generation)))
+            id,
+            state: ReplyState::Awaited(receiver),
+        })
     }
 
-    /// Passes a reply to the caller that waits for it.
+    /// Passes a reply to the caller that waits for it. `token` is the last token of the reply's subject.
     pub(crate) fn resolve(&self, token: &str, result: Result<Reply, NatsRequestError>) {
-        let Some((index, generation)) = parse(token) else {
+        let Some(id) = RequestId::parse(token) else {
             return;
         };
-        if let Some(call) = self.take(index, generation) {
-            let _ = call.sender.send(result);
+        if let Some(request) = self.remove(id) {
+            let _ = request.sender.send(result);
         }
     }
 
-    /// Ends all calls to a subject that the server refused.
+    /// Fails all open requests to a subject for which the server has denied the permission.
     pub(crate) fn deny(&self, subject: &str, text: &Arc<str>) {
-        self.end(
-            |call| call.subject.as_str() == subject,
+        self.fail_where(
+            |request| request.subject.as_str() == subject,
             &NatsRequestError::Denied(text.clone()),
         );
     }
 
-    /// Ends all calls whose time is over.
+    /// Fails all open requests whose deadline has passed.
     pub(crate) fn expire(&self, now: Instant) {
-        self.end(|call| call.deadline <= now, &NatsRequestError::TimedOut);
+        self.fail_where(
+            |request| request.deadline <= now,
+            &NatsRequestError::TimedOut,
+        );
     }
 
-    /// Ends all calls, and every later one at once.
+    /// Fails all open requests, and makes each later registration fail at once.
     pub(crate) fn close(&self, error: &NatsRequestError) {
         self.lock().closed.get_or_insert(error.clone());
-        self.end(|_| true, error);
+        self.fail_where(|_| true, error);
     }
 
-    fn end(&self, over: impl Fn(&OpenRequest) -> bool, error: &NatsRequestError) {
-        let mut slots = self.lock();
-        let RequestTable { slots, free, .. } = &mut *slots;
+    fn fail_where(&self, is_affected: impl Fn(&OpenRequest) -> bool, error: &NatsRequestError) {
+        let mut table = self.lock();
+        let RequestTable { slots, free, .. } = &mut *table;
         for (index, slot) in slots.iter_mut().enumerate() {
-            if slot.call.as_ref().is_some_and(&over)
-                && let Some(call) = slot.call.take()
-            {
+            if let Some(request) = slot.request.take_if(|request| is_affected(request)) {
                 free.push(index);
-                let _ = call.sender.send(Err(error.clone()));
+                let _ = request.sender.send(Err(error.clone()));
             }
         }
     }
 
-    fn take(&self, index: usize, generation: u32) -> Option<OpenRequest> {
-        let mut slots = self.lock();
-        let slot = slots
+    fn remove(&self, id: RequestId) -> Option<OpenRequest> {
+        let mut table = self.lock();
+        let slot = table
             .slots
-            .get_mut(index)
-            .filter(|slot| slot.generation == generation)?;
-        let call = slot.call.take()?;
-        slots.free.push(index);
-        Some(call)
+            .get_mut(id.index)
+            .filter(|slot| slot.generation == id.generation)?;
+        let request = slot.request.take()?;
+        table.free.push(id.index);
+        Some(request)
     }
 
     fn lock(&self) -> MutexGuard<'_, RequestTable> {
-        self.slots.lock()
+        self.table.lock()
     }
 }
 
-/// Waits for the reply of one call; dropping it forgets the call.
+impl RequestTable {
+    /// Stores a request in a free slot, or in a new slot if none is free.
+    fn insert(&mut self, request: OpenRequest) -> RequestId {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(RequestSlot::default());
+            self.slots.len() - 1
+        });
+        let generation = match self.slots.get_mut(index) {
+            Some(slot) => {
+                slot.generation = slot.generation.wrapping_add(1);
+                slot.request = Some(request);
+                slot.generation
+            }
+            None => 0,
+        };
+        RequestId { index, generation }
+    }
+}
+
+/// The caller's handle of an open request. Dropping the handle frees the request's slot.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     multiplexer: Arc<ReplyMultiplexer>,
-    index: usize,
-    generation: u32,
-    waiting: ReplyState,
+    pub(super) id: RequestId,
+    state: ReplyState,
 }
 
 #[derive(Debug)]
 enum ReplyState {
-    For(oneshot::Receiver<Result<Reply, NatsRequestError>>),
-    /// It came before anybody asked.
-    Early(Result<Reply, NatsRequestError>),
-    Over,
+    /// The result has not been received from the multiplexer yet.
+    Awaited(oneshot::Receiver<Result<Reply, NatsRequestError>>),
+    /// The result came while the request was still being sent, and is kept for [`PendingRequest::reply`].
+    Buffered(Result<Reply, NatsRequestError>),
+    /// The caller has taken the result.
+    Taken,
 }
 
 impl PendingRequest {
-    /// The reply. Not to be awaited again after it resolved.
+    /// Waits for the reply. After one call has returned, further calls return `Disconnected`.
     pub(crate) async fn reply(&mut self) -> Result<Reply, NatsRequestError> {
-        let reply = match &mut self.waiting {
-            ReplyState::For(receiver) => receiver
+        let reply = match &mut self.state {
+            ReplyState::Awaited(receiver) => receiver
                 .await
                 .unwrap_or(Err(NatsRequestError::Disconnected)),
-            ReplyState::Early(reply) => {
+            ReplyState::Buffered(reply) => {
                 std::mem::replace(reply, Err(NatsRequestError::Disconnected))
             }
-            ReplyState::Over => Err(NatsRequestError::Disconnected),
+            ReplyState::Taken => Err(NatsRequestError::Disconnected),
         };
-        self.waiting = ReplyState::Over;
+        self.state = ReplyState::Taken;
         reply
     }
 
-    /// Waits until the reply is there, and leaves it there.
-    pub(super) fn poll_early(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let ReplyState::For(receiver) = &mut self.waiting {
+    /// Polls for the request's result, and keeps the result for [`reply`](Self::reply).
+    pub(super) fn poll_buffer(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let ReplyState::Awaited(receiver) = &mut self.state {
             let reply = ready!(receiver.poll_unpin(cx));
-            self.waiting = ReplyState::Early(reply.unwrap_or(Err(NatsRequestError::Disconnected)));
+            self.state = ReplyState::Buffered(reply.unwrap_or(Err(NatsRequestError::Disconnected)));
         }
         Poll::Ready(())
     }
@@ -222,22 +257,10 @@ impl PendingRequest {
 
 impl Drop for PendingRequest {
     fn drop(&mut self) {
-        if matches!(self.waiting, ReplyState::For(_)) {
-            drop(self.multiplexer.take(self.index, self.generation));
+        if matches!(self.state, ReplyState::Awaited(_)) {
+            drop(self.multiplexer.remove(self.id));
         }
     }
-}
-
-fn token(index: usize, generation: u32) -> u64 {
-    (u64::from(generation) << 32) | (index as u64 & 0xffff_ffff)
-}
-
-fn parse(token: &str) -> Option<(usize, u32)> {
-    let token = u64::from_str_radix(token, 16).ok()?;
-    Some((
-        usize::try_from(token & 0xffff_ffff).ok()?,
-        u32::try_from(token >> 32).ok()?,
-    ))
 }
 
 #[cfg(test)]
@@ -250,12 +273,12 @@ mod tests {
         })
     }
 
-    fn waiting(multiplexer: &ReplyMultiplexer) -> usize {
+    fn open_requests(multiplexer: &ReplyMultiplexer) -> usize {
         multiplexer
             .lock()
             .slots
             .iter()
-            .filter(|slot| slot.call.is_some())
+            .filter(|slot| slot.request.is_some())
             .count()
     }
 
@@ -264,12 +287,12 @@ mod tests {
     #[tokio::test]
     async fn a_reply_reaches_its_call_once() {
         let multiplexer = Arc::new(ReplyMultiplexer::default());
-        let (mut first, token) = multiplexer.register("a".into(), LONG).unwrap();
-        let token = format!("{token:x}");
+        let mut first = multiplexer.register("a".into(), LONG).unwrap();
+        let token = format!("{:x}", first.id);
         multiplexer.resolve(&token, reply());
         assert!(first.reply().await.is_ok());
-        let (mut second, _) = multiplexer.register("a".into(), LONG).unwrap();
-        // A late second reply to the first call, whose slot is used again.
+        let mut second = multiplexer.register("a".into(), LONG).unwrap();
+        // A late second reply to the first request must not reach the second request, which has the same slot.
         multiplexer.resolve(&token, reply());
         assert!(
             tokio::time::timeout(Duration::from_millis(5), second.reply())
@@ -281,11 +304,11 @@ mod tests {
     #[tokio::test]
     async fn nothing_leaks() {
         let multiplexer = Arc::new(ReplyMultiplexer::default());
-        let (dropped, _) = multiplexer.register("a".into(), LONG).unwrap();
+        let dropped = multiplexer.register("a".into(), LONG).unwrap();
         drop(dropped);
-        let (mut expired, _) = multiplexer.register("b".into(), Duration::ZERO).unwrap();
-        let (mut denied, _) = multiplexer.register("c".into(), LONG).unwrap();
-        let (mut closed, _) = multiplexer.register("d".into(), LONG).unwrap();
+        let mut expired = multiplexer.register("b".into(), Duration::ZERO).unwrap();
+        let mut denied = multiplexer.register("c".into(), LONG).unwrap();
+        let mut closed = multiplexer.register("d".into(), LONG).unwrap();
         multiplexer.expire(Instant::now());
         multiplexer.deny("c", &"no".into());
         multiplexer.close(&NatsRequestError::Disconnected);
@@ -305,7 +328,7 @@ mod tests {
             multiplexer.register("e".into(), LONG),
             Err(NatsRequestError::Disconnected)
         ));
-        assert_eq!(waiting(&multiplexer), 0);
+        assert_eq!(open_requests(&multiplexer), 0);
         let slots = multiplexer.lock();
         assert_eq!(slots.slots.len(), slots.free.len());
     }

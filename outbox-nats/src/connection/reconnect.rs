@@ -1,4 +1,10 @@
-//! Keeps a client connected: one connection after the other.
+//! Keeps a client connected. One task opens a connection, serves it until it is lost, and opens the next one.
+//!
+//! | state | meaning | next state |
+//! |---|---|---|
+//! | `Connecting` | No attempt has ended since the start, or since the last connection was lost | `Up` or `Down` |
+//! | `Up` | The connection works | `Connecting` |
+//! | `Down` | The last attempt has failed. The task tries again after a growing pause | `Up` or `Down` |
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,26 +24,40 @@ use super::{
 };
 use crate::text::chain;
 
-/// How often time-outs are looked for.
-const TICK: Duration = Duration::from_millis(250);
+/// The interval at which open requests are checked for a passed deadline.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
-/// A failure that goes on is logged again after this.
+/// The time after which an unchanged failure to connect is logged again.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]
 pub(super) enum ClientState {
-    /// The first attempt, or the first after a loss, is running.
+    /// The first attempt to connect is under way, after the start or after a lost connection.
     Connecting,
     Up(Arc<NatsConnection>),
     /// The last attempt failed.
     Down(Arc<DialError>),
 }
 
-/// Runs until the last [`Client`](super::Client) is gone.
+/// Why [`serve`] has stopped serving a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ServeEnd {
+    ConnectionLost,
+    /// The last handle of the client was dropped, so no new connection is needed.
+    ClientDropped,
+}
+
+/// The last failure to connect that was logged.
+struct LoggedFailure {
+    text: String,
+    at: Instant,
+}
+
+/// Connects and reconnects until the last [`ReconnectingClient`](super::ReconnectingClient) is dropped.
 pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<ClientState>) {
     let mut pause = FIRST_PAUSE;
-    let mut logged: Option<(String, Instant)> = None;
+    let mut logged = None;
     loop {
         let dialed = tokio::select! {
             biased;
@@ -49,30 +69,28 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<ClientSta
                 let server = connected.connection.nats.server_info();
                 tracing::info!(server = %server.server_name, version = %server.version, "connected to NATS");
                 logged = None;
-                let since = Instant::now();
-                if serve(connected, &state).await {
+                let connected_at = Instant::now();
+                if serve(connected, &state).await == ServeEnd::ClientDropped {
                     return;
                 }
-                tracing::warn!(servers = %dialer.shown(), "the connection to NATS was lost");
-                // A server that drops us at once is not to be asked again at once.
-                pause = if since.elapsed() > LONGEST_PAUSE {
+                tracing::warn!(servers = %dialer.display_addresses(), "the connection to NATS was lost");
+                // The pause grows after a short-lived connection, so a server that drops each connection is not
+                // flooded.
+                pause = if connected_at.elapsed() > LONGEST_PAUSE {
                     FIRST_PAUSE
                 } else {
-                    longer(pause)
+                    doubled(pause)
                 };
                 state.send_replace(ClientState::Connecting);
             }
             Err(error) => {
-                log(&error, &mut logged);
-                // A refusal lasts until an operator acts, so ask slowly.
-                let refused = error.kind == BrokerErrorKind::Configuration;
-                pause = if refused {
-                    pause.max(Duration::from_secs(1))
-                } else {
-                    pause
-                };
+                log_failure(&error, &mut logged);
+                // Wrong credentials or settings last until an operator acts, so fast retries are useless.
+                if error.kind == BrokerErrorKind::Configuration {
+                    pause = pause.max(Duration::from_secs(1));
+                }
                 state.send_replace(ClientState::Down(Arc::new(error)));
-                pause = longer(pause);
+                pause = doubled(pause);
             }
         }
         tokio::select! {
@@ -83,23 +101,27 @@ pub(super) async fn supervise(mut dialer: Dialer, state: watch::Sender<ClientSta
     }
 }
 
-fn longer(pause: Duration) -> Duration {
+fn doubled(pause: Duration) -> Duration {
     (pause * 2).min(LONGEST_PAUSE)
 }
 
-fn log(error: &DialError, logged: &mut Option<(String, Instant)>) {
+/// Logs a failure to connect, unless the same failure was logged recently.
+fn log_failure(error: &DialError, logged: &mut Option<LoggedFailure>) {
     let text = chain(&BrokerError::from(error));
-    if logged
+    let is_due = logged
         .as_ref()
-        .is_none_or(|(known, at)| *known != text || at.elapsed() > LOG_EVERY)
-    {
+        .is_none_or(|last| last.text != text || last.at.elapsed() > LOG_EVERY);
+    if is_due {
         tracing::warn!("{text}");
-        *logged = Some((text, Instant::now()));
+        *logged = Some(LoggedFailure {
+            text,
+            at: Instant::now(),
+        });
     }
 }
 
-/// Serves one connection until it ends. Returns `true` if the client is no longer used.
-async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> bool {
+/// Passes a connection's replies to their requests, and expires requests, until the connection ends or is unused.
+async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> ServeEnd {
     let Connected {
         connection,
         mut replies,
@@ -107,36 +129,38 @@ async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> bool
     } = connected;
     let connection = Arc::new(connection);
     state.send_replace(ClientState::Up(connection.clone()));
-    let mut tick = tokio::time::interval(TICK);
+    let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let closed = state.closed();
     tokio::pin!(closed);
-    let over = loop {
+    let end = loop {
         tokio::select! {
             biased;
             message = replies.next() => match message {
                 Some(message) => {
-                    answer(&connection, &message);
-                    answer_ready(&connection, &mut replies);
+                    dispatch_reply(&connection, &message);
+                    dispatch_buffered_replies(&connection, &mut replies);
                 }
-                None => break false,
+                None => break ServeEnd::ConnectionLost,
             },
-            Some(event) = events.recv() => if !note(&connection, &event) {
-                break false;
+            Some(event) = events.recv() => match event {
+                Event::Disconnected | Event::Closed => break ServeEnd::ConnectionLost,
+                event => handle_event(&connection, &event),
             },
             _ = tick.tick() => connection.multiplexer.expire(std::time::Instant::now()),
-            () = &mut closed => break true,
+            () = &mut closed => break ServeEnd::ClientDropped,
         }
     };
     connection
         .multiplexer
         .close(&NatsRequestError::Disconnected);
-    // The connection also ends for other holders of the client, since it knows no other server.
+    // This closes the socket even if subscriptions still hold the connection. async-nats cannot reconnect, because
+    // `Dialer::dial` has removed its servers.
     let _ = connection.nats.force_reconnect().now_or_never();
-    over
+    end
 }
 
-fn answer(connection: &NatsConnection, message: &Message) {
+fn dispatch_reply(connection: &NatsConnection, message: &Message) {
     let Some(token) = message.subject.strip_prefix(connection.inbox.as_str()) else {
         return;
     };
@@ -150,23 +174,22 @@ fn answer(connection: &NatsConnection, message: &Message) {
     connection.multiplexer.resolve(token, reply);
 }
 
-/// Answers what has arrived besides, without a round through `select!` for each.
-fn answer_ready(connection: &NatsConnection, replies: &mut Subscriber) {
+/// Dispatches the replies that have already arrived, which saves one pass through `select!` per reply.
+fn dispatch_buffered_replies(connection: &NatsConnection, replies: &mut Subscriber) {
     for _ in 0..256 {
         match replies.next().now_or_never() {
-            Some(Some(message)) => answer(connection, &message),
+            Some(Some(message)) => dispatch_reply(connection, &message),
             _ => return,
         }
     }
 }
 
-/// Takes note of an event; `false` if the connection is over.
-fn note(connection: &NatsConnection, event: &Event) -> bool {
+/// Logs an event of a live connection, and records a denied permission.
+fn handle_event(connection: &NatsConnection, event: &Event) {
     match event {
-        Event::Disconnected | Event::Closed => return false,
         Event::ServerError(ServerError::Other(text)) => match violation::subject(text) {
             Some(subject) => {
-                if connection.refuse(subject, &Arc::from(text.as_str())) {
+                if connection.record_denial(subject, &Arc::from(text.as_str())) {
                     tracing::error!("NATS refused a subject: {text}");
                 }
             }
@@ -179,5 +202,4 @@ fn note(connection: &NatsConnection, event: &Event) -> bool {
         Event::LameDuckMode => tracing::info!("the NATS server is about to shut down"),
         _ => {}
     }
-    true
 }

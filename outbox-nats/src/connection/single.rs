@@ -1,4 +1,4 @@
-//! One connection, from its handshake to its end.
+//! Sends messages and requests over one connection, and remembers the subjects that the server has denied on it.
 
 use std::{
     collections::HashMap,
@@ -17,34 +17,35 @@ use tokio::task::{Unconstrained, unconstrained};
 
 use super::multiplexer::{NatsRequestError, PendingRequest, Reply, ReplyMultiplexer};
 
-/// At most so many refused subjects are remembered.
-const MAX_REFUSED: usize = 256;
-/// Permissions may be given later, so a refusal is believed for a while only.
-const BELIEVED: Duration = Duration::from_secs(60);
+/// The largest number of denied subjects that a connection remembers.
+const MAX_DENIALS: usize = 256;
+/// The time for which a denied publish is remembered. It is limited because an operator can grant the permission.
+const DENIAL_TTL: Duration = Duration::from_secs(60);
 
+/// One connection to a server, from its handshake until it breaks.
 #[derive(Debug)]
 pub(crate) struct NatsConnection {
-    /// Each connection of a client has another one.
+    /// The number that tells this connection from the client's earlier and later connections.
     pub(crate) number: u64,
     pub(crate) nats: async_nats::Client,
     pub(super) multiplexer: Arc<ReplyMultiplexer>,
     /// The prefix of reply subjects, with its dot.
     pub(super) inbox: String,
-    refused: Mutex<HashMap<String, DeniedSubject>>,
+    denials: Mutex<HashMap<String, DeniedSubject>>,
 }
 
-/// A subject that the server refused.
+/// The server's report that the user has no permission for a subject.
 #[derive(Debug)]
 struct DeniedSubject {
     text: Arc<str>,
     at: Instant,
-    /// A refused subscription stays refused for as long as the connection lives.
-    lasting: bool,
+    /// The server has denied a subscription. Such a denial does not expire, because the subscription is not made again.
+    is_subscription: bool,
 }
 
 impl DeniedSubject {
-    fn holds(&self) -> bool {
-        self.lasting || self.at.elapsed() < BELIEVED
+    fn is_current(&self) -> bool {
+        self.is_subscription || self.at.elapsed() < DENIAL_TTL
     }
 }
 
@@ -55,11 +56,12 @@ impl NatsConnection {
             nats,
             multiplexer: Arc::default(),
             inbox,
-            refused: Mutex::default(),
+            denials: Mutex::default(),
         }
     }
 
-    /// Hands a request to the connection at the first poll; the reply is then awaited with the request.
+    /// Returns a future that puts a request into the connection's send queue, beginning at its first poll. The future's
+    /// result waits for the reply.
     pub(crate) fn send(
         &self,
         subject: Subject,
@@ -67,10 +69,10 @@ impl NatsConnection {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<SendRequest<'_>, NatsRequestError> {
-        let (request, token) = self.multiplexer.register(subject.clone(), timeout)?;
-        let point = Failpoint::after(|| step(&subject, &payload) + ": sent");
-        let reply = format!("{}{token:x}", self.inbox);
-        let handing: BoxFuture<'_, _> = match headers {
+        let request = self.multiplexer.register(subject.clone(), timeout)?;
+        let point = Failpoint::after(|| failpoint_name(&subject, &payload) + ": sent");
+        let reply = format!("{}{:x}", self.inbox, request.id);
+        let enqueue: BoxFuture<'_, _> = match headers {
             Some(headers) => Box::pin(
                 self.nats
                     .publish_with_reply_and_headers(subject, reply, headers, payload),
@@ -79,13 +81,13 @@ impl NatsConnection {
         };
         Ok(SendRequest {
             request: Some(request),
-            // Unconstrained: a task's budget must not delay the hand-over past that of a later message.
-            handing: unconstrained(handing),
+            // Otherwise tokio's cooperative budget could delay this message, and let a later message overtake it.
+            enqueue: unconstrained(enqueue),
             point,
         })
     }
 
-    /// A request and its reply.
+    /// Sends a request and waits for its reply.
     pub(crate) async fn request(
         &self,
         subject: Subject,
@@ -93,7 +95,7 @@ impl NatsConnection {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Reply, NatsRequestError> {
-        let point = Failpoint::after(|| step(&subject, &payload) + ": answered");
+        let point = Failpoint::after(|| failpoint_name(&subject, &payload) + ": answered");
         let reply = self
             .send(subject, headers, payload, timeout)?
             .await?
@@ -111,7 +113,7 @@ impl NatsConnection {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<(), NatsRequestError> {
-        let point = Failpoint::after(|| step(&subject, &payload) + ": sent");
+        let point = Failpoint::after(|| failpoint_name(&subject, &payload) + ": sent");
         let sending = async {
             match reply {
                 Some(reply) => self.nats.publish_with_reply(subject, reply, payload).await,
@@ -120,7 +122,7 @@ impl NatsConnection {
         };
         match tokio::time::timeout(timeout, sending).await {
             Ok(sent) => {
-                sent.map_err(|error| unsent(&error))?;
+                sent.map_err(|error| send_error(&error))?;
                 point.passed();
                 Ok(())
             }
@@ -128,67 +130,69 @@ impl NatsConnection {
         }
     }
 
-    /// Why the server refused a subject on this connection, if it did lately.
-    pub(crate) fn refused(&self, subject: &str) -> Option<Arc<str>> {
-        let refused = self.refused.lock();
-        let refused = refused.get(subject).filter(|refused| refused.holds())?;
-        Some(refused.text.clone())
+    /// Returns the server's error text if the server has recently denied `subject` on this connection.
+    pub(crate) fn denial(&self, subject: &str) -> Option<Arc<str>> {
+        let denials = self.denials.lock();
+        let denial = denials.get(subject).filter(|denial| denial.is_current())?;
+        Some(denial.text.clone())
     }
 
-    /// Takes note that the server refused a subject; whether that is news.
-    pub(super) fn refuse(&self, subject: &str, text: &Arc<str>) -> bool {
-        let own_inbox = subject.strip_suffix('*') == Some(self.inbox.as_str());
-        if own_inbox {
+    /// Records that the server has denied `subject`, and fails the affected requests. Returns `true` if the denial was
+    /// not known yet.
+    pub(super) fn record_denial(&self, subject: &str, text: &Arc<str>) -> bool {
+        let is_reply_inbox = subject.strip_suffix('*') == Some(self.inbox.as_str());
+        // Without the subscription for replies, no request of this connection can succeed.
+        if is_reply_inbox {
             self.multiplexer
                 .close(&NatsRequestError::Denied(text.clone()));
         } else {
             self.multiplexer.deny(subject, text);
         }
-        let mut refused = self.refused.lock();
-        let news = !refused.get(subject).is_some_and(DeniedSubject::holds);
-        if news && refused.len() >= MAX_REFUSED {
-            refused.clear();
+        let mut denials = self.denials.lock();
+        let is_new = !denials.get(subject).is_some_and(DeniedSubject::is_current);
+        if is_new && denials.len() >= MAX_DENIALS {
+            denials.clear();
         }
-        let lasting = text.contains("for Subscription");
-        let refusal = DeniedSubject {
+        let denial = DeniedSubject {
             text: text.clone(),
             at: Instant::now(),
-            lasting,
+            is_subscription: text.contains("for Subscription"),
         };
-        refused.insert(subject.to_owned(), refusal);
-        news
+        denials.insert(subject.to_owned(), denial);
+        is_new
     }
 }
 
-/// A request on its way to the connection.
+/// A future that puts a request into the send queue of async-nats.
 ///
-/// There are many of them at a time, nearly all of which are soon done, so it is small, and what
-/// async-nats needs to hand a message over is on the heap for as long as that takes.
+/// The relay has many publishes in flight, and their futures must be small. So the large future of async-nats is boxed,
+/// and is freed as soon as the request is queued.
 pub(crate) struct SendRequest<'a> {
-    /// `None` when it has been sent.
+    /// The handle for the reply. It is `None` after this future has returned it.
     request: Option<PendingRequest>,
-    handing: Unconstrained<BoxFuture<'a, Result<(), PublishError>>>,
+    enqueue: Unconstrained<BoxFuture<'a, Result<(), PublishError>>>,
     point: Failpoint,
 }
 
 impl Future for SendRequest<'_> {
     type Output = Result<PendingRequest, NatsRequestError>;
 
-    /// Ready when it is sent, or answered before that is known.
+    /// Completes when the request is queued. It also completes if the request has a result first, such as a time-out
+    /// while the queue is full.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Poll::Ready(handed) = self.handing.poll_unpin(cx) {
-            handed.map_err(|error| unsent(&error))?;
+        if let Poll::Ready(enqueued) = self.enqueue.poll_unpin(cx) {
+            enqueued.map_err(|error| send_error(&error))?;
         } else if let Some(request) = &mut self.request {
-            ready!(request.poll_early(cx));
+            ready!(request.poll_buffer(cx));
         }
         self.point.passed();
         Poll::Ready(self.request.take().ok_or(NatsRequestError::Disconnected))
     }
 }
 
-/// The name of a message for a test that kills the process after it: the API's function, the kind of
-/// acknowledgement, or where it goes.
-fn step(subject: &str, payload: &[u8]) -> String {
+/// Names a message for the failpoints at which tests kill the process. The name is the API's function, the kind of
+/// acknowledgement, or the first two tokens of the subject.
+fn failpoint_name(subject: &str, payload: &[u8]) -> String {
     if let Some(function) = subject.strip_prefix("$JS.API.") {
         return function.split('.').take(2).collect::<Vec<_>>().join(".");
     }
@@ -200,7 +204,7 @@ fn step(subject: &str, payload: &[u8]) -> String {
     format!("message to {}", message.join("."))
 }
 
-fn unsent(error: &PublishError) -> NatsRequestError {
+fn send_error(error: &PublishError) -> NatsRequestError {
     match error.kind() {
         PublishErrorKind::Send => NatsRequestError::Disconnected,
         PublishErrorKind::InvalidSubject => {

@@ -1,6 +1,6 @@
 //! Parses the permission violations that the server reports outside of replies.
 
-/// The subject that a permissions violation names.
+/// Returns the subject that a permissions violation names, or `None` if `text` is another error.
 ///
 /// The server writes `Permissions Violation for Publish to "a.b"`, `.. for Subscription to "a.b"`
 /// (with `using queue "q"` after it) and `.. for Publish with Reply of "a.b"`.

@@ -79,7 +79,7 @@ impl DeliveryHandle for JetStreamDelivery {
             .client
             .current()
             .ok_or_else(|| failed(&NatsRequestError::Disconnected))?;
-        let refused = |connection: &NatsConnection| connection.refused(&self.reply);
+        let refused = |connection: &NatsConnection| connection.denial(&self.reply);
         if let Some(text) = refused(&connection) {
             return Err(failed(&NatsRequestError::Denied(text)));
         }

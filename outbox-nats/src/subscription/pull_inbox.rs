@@ -180,7 +180,7 @@ impl PullInbox {
 
     /// Why the server refuses this inbox, if it does.
     pub(super) fn refused(&self) -> Option<Arc<str>> {
-        self.connection.refused(&format!("{}*", self.prefix))
+        self.connection.denial(&format!("{}*", self.prefix))
     }
 
     /// Ends the subscription. Messages in flight still arrive, and then [`Arrival::Over`].

@@ -154,7 +154,7 @@ impl StreamSubscription {
         };
         if let Some(text) = inbox
             .refused()
-            .or_else(|| inbox.connection.refused(&self.pull_subject))
+            .or_else(|| inbox.connection.denial(&self.pull_subject))
         {
             return Err(self.error(
                 BrokerErrorKind::Configuration,
