@@ -1,4 +1,4 @@
-//! Headers between core and async-nats.
+//! Converts messages and headers between the types of `outbox-core` and those of async-nats.
 
 use std::{borrow::Cow, str::FromStr};
 
@@ -12,13 +12,13 @@ use crate::{
     namespace::{self, Namespace},
 };
 
-/// At most so much of an unreadable header block is kept.
-const MAX_RAW: usize = 16 * 1024;
-/// The header of a message that the server stored in place of the last message of a subject (the stream's
-/// `subject_delete_marker_ttl`).
+/// The number of bytes that are kept of an unreadable header block.
+const MAX_RAW_HEADER_BYTES: usize = 16 * 1024;
+/// The header of a delete marker. With the setting `subject_delete_marker_ttl`, the server stores such a marker when it
+/// removes the last message of a subject.
 pub(crate) const MARKER: &str = "Nats-Marker-Reason";
 
-/// A message of a stream as the application gets it: without the namespace.
+/// Builds the message that the application gets. The namespace is removed from the subject and from the headers.
 pub(crate) fn received(
     subject: &str,
     mut headers: Headers,
@@ -43,19 +43,20 @@ pub(crate) fn received(
     }
 }
 
-/// Whether the delivery of this message would end the connection.
+/// Returns whether a delivery of this message would make async-nats end the connection.
 pub(crate) fn is_unreadable(stored: &RawStreamMessage) -> bool {
-    // The answer is JSON, in which bytes of a subject that are no UTF-8 look like this.
+    // The API responds in JSON, where the replacement character stands for bytes of the subject that are not UTF-8.
     stored.subject.contains(char::REPLACEMENT_CHARACTER)
         || parse_headers(&stored.raw_headers).is_none()
 }
 
-/// As [`received`], for a message that was read from its stream. An unreadable message has only [`RAW_HEADERS`].
+/// Builds the application's message from one that was read through the API. If the message is unreadable, its only
+/// header is [`RAW_HEADERS`], with the original header block in base64.
 pub(crate) fn from_stored(stored: RawStreamMessage, namespace: &Namespace) -> WireMessage {
     let headers = if is_unreadable(&stored) {
         let raw = stored
             .raw_headers
-            .get(..MAX_RAW)
+            .get(..MAX_RAW_HEADER_BYTES)
             .unwrap_or(&stored.raw_headers);
         Headers::from_iter([(RAW_HEADERS.to_owned(), STANDARD.encode(raw))])
     } else {
@@ -66,18 +67,18 @@ pub(crate) fn from_stored(stored: RawStreamMessage, namespace: &Namespace) -> Wi
 
 /// Converts headers for sending.
 ///
-/// async-nats panics on names and values that it cannot send, so they are checked here first.
+/// async-nats panics on names and values that it cannot send, so this function checks them first.
 ///
 /// # Errors
 ///
-/// Names the header that cannot be sent, never its value.
+/// A header cannot be sent. The text has the header's name, and never its value.
 pub(crate) fn to_nats(headers: Headers) -> Result<HeaderMap, String> {
     let mut map = HeaderMap::new();
     let repeats = may_repeat(&headers);
     for (name, value) in headers {
         let value = checked_value(&name, value)?;
         let name = checked_name(name)?;
-        // An insertion does not look for earlier values of the name.
+        // `insert` is cheaper than `append`, but would replace an earlier value of the name.
         if repeats {
             map.append(name, value);
         } else {
@@ -87,17 +88,17 @@ pub(crate) fn to_nats(headers: Headers) -> Result<HeaderMap, String> {
     Ok(map)
 }
 
-/// Whether a name may stand more than once: it does, or there are too many to compare.
+/// Returns whether a header name may occur twice. With many headers it returns `true`, to avoid the quadratic search.
 fn may_repeat(headers: &Headers) -> bool {
-    const MANY: usize = 32;
-    headers.len() > MANY
+    const MAX_COMPARED: usize = 32;
+    headers.len() > MAX_COMPARED
         || headers
             .iter()
             .enumerate()
-            .any(|(at, (name, _))| headers.iter().take(at).any(|(other, _)| other == name))
+            .any(|(index, (name, _))| headers.iter().take(index).any(|(other, _)| other == name))
 }
 
-/// Adds one header.
+/// Adds one header to `map`, or returns the reason why the header cannot be sent.
 pub(crate) fn append(
     map: &mut HeaderMap,
     name: Cow<'static, str>,
@@ -110,31 +111,30 @@ pub(crate) fn append(
 
 fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String> {
     if name.is_empty() {
-        return Err(refuse(&name, "its name is empty"));
+        return Err(header_error(&name, "its name is empty"));
     }
     let allowed = |byte: u8| byte.is_ascii_graphic() && byte != b':';
     match name {
-        // Not copied, and not checked by `from_static`.
+        // `from_static` saves a copy, but does not validate the name. The guard does that.
         Cow::Borrowed(known) if known.bytes().all(allowed) => Ok(HeaderName::from_static(known)),
-        other => {
-            HeaderName::from_str(&other).map_err(|_| refuse(&other, "its name is not allowed"))
-        }
+        other => HeaderName::from_str(&other)
+            .map_err(|_| header_error(&other, "its name is not allowed")),
     }
 }
 
 fn checked_value(name: &str, value: Cow<'static, str>) -> Result<HeaderValue, String> {
     if value.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
-        return Err(refuse(name, "its value has a line break"));
+        return Err(header_error(name, "its value has a line break"));
     }
     Ok(HeaderValue::from(value.into_owned()))
 }
 
-fn refuse(name: &str, why: &str) -> String {
+fn header_error(name: &str, why: &str) -> String {
     let shown: String = name.chars().take(80).collect();
     format!("header {shown:?} cannot be sent: {why}")
 }
 
-/// Converts received headers: sorted by name, since async-nats does not keep their order.
+/// Converts received headers. They are sorted by name, because async-nats does not keep their order.
 pub(crate) fn from_nats(map: &HeaderMap) -> Headers {
     let mut sorted: Vec<(&str, &[HeaderValue])> = map
         .iter()
@@ -150,7 +150,7 @@ pub(crate) fn from_nats(map: &HeaderMap) -> Headers {
     headers
 }
 
-/// Whether a header belongs to NATS or to us, and not to the message.
+/// Returns whether a header belongs to NATS or to outbox, and not to the application's message.
 pub(crate) fn is_reserved(name: &str) -> bool {
     ["nats-", "outbox-"].iter().any(|prefix| {
         name.get(..prefix.len())

@@ -1,4 +1,5 @@
-//! Which answer means what for a published message: the table of the crate's documentation.
+//! Classifies the failures of a publish. The kind tells the relay whether the event is to blame. The crate's
+//! documentation has these rules as a table.
 
 use outbox_core::broker::{FailureKind, PublishFailure};
 
@@ -7,57 +8,58 @@ use crate::{
     connection::{NatsRequestError, violated_subject},
 };
 
-/// Refusals that concern this one message although their code is that of a server's trouble.
-const OF_THE_MESSAGE: [u32; 1] = [
+/// The errors that one message causes, although their status 5xx suggests a problem of the server.
+const MESSAGE_ERRORS: [u32; 1] = [
     10_111, // rollup not permitted
 ];
 
-/// Refusals that concern the stream or the account although their code is that of a bad request.
-const OF_THE_STREAM: [u32; 3] = [
+/// The errors that the stream or the account causes, although their status 4xx suggests a bad message.
+const STREAM_ERRORS: [u32; 3] = [
     10_002, // resource limits exceeded for account
     10_109, // invalid operation on sealed stream
     10_158, // duplicate message id is in process
 ];
 
-pub(super) fn refused(subject: &str, refusal: &Refusal) -> PublishFailure {
+pub(super) fn from_refusal(subject: &str, refusal: &Refusal) -> PublishFailure {
     let kind = match refusal.err_code {
-        // The stream is not full: this one subject is, in a stream that limits each.
+        // Only this subject has reached its limit. The stream still accepts other subjects.
         _ if refusal.is_subject_taken() => FailureKind::Rejected,
-        code if OF_THE_MESSAGE.contains(&code) => FailureKind::Rejected,
-        code if OF_THE_STREAM.contains(&code) => FailureKind::Unavailable,
-        // Full, no leader, no quorum, no space, not enabled, or a state that is new to us: the
-        // server says that it cannot, not that the message is wrong.
+        code if MESSAGE_ERRORS.contains(&code) => FailureKind::Rejected,
+        code if STREAM_ERRORS.contains(&code) => FailureKind::Unavailable,
+        // The server cannot store messages now, for example because the stream is full or has no leader. The message is
+        // not to blame.
         _ if refusal.code >= 500 || refusal.code == 429 => FailureKind::Unavailable,
         _ => FailureKind::Rejected,
     };
     PublishFailure::new(kind, format!("subject `{subject}`: {refusal}"))
 }
 
-pub(super) fn failed(subject: &str, error: &NatsRequestError) -> PublishFailure {
-    let (kind, why) = match error {
+pub(super) fn from_request_error(subject: &str, error: &NatsRequestError) -> PublishFailure {
+    let failure =
+        |kind, why: &str| PublishFailure::new(kind, format!("subject `{subject}`: {why}"));
+    match error {
         NatsRequestError::Disconnected => {
-            (FailureKind::Disconnected, "the connection to NATS is down")
+            failure(FailureKind::Disconnected, "the connection to NATS is down")
         }
-        NatsRequestError::TimedOut => (
+        NatsRequestError::TimedOut => failure(
             FailureKind::TimedOut,
             "no confirmation in time; it may have been stored",
         ),
-        NatsRequestError::NoResponders => (
+        NatsRequestError::NoResponders => failure(
             FailureKind::NoStream,
             "no stream carries it, or its stream has no leader",
         ),
         NatsRequestError::Denied(text) if violated_subject(text) == Some(subject) => {
-            (FailureKind::Rejected, text.as_ref())
+            failure(FailureKind::Rejected, text)
         }
-        // The inbox, without which nothing is ever confirmed: not this message's fault.
-        NatsRequestError::Denied(text) => (FailureKind::Unavailable, text.as_ref()),
-        NatsRequestError::Invalid(why) => (FailureKind::Rejected, why.as_str()),
-    };
-    PublishFailure::new(kind, format!("subject `{subject}`: {why}"))
+        // The server has denied the subscription for replies. That affects all messages, so this one is not to blame.
+        NatsRequestError::Denied(text) => failure(FailureKind::Unavailable, text),
+        NatsRequestError::Invalid(why) => failure(FailureKind::Rejected, why),
+    }
 }
 
 pub(super) fn disconnected(subject: &str) -> PublishFailure {
-    failed(subject, &NatsRequestError::Disconnected)
+    from_request_error(subject, &NatsRequestError::Disconnected)
 }
 
 #[cfg(test)]
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     fn kind(code: u16, err_code: u32) -> FailureKind {
-        refused(
+        from_refusal(
             "s",
             &Refusal {
                 code,
@@ -109,8 +111,14 @@ mod tests {
     fn a_refused_inbox_is_not_the_fault_of_the_message() {
         let text = |text: &str| NatsRequestError::Denied(text.into());
         let publish = r#"Permissions Violation for Publish to "a.b""#;
-        assert_eq!(failed("a.b", &text(publish)).kind(), FailureKind::Rejected);
+        assert_eq!(
+            from_request_error("a.b", &text(publish)).kind(),
+            FailureKind::Rejected
+        );
         let inbox = r#"Permissions Violation for Subscription to "_INBOX.a.b.*""#;
-        assert_eq!(failed("a.b", &text(inbox)).kind(), FailureKind::Unavailable);
+        assert_eq!(
+            from_request_error("a.b", &text(inbox)).kind(),
+            FailureKind::Unavailable
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Finds out whether a stream has lost a message that it had confirmed.
 //!
-//! Messages are requested with `STREAM.MSG.GET`, which the stream's leader answers. A replica that is behind would seem to
-//! have lost messages.
+//! Messages are read with `STREAM.MSG.GET`, which only the stream's leader answers. A replica that is behind would seem
+//! to have lost messages.
 
 use outbox_core::broker::{BrokerError, Confirmed};
 
@@ -19,17 +19,18 @@ pub(super) async fn has_lost(api: &Api, message: &Confirmed) -> Result<bool, Bro
         ))
     };
     match api.message_at(stream, *sequence).await {
-        // After a loss, the stream gives the sequences of the lost messages to others.
+        // After a loss, new messages get the sequences of the lost ones. So the id has to match, too.
         Ok(Some(stored)) => {
             let headers = parse_headers(&stored.raw_headers).unwrap_or_default();
-            let stored = headers.get("ce-id").and_then(|text| text.parse().ok());
-            return Ok(stored != Some(*id));
+            let stored_id = headers.get("ce-id").and_then(|text| text.parse().ok());
+            return Ok(stored_id != Some(*id));
         }
         Ok(None) => {}
         Err(error) if error.is(code::STREAM_NOT_FOUND) => return Ok(true),
         Err(error) => return Err(failed(&error)),
     }
-    // A stream that removes a message by its own rules still knows that it had the sequence.
+    // A message that the stream's retention has removed is not lost. In that case `last_seq` still includes its
+    // sequence.
     match api.stream(stream).await {
         Ok(info) => Ok(*sequence > info.state.last_seq),
         Err(error) if error.is(code::STREAM_NOT_FOUND) => Ok(true),

@@ -1,6 +1,6 @@
-//! Publishing, with a confirmation for each message.
+//! Publishes the relay's messages, and waits for the stream's confirmation of each one.
 //!
-//! The batches of NATS are not used, because one duplicate refuses a whole atomic batch.
+//! The atomic batches of NATS are not used, because the server refuses a whole batch if one message is a duplicate.
 
 mod failure;
 mod lost;
@@ -21,7 +21,7 @@ use outbox_core::{
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use self::failure::{disconnected, failed, refused};
+use self::failure::{disconnected, from_refusal, from_request_error};
 use crate::{
     api::{Api, Refusal},
     connection::{NatsRequestError, Reply},
@@ -32,12 +32,12 @@ use crate::{
 
 /// Publishes over a separate connection, which closes when the publisher is dropped.
 ///
-/// A message is handed over at the first poll of its future, in the order of those polls. Nothing
-/// is kept for later: what had not reached the socket when a connection broke, or when the
-/// publisher was dropped, is not sent. What had may still be stored; publishing it again under its
-/// id is then recognised by the stream's duplicate window.
+/// A message enters the connection's send queue at the first poll of its future, so messages are sent in the order of
+/// these polls. If the connection breaks or the publisher is dropped, queued messages are never sent. A message that
+/// has reached the socket may still be stored. If the relay publishes that message again, the stream drops the copy
+/// within its duplicate window.
 pub(crate) struct JetStreamPublisher {
-    /// The API over the publisher's own connection.
+    /// The API client, which uses the publisher's own connection.
     api: Api,
     provision: Arc<Provision>,
     namespace: Namespace,
@@ -45,7 +45,7 @@ pub(crate) struct JetStreamPublisher {
     stream_names: Arc<StreamNames>,
 }
 
-/// The confirmation as the server writes it.
+/// The JSON with which a stream confirms or refuses a message.
 #[derive(Deserialize)]
 struct PubAck<'a> {
     #[serde(borrow, default)]
@@ -80,14 +80,14 @@ impl Publisher for JetStreamPublisher {
         &self,
         message: WireMessage,
     ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
-        // Weak: neither this future nor its wait keeps the connection open.
+        // The reference is weak, so that a future that is not polled does not keep the connection alive.
         let connection = self.api.client.current().as_ref().map(Arc::downgrade);
         let stream_names = self.stream_names.clone();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
         let prepared = prepare(message, &self.namespace);
         Box::pin(async move {
-            let Prepared {
+            let NatsMessage {
                 subject,
                 headers,
                 payload,
@@ -100,6 +100,7 @@ impl Publisher for JetStreamPublisher {
                 Ok(sending) => sending.await,
                 Err(error) => Err(error),
             };
+            // The wait for the confirmation must not keep the connection alive.
             drop(connection);
             let reply = match sent {
                 Ok(mut request) => request.reply().await,
@@ -108,7 +109,7 @@ impl Publisher for JetStreamPublisher {
             match reply {
                 Ok(reply) => {
                     point.passed();
-                    confirmed(&subject, &reply, &stream_names)
+                    parse_confirmation(&subject, &reply, &stream_names)
                 }
                 Err(error) => {
                     if matches!(error, NatsRequestError::NoResponders)
@@ -116,7 +117,7 @@ impl Publisher for JetStreamPublisher {
                     {
                         provision.stream_is_missing(&subject);
                     }
-                    Err(failed(&subject, &error))
+                    Err(from_request_error(&subject, &error))
                 }
             }
         })
@@ -142,15 +143,16 @@ impl Publisher for JetStreamPublisher {
     }
 }
 
-/// A message as async-nats takes it.
-struct Prepared {
+/// A message in the types of async-nats, ready to be sent.
+struct NatsMessage {
     subject: Subject,
     headers: HeaderMap,
     payload: Bytes,
 }
 
-/// Refuses a subject or a header that would end the connection, and converts the headers.
-fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<Prepared, PublishFailure> {
+/// Adds the namespace and the deduplication id, and converts the headers. Rejects a subject or a header that would end
+/// the connection.
+fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessage, PublishFailure> {
     let reject = |why: String| PublishFailure::new(FailureKind::Rejected, why);
     subject::validate(&message.subject).map_err(|error| reject(error.to_string()))?;
     if let Some(name) = namespace.get() {
@@ -163,24 +165,25 @@ fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<Prepared, 
     if let Some(id) = deduplication_id {
         headers.insert(NATS_MESSAGE_ID, id);
     }
-    Ok(Prepared {
+    Ok(NatsMessage {
         subject: message.subject.into(),
         headers,
         payload: message.payload,
     })
 }
 
-/// A stream drops a second message with the same `Nats-Msg-Id`. So the value also contains source and type: two services
-/// may use the same id, and so may two events of an order.
+/// Returns the value of `Nats-Msg-Id`. A stream drops a second message with the same value. So the value also contains
+/// source and type: two services may use the same id, and so may two events of an order.
 fn deduplication_id(message: &WireMessage) -> Option<String> {
-    let (id, headers) = (message.id?, &message.headers);
+    let id = message.id?;
+    let headers = &message.headers;
     Some(match (headers.get("ce-source"), headers.get("ce-type")) {
         (Some(source), Some(event_type)) => format!("{source}/{event_type}/{id}"),
         _ => id.to_string(),
     })
 }
 
-fn confirmed(
+fn parse_confirmation(
     subject: &str,
     reply: &Reply,
     stream_names: &StreamNames,
@@ -189,7 +192,7 @@ fn confirmed(
         Ok(PubAck {
             error: Some(refusal),
             ..
-        }) => Err(refused(subject, &refusal)),
+        }) => Err(from_refusal(subject, &refusal)),
         Ok(ack) if ack.seq > 0 && !ack.stream.is_empty() => Ok(PublishAck {
             stream: stream_names.intern(&ack.stream),
             sequence: ack.seq,
@@ -204,7 +207,7 @@ fn confirmed(
     }
 }
 
-/// The names of streams, each kept once.
+/// The interned names of streams, which save an allocation per confirmation.
 #[derive(Debug, Default)]
 struct StreamNames(Mutex<Vec<Arc<str>>>);
 
@@ -215,7 +218,7 @@ impl StreamNames {
             return known.clone();
         }
         let new: Arc<str> = Arc::from(name);
-        // There are few streams. Answers with ever new names must not fill the memory.
+        // A foreign responder could reply with a new name each time, and must not fill the memory.
         if stream_names.len() >= 64 {
             stream_names.clear();
         }
@@ -237,7 +240,7 @@ mod tests {
     use super::*;
 
     fn answer(text: &'static str) -> Result<PublishAck, PublishFailure> {
-        confirmed(
+        parse_confirmation(
             "a.b",
             &Reply {
                 payload: Bytes::from_static(text.as_bytes()),
