@@ -1,4 +1,4 @@
-//! How a connection proves who it is.
+//! Holds the credentials of a connection, and keeps their secrets out of `Debug` output.
 
 use std::{fmt, io, path::PathBuf};
 
@@ -10,14 +10,14 @@ pub(crate) enum Credentials {
         user: String,
         password: String,
     },
-    /// Read again for every connection, so that the password may change while the process runs.
+    /// The file is read again for every connection, so the password may change while the process runs.
     UserAndPasswordFile {
         user: String,
         path: PathBuf,
     },
     Token(String),
     NKey(String),
-    /// Read again for every connection, so that it may be replaced while the process runs.
+    /// A `.creds` file. It is read again for every connection, so it may be replaced while the process runs.
     File(PathBuf),
     Text(String),
 }

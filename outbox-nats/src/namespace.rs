@@ -1,4 +1,5 @@
-//! The prefix that separates the subjects, streams and durables of systems on one NATS account.
+//! Adds and removes the namespace: a prefix that separates the subjects, streams and durables of systems on one NATS
+//! account.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use crate::api::{JsonSettings, metadata};
 
 /// The key of the namespace in the metadata of streams and durables.
 pub(crate) const KEY: &str = "outbox.namespace";
-/// The header that has the namespace of a published message. A subject does not show whether its first token is one.
+/// The header with the namespace of a published message. It is needed because a subject does not show whether its first
+/// token is a namespace.
 pub(crate) const HEADER: &str = "outbox-namespace";
 
 /// A namespace, or none. Without a namespace, all methods return names and subjects unchanged.
@@ -41,12 +43,12 @@ impl Namespace {
         self.0.as_deref()
     }
 
-    /// The subject or filter on the server.
+    /// Returns a subject or a filter as the server knows it, with the namespace.
     pub(crate) fn subject(&self, subject: &str) -> String {
         self.join('.', subject)
     }
 
-    /// The name of a stream or a durable on the server.
+    /// Returns the name that a stream or a durable has on the server.
     pub(crate) fn name(&self, name: &str) -> String {
         self.join('_', name)
     }
@@ -58,7 +60,7 @@ impl Namespace {
         }
     }
 
-    /// The subject without the namespace; `None` if the subject is outside the namespace.
+    /// Returns the subject without the namespace, or `None` if the subject is outside the namespace.
     pub(crate) fn strip<'a>(&self, subject: &'a str) -> Option<&'a str> {
         match self.get() {
             Some(namespace) => subject.strip_prefix(namespace)?.strip_prefix('.'),
@@ -66,14 +68,14 @@ impl Namespace {
         }
     }
 
-    /// The subject as the application knows it.
+    /// Returns the subject without the namespace. A subject outside the namespace is returned unchanged.
     pub(crate) fn plain(&self, subject: &str) -> String {
         self.strip(subject).unwrap_or(subject).to_owned()
     }
 
-    /// The namespace that a stream records, if it is another one.
+    /// Returns the namespace that a stream's settings record, if it differs from this namespace.
     pub(crate) fn other<'a>(&self, settings: &'a JsonSettings) -> Option<&'a str> {
-        metadata::get(settings, KEY).filter(|theirs| Some(*theirs) != self.get())
+        metadata::get(settings, KEY).filter(|recorded| Some(*recorded) != self.get())
     }
 
     /// Puts the namespace in front of the stream names and subjects in a stream's settings.
@@ -97,12 +99,16 @@ impl Namespace {
     }
 
     fn transform(&self, transform: &mut Value) {
-        let (Some(fields), Some(_)) = (transform.as_object_mut(), self.get()) else {
+        if self.get().is_none() {
+            return;
+        }
+        let Some(fields) = transform.as_object_mut() else {
             return;
         };
-        // No source means all subjects. The destination's `>` must not repeat the namespace.
-        let source = fields.get("src").and_then(Value::as_str);
-        let source = self.subject(source.filter(|source| !source.is_empty()).unwrap_or(">"));
+        // A missing `src` means all subjects. It becomes `<namespace>.>`, or the destination's `>` would repeat the
+        // namespace.
+        let given = fields.get("src").and_then(Value::as_str);
+        let source = self.subject(given.filter(|source| !source.is_empty()).unwrap_or(">"));
         fields.insert("src".to_owned(), source.into());
         self.prefix(transform, "dest", '.');
     }

@@ -1,4 +1,4 @@
-//! Puts the configured streams in place.
+//! Creates the streams that the application has configured, at the start and whenever one is found missing.
 
 use std::{
     collections::BTreeSet,
@@ -14,26 +14,26 @@ use parking_lot::Mutex;
 
 use crate::{
     api::{Api, JsonSettings},
-    inspect::warnings::warn_of_losses,
+    inspect::warnings::{check_confirms, warn_of_losses},
     stream::spec::StreamSpec,
     text::chain,
     topology::Topology,
 };
 
-/// At most so often is a missing stream created again.
-const PAUSE: Duration = Duration::from_secs(2);
+/// The shortest time between two attempts to create a missing stream in the background.
+const RECREATE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The streams that the application configured, and what may be done about them.
+/// The streams that the application has configured, and the topology that says whether outbox may change them.
 #[derive(Debug)]
 pub(crate) struct Provision {
     pub(crate) api: Api,
     pub(crate) streams: Vec<StreamSpec>,
     pub(crate) topology: Topology,
-    /// The streams have been put in place once.
-    done: AtomicBool,
-    /// A missing stream is being created.
-    busy: AtomicBool,
-    /// The streams whose dangers have been told.
+    /// [`ensure_once`](Self::ensure_once) has succeeded.
+    is_ensured: AtomicBool,
+    /// A background task is creating the missing streams, or has just done so.
+    is_recreating: AtomicBool,
+    /// The streams that were already checked for risky settings, so that each warning is logged only once.
     warned: Mutex<BTreeSet<String>>,
 }
 
@@ -43,21 +43,21 @@ impl Provision {
             api,
             streams,
             topology,
-            done: AtomicBool::new(false),
-            busy: AtomicBool::new(false),
+            is_ensured: AtomicBool::new(false),
+            is_recreating: AtomicBool::new(false),
             warned: Mutex::default(),
         }
     }
 
     /// Creates, compares or changes all configured streams, unless that has been done.
     pub(crate) async fn ensure_once(&self) -> Result<(), BrokerError> {
-        if self.done.load(Ordering::Acquire) {
+        if self.is_ensured.load(Ordering::Acquire) {
             return Ok(());
         }
         for stream in &self.streams {
             stream.ensure(&self.api, self.topology).await?;
         }
-        self.done.store(true, Ordering::Release);
+        self.is_ensured.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -71,15 +71,15 @@ impl Provision {
         Ok(())
     }
 
-    /// A publish found no stream: if it is one of ours, it is created again, in the background.
+    /// Reacts to a publish that found no stream. If a configured stream carries `subject`, the missing streams are
+    /// created in the background.
     pub(crate) fn stream_is_missing(self: &Arc<Self>, subject: &str) {
-        if self.topology == Topology::Verify
-            || !self
-                .streams
-                .iter()
-                .any(|stream| !stream.copies() && stream.carries(subject))
-            || self.busy.swap(true, Ordering::AcqRel)
-        {
+        let is_configured = |stream: &StreamSpec| !stream.copies() && stream.carries(subject);
+        if self.topology == Topology::Verify || !self.streams.iter().any(is_configured) {
+            return;
+        }
+        let is_under_way = self.is_recreating.swap(true, Ordering::AcqRel);
+        if is_under_way {
             return;
         }
         let provision = self.clone();
@@ -87,20 +87,20 @@ impl Provision {
             if let Err(error) = provision.create_missing().await {
                 tracing::warn!("{}", chain(&error));
             }
-            tokio::time::sleep(PAUSE).await;
-            provision.busy.store(false, Ordering::Release);
+            tokio::time::sleep(RECREATE_INTERVAL).await;
+            provision.is_recreating.store(false, Ordering::Release);
         });
     }
 
-    /// Whether the application has configured this stream as a copy of others.
+    /// Returns whether the application has configured `stream` as a copy of other streams.
     pub(crate) fn copies(&self, stream: &str) -> bool {
         self.streams
             .iter()
             .any(|spec| spec.name == stream && spec.copies())
     }
 
-    /// Warns, once per stream, of settings with which it can lose events that were not handled. Returns its settings;
-    /// none without the permission to read them.
+    /// Reads a stream's settings, and warns once of those that can lose unhandled events. The result is empty without
+    /// the permission to read the settings.
     pub(crate) async fn inspect(&self, stream: &str) -> Result<JsonSettings, BrokerError> {
         let settings = match self.api.stream(stream).await {
             Ok(info) => info.config,
@@ -111,10 +111,11 @@ impl Provision {
                 );
             }
         };
-        let mut warned = self.warned.lock();
-        let news = warned.insert(stream.to_owned());
-        drop(warned);
-        warn_of_losses(stream, &settings, news)?;
+        let is_first_inspection = self.warned.lock().insert(stream.to_owned());
+        check_confirms(stream, &settings)?;
+        if is_first_inspection {
+            warn_of_losses(stream, &settings);
+        }
         Ok(settings)
     }
 }

@@ -1,6 +1,6 @@
-//! Text that is safe in a header, a log line or a protocol message.
+//! Formats errors and foreign text for headers, log lines and protocol messages.
 
-/// An error with its causes.
+/// Returns the text of an error, followed by the texts of its sources.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -11,14 +11,14 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// `text` in one line of at most `limit` bytes, control characters escaped, with `…` where it was cut.
+/// Returns `text` as one line of at most `limit` bytes. Control characters are escaped, and a cut is marked with `…`.
 pub(crate) fn one_line(text: &str, limit: usize) -> String {
     let mut out = String::with_capacity(text.len().min(limit));
-    // Up to here, the text leaves room for `…`.
-    let mut from = 0;
+    // This is the last length of `out` that leaves room for `…`.
+    let mut cut_at = 0;
     for char in text.trim().chars() {
         if out.len() + '…'.len_utf8() <= limit {
-            from = out.len();
+            cut_at = out.len();
         }
         match char {
             '\n' => out.push_str("\\n"),
@@ -31,7 +31,7 @@ pub(crate) fn one_line(text: &str, limit: usize) -> String {
             char => out.push(char),
         }
         if out.len() > limit {
-            out.truncate(from);
+            out.truncate(cut_at);
             out.truncate(out.trim_end().len());
             out.push('…');
             break;

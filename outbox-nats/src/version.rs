@@ -1,16 +1,28 @@
-//! Server versions.
+//! Parses the version of nats-server, and names the versions at which the adapter's behaviour changes.
 
 use std::fmt;
 
 /// A version of nats-server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Version(u32, u32, u32);
+pub(crate) struct Version {
+    major: u32,
+    minor: u32,
+    patch: u32,
+}
 
 impl Version {
     /// The oldest server that the adapter works with.
-    pub(crate) const OLDEST: Self = Self(2, 10, 25);
+    pub(crate) const OLDEST: Self = Self::new(2, 10, 25);
     /// From this version on, a consumer can have any filters that do not overlap.
-    pub(crate) const ANY_FILTERS: Self = Self(2, 13, 0);
+    pub(crate) const ANY_FILTERS: Self = Self::new(2, 13, 0);
+
+    const fn new(major: u32, minor: u32, patch: u32) -> Self {
+        Self {
+            major,
+            minor,
+            patch,
+        }
+    }
 
     /// Reads `2.11.3`, `v2.12.0-RC.1` and the like.
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -21,13 +33,16 @@ impl Version {
                 .unwrap_or(part.len());
             part.get(..digits)?.parse().ok()
         });
-        Some(Self(numbers.next()??, numbers.next()??, numbers.next()??))
+        let major = numbers.next()??;
+        let minor = numbers.next()??;
+        let patch = numbers.next()??;
+        Some(Self::new(major, minor, patch))
     }
 }
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.0, self.1, self.2)
+        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
     }
 }
 

@@ -1,38 +1,32 @@
-//! Settings of a stream that endanger events.
+//! Finds the settings of a stream that endanger events.
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use serde_json::Value;
 
 use crate::api::JsonSettings;
 
-/// Warns of settings by which a stream can lose events that nobody has handled.
-///
-/// # Errors
-///
-/// A setting with which it does not work at all.
-pub(crate) fn warn_of_losses(
-    name: &str,
-    settings: &JsonSettings,
-    news: bool,
-) -> Result<(), BrokerError> {
+/// Fails for a stream that never confirms a published message, because the relay cannot work with such a stream.
+pub(crate) fn check_confirms(name: &str, settings: &JsonSettings) -> Result<(), BrokerError> {
     if is_set(settings, "no_ack") {
         return Err(configuration(format!(
             "stream `{name}` has `no_ack` set, so it never confirms a published message; set `no_ack` to false"
         )));
     }
-    if news {
-        for loss in losses(name, settings) {
-            tracing::warn!("{loss}");
-        }
-    }
     Ok(())
+}
+
+/// Logs a warning for each setting by which a stream can lose events that are not handled yet.
+pub(crate) fn warn_of_losses(name: &str, settings: &JsonSettings) {
+    for loss in losses(name, settings) {
+        tracing::warn!("{loss}");
+    }
 }
 
 fn is_set(settings: &JsonSettings, field: &str) -> bool {
     settings.get(field).and_then(Value::as_bool) == Some(true)
 }
 
-/// How a stream can lose events that nobody has handled.
+/// Describes each way in which a stream with these settings can lose events that are not handled yet.
 pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<String> {
     let text = |field: &str| {
         settings
@@ -56,7 +50,7 @@ pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<String> {
              further events would wait in the outbox instead"
         ));
     }
-    // For this limit alone `discard: new` is not enough.
+    // Unlike the other limits, `max_msgs_per_subject` drops old messages even with `discard: new`.
     let refuses = text("discard") == "new" && is_set(settings, "discard_new_per_subject");
     if number("max_msgs_per_subject") > 0 && !refuses {
         losses.push(format!(

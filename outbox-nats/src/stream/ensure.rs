@@ -1,4 +1,4 @@
-//! Streams that are created, compared and changed.
+//! Creates a configured stream, or compares an existing stream with its [`StreamSpec`].
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind},
@@ -37,7 +37,7 @@ impl StreamSpec {
                 return Err(error.while_doing(format_args!("read the settings of stream `{name}`")));
             }
         };
-        self.compare(api, topology, actual).await
+        self.reconcile(api, topology, actual).await
     }
 
     /// Creates the stream if it does not exist, and leaves it alone if it does.
@@ -58,15 +58,17 @@ impl StreamSpec {
                 );
                 Ok(())
             }
-            // Another process was faster; its settings are compared at the next start.
+            // Another process has just created the stream. The stream's settings are compared at the next start.
             Err(error) if error.is(code::STREAM_NAME_IN_USE) => Ok(()),
-            Err(error) if error.is(code::STREAM_OVERLAP) => Err(self.overlap(api, &error).await),
-            Err(error) => Err(self.refused("create", &error)),
+            Err(error) if error.is(code::STREAM_OVERLAP) => {
+                Err(self.overlap_error(api, &error).await)
+            }
+            Err(error) => Err(self.api_error("create", &error)),
         }
     }
 
-    /// Adds which setting to change, where the server's answer does not say so.
-    fn refused(&self, what: &str, error: &ApiError) -> BrokerError {
+    /// Returns the error for a failed request, with a hint at the setting to change if the server's text has none.
+    fn api_error(&self, what: &str, error: &ApiError) -> BrokerError {
         let hint = if error.is(code::MAX_BYTES_REQUIRED) {
             " (this account requires a size for each stream: set `StreamSpec::max_bytes`, and \
              `JetStreamBuilder::dead_letter_max_bytes` for the stream of dead letters)"
@@ -88,7 +90,8 @@ impl StreamSpec {
         error.while_doing(format_args!("{what} stream `{}`{hint}", self.name))
     }
 
-    async fn overlap(&self, api: &Api, error: &ApiError) -> BrokerError {
+    /// Returns an error that names the other streams that already carry this stream's subjects.
+    async fn overlap_error(&self, api: &Api, error: &ApiError) -> BrokerError {
         let mut others = Vec::new();
         for subject in &self.subjects {
             for stream in api.streams_of(subject).await.unwrap_or_default() {
@@ -116,7 +119,9 @@ impl StreamSpec {
         .with_source(error.clone())
     }
 
-    async fn compare(
+    /// Compares an existing stream with the code. The topology decides whether a difference is corrected, logged or an
+    /// error.
+    async fn reconcile(
         &self,
         api: &Api,
         topology: Topology,
@@ -128,33 +133,7 @@ impl StreamSpec {
                 "stream `{name}` belongs to namespace `{other}`; choose another name for the stream or the namespace"
             )));
         }
-        let mut desired = self.settings.clone();
-        // As the server does when it creates a stream: ids are not remembered for longer than messages.
-        if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
-            && (1..window_of(&actual)).contains(&age)
-        {
-            desired.entry("duplicate_window").or_insert(json!(age));
-        }
-        if !self.copies() {
-            let carried = subjects(&actual);
-            let missing = self
-                .subjects
-                .iter()
-                .any(|subject| !carried.iter().any(|other| covers(other, subject)));
-            let wanted = match topology {
-                Topology::Ensure => union(carried.iter().chain(&self.subjects).map(String::as_str)),
-                Topology::Apply | Topology::Verify => self.subjects.clone(),
-            };
-            desired.insert(
-                "subjects".to_owned(),
-                json!(if missing || topology == Topology::Apply {
-                    wanted
-                } else {
-                    carried
-                }),
-            );
-        }
-        let found = differences(&actual, &desired);
+        let found = differences(&actual, &self.desired_settings(topology, &actual));
         if found.is_empty() {
             return Ok(());
         }
@@ -192,17 +171,43 @@ impl StreamSpec {
         metadata::copy(&actual, &mut settings);
         api.update_stream(name, settings)
             .await
-            .map_err(|error| self.refused("change", &error))
+            .map_err(|error| self.api_error("change", &error))
+    }
+
+    /// Returns the settings that an existing stream should have, given its `actual` settings.
+    fn desired_settings(&self, topology: Topology, actual: &JsonSettings) -> JsonSettings {
+        let mut desired = self.settings.clone();
+        // The duplicate window must not exceed `max_age`. The server shortens it too, but only when it creates a stream.
+        if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
+            && (1..duplicate_window(actual)).contains(&age)
+        {
+            desired.entry("duplicate_window").or_insert(json!(age));
+        }
+        if !self.copies() {
+            let subjects = self.desired_subjects(topology, subjects(actual));
+            desired.insert("subjects".to_owned(), json!(subjects));
+        }
+        desired
+    }
+
+    /// Returns the subjects that an existing stream should have. Only [`Topology::Apply`] removes a `carried` subject.
+    fn desired_subjects(&self, topology: Topology, carried: Vec<String>) -> Vec<String> {
+        let is_carried = |subject: &String| carried.iter().any(|other| covers(other, subject));
+        match topology {
+            Topology::Ensure | Topology::Verify if self.subjects.iter().all(is_carried) => carried,
+            Topology::Ensure => union(carried.iter().chain(&self.subjects).map(String::as_str)),
+            Topology::Apply | Topology::Verify => self.subjects.clone(),
+        }
     }
 }
 
-/// How long the server remembers ids, in nanoseconds.
-fn window_of(actual: &JsonSettings) -> u64 {
+/// Returns how long the server remembers message ids, in nanoseconds.
+fn duplicate_window(actual: &JsonSettings) -> u64 {
     let window = actual.get("duplicate_window").and_then(Value::as_u64);
     window.unwrap_or_default()
 }
 
-/// The subjects in a stream's settings.
+/// Returns the subjects in a stream's settings.
 pub(crate) fn subjects(settings: &JsonSettings) -> Vec<String> {
     let listed = settings.get("subjects").and_then(Value::as_array);
     listed

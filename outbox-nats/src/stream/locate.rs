@@ -10,14 +10,14 @@ use outbox_core::{
 use super::spec::StreamSpec;
 use crate::api::Api;
 
-/// Which streams carry a consumer's subjects.
+/// The streams that carry a consumer's subjects.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocatedStreams {
-    /// The subjects of each stream. A subject with wildcards can have several streams.
+    /// The consumer's subjects by the stream that carries them. A subject with wildcards can have several streams.
     pub(crate) streams: BTreeMap<String, Vec<String>>,
     /// The subjects that no stream carries.
     pub(crate) missing: Vec<String>,
-    /// The permission to ask the server is missing.
+    /// The permission to ask the server is missing, so `streams` comes from the application's configuration.
     pub(crate) denied: bool,
 }
 
@@ -32,8 +32,8 @@ impl LocatedStreams {
     }
 }
 
-/// A stream that copies others is read if the application has configured it. Otherwise the server is asked. Without the
-/// permission to ask, the streams that the application has configured decide.
+/// Finds the streams of each subject. A mirror or another copy that the application has configured takes precedence.
+/// Otherwise the server is asked. Without the permission to ask, the configured streams decide.
 pub(crate) async fn locate(
     api: &Api,
     specs: &[StreamSpec],
@@ -44,11 +44,11 @@ pub(crate) async fn locate(
         let copy = specs
             .iter()
             .find(|spec| spec.copies() && spec.carries(subject));
-        let streams = match copy {
+        let answer = match copy {
             Some(spec) => Ok(vec![spec.name.clone()]),
             None => api.streams_of(subject).await,
         };
-        let streams = match streams {
+        let streams = match answer {
             Ok(streams) => streams,
             Err(error) if error.is_denied() => {
                 located.denied = true;
@@ -93,16 +93,16 @@ fn configured(specs: &[StreamSpec], subject: &str) -> Vec<String> {
         .collect()
 }
 
-/// The error for a subject that no stream carries.
+/// Returns the error for a subject that no stream carries.
 pub(crate) fn no_stream(specs: &[StreamSpec], subject: &str) -> BrokerError {
-    let known: Vec<String> = specs
+    let described: Vec<String> = specs
         .iter()
         .map(|spec| format!("`{}` ({})", spec.name, spec.subjects.join(", ")))
         .collect();
-    let known = if known.is_empty() {
+    let known = if described.is_empty() {
         "none".to_owned()
     } else {
-        known.join(", ")
+        described.join(", ")
     };
     let message = format!(
         "no stream carries subject `{subject}`; create one, or add it with `JetStream::builder().stream(..)` \

@@ -1,4 +1,4 @@
-//! Streams: their settings, their creation, and the subjects that they carry.
+//! Describes streams, creates them, and finds the streams that carry a subject.
 
 pub(crate) mod ensure;
 pub(crate) mod locate;

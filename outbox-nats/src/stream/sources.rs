@@ -1,6 +1,7 @@
-//! Streams that have subjects, and also copy other streams.
+//! Narrows filters for a stream that has its own subjects, and also copies other streams.
 //!
-//! A wildcard that overlaps such a stream can match the copies, too. The consumer reads the originals, and would get them twice.
+//! A wildcard that overlaps such a stream can match the copies, too. The consumer also reads the original streams, so
+//! it would get those messages twice.
 
 use outbox_core::subject::{intersection, overlaps};
 use serde_json::Value;

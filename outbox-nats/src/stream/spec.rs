@@ -1,9 +1,8 @@
-//! Settings of a stream.
-
-use outbox_core::subject::covers;
+//! Defines [`StreamSpec`], with which an application describes a stream that it needs.
 
 use std::time::Duration;
 
+use outbox_core::subject::covers;
 use serde_json::{Value, json};
 
 use crate::{
@@ -86,7 +85,7 @@ impl StreamSpec {
         self
     }
 
-    /// The stream as the server has it: in the scope's namespace, and with the scope's owner.
+    /// Returns the stream as the server has it: in the scope's namespace, and with the scope's owner.
     pub(crate) fn within(mut self, scope: &ServiceScope) -> Self {
         let namespace = &scope.namespace;
         self.name = namespace.name(&self.name);
@@ -99,20 +98,20 @@ impl StreamSpec {
         self
     }
 
-    /// Its limit of age, if that is set here.
+    /// Returns the maximum age of messages, if the application has set one.
     pub(crate) fn age(&self) -> Option<Duration> {
         let age = self.settings.get("max_age").and_then(Value::as_u64);
         age.filter(|age| *age > 0).map(Duration::from_nanos)
     }
 
-    /// Whether it copies other streams.
+    /// Returns whether the stream copies other streams, as a mirror or with sources.
     pub(crate) fn copies(&self) -> bool {
         ["mirror", "sources"]
             .iter()
             .any(|field| self.settings.contains_key(*field))
     }
 
-    /// Whether it carries every subject that `filter` matches.
+    /// Returns whether the stream carries every subject that `filter` matches.
     pub(crate) fn carries(&self, filter: &str) -> bool {
         self.subjects.iter().any(|subject| covers(subject, filter))
     }
@@ -142,7 +141,7 @@ impl StreamSpec {
     }
 }
 
-/// A limit as the server reports it, with -1 for none.
+/// Converts a limit to the server's form, in which -1 means no limit.
 fn limit(most: u64) -> Value {
     json!(match i64::try_from(most) {
         Ok(0) => -1,
