@@ -26,17 +26,17 @@ impl Ctxt {
         self.push(syn::Error::new_spanned(tokens, message));
     }
 
-    /// Unwraps a result, or keeps its error.
+    /// Returns the value of `result`, or records its error.
     pub(crate) fn ok<T>(&self, result: syn::Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }
 
-    /// Whether nothing was wrong so far.
+    /// Returns whether no error has been recorded.
     pub(crate) fn is_clean(&self) -> bool {
         self.errors.borrow().is_empty()
     }
 
-    /// The errors as `compile_error!` invocations; nothing if there are none.
+    /// Converts the errors to invocations of `compile_error!`. Without errors, the result is empty.
     #[must_use]
     pub(crate) fn into_compile_errors(self) -> TokenStream {
         self.errors
@@ -46,7 +46,7 @@ impl Ctxt {
             .collect()
     }
 
-    /// The messages, for tests.
+    /// Returns the errors' messages.
     #[cfg(test)]
     pub(crate) fn messages(self) -> Vec<String> {
         let errors = self.errors.into_inner();

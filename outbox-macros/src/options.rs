@@ -1,4 +1,4 @@
-//! Reads `key = value, ..` lists, and goes on after a mistake.
+//! Parses lists of `key = value` options. Parsing continues after a mistake, so that all mistakes are reported.
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use syn::{
@@ -9,12 +9,12 @@ use syn::{
 
 use crate::{ctxt::Ctxt, suggest};
 
-/// A list of options of one macro.
+/// The parser for the options of one macro.
 pub(crate) struct Options<'a> {
     /// The names that may stand before `=`.
     known: &'a [&'a str],
-    /// Names of options that are methods of `Consumer`.
-    of_consumer: &'a [&'a str],
+    /// The options that belong to `Consumer`. They are refused here, with a hint at the right place.
+    consumer_options: &'a [&'a str],
     seen: Vec<String>,
 }
 
@@ -22,19 +22,19 @@ impl<'a> Options<'a> {
     pub(crate) const fn new(known: &'a [&'a str]) -> Self {
         Self {
             known,
-            of_consumer: &[],
+            consumer_options: &[],
             seen: Vec::new(),
         }
     }
 
-    /// The same with the names of options that are methods of `Consumer`.
-    pub(crate) const fn or_of_consumer(mut self, names: &'a [&'a str]) -> Self {
-        self.of_consumer = names;
+    /// Adds the names of `Consumer`'s options, for a better error if a user writes one of them here.
+    pub(crate) const fn with_consumer_options(mut self, names: &'a [&'a str]) -> Self {
+        self.consumer_options = names;
         self
     }
 
-    /// Reads all of `input`. `read` is called behind the `=` of each known option; an error is
-    /// kept, and reading goes on behind the next comma.
+    /// Parses all of `input`. For each known option, `read` is called after the `=` to parse the value. An error is
+    /// recorded in `ctxt`, and parsing continues after the next comma.
     pub(crate) fn parse(
         &mut self,
         input: ParseStream<'_>,
@@ -42,22 +42,14 @@ impl<'a> Options<'a> {
         mut read: impl FnMut(&str, ParseStream<'_>) -> syn::Result<()>,
     ) {
         while !input.is_empty() {
-            let clean = match self.parse_one(input, &mut read) {
-                Ok(()) => {
-                    input.is_empty() || input.peek(Token![,]) || {
-                        ctxt.push(input.error("expected `,`"));
-                        false
-                    }
-                }
-                Err(error) => {
-                    ctxt.push(error);
-                    false
-                }
-            };
-            if !clean {
+            if let Err(error) = self
+                .parse_one(input, &mut read)
+                .and_then(|()| expect_comma_or_end(input))
+            {
+                ctxt.push(error);
                 skip_to_comma(input);
             }
-            // The comma, or nothing at the end.
+            // The last option needs no comma.
             let _ = input.parse::<Option<Token![,]>>();
         }
     }
@@ -74,11 +66,11 @@ impl<'a> Options<'a> {
         })?;
         let name = key.unraw().to_string();
         if !self.known.contains(&name.as_str()) {
-            let message = if self.of_consumer.contains(&name.as_str()) {
+            let message = if self.consumer_options.contains(&name.as_str()) {
                 format!("`{name}` is an option of the consumer: write `handlers![..].{name}(..)`")
             } else {
-                let ending = suggest::ending(&name, self.known);
-                format!("unknown option `{name}`: {ending}")
+                let hint = suggest::hint(&name, self.known);
+                format!("unknown option `{name}`: {hint}")
             };
             return Err(syn::Error::new(key.span(), message));
         }
@@ -98,10 +90,18 @@ impl<'a> Options<'a> {
     }
 }
 
+fn expect_comma_or_end(input: ParseStream<'_>) -> syn::Result<()> {
+    if input.is_empty() || input.peek(Token![,]) {
+        Ok(())
+    } else {
+        Err(input.error("expected `,`"))
+    }
+}
+
 /// Skips to the next comma that is not between angle brackets.
 fn skip_to_comma(input: ParseStream<'_>) {
     let mut depth = 0_usize;
-    let mut arrow = false;
+    let mut follows_minus = false;
     while !input.is_empty() && (depth > 0 || !input.peek(Token![,])) {
         let Ok(token) = input.parse::<TokenTree>() else {
             return;
@@ -113,20 +113,20 @@ fn skip_to_comma(input: ParseStream<'_>) {
         };
         match punct {
             '<' => depth += 1,
-            '>' if !arrow => depth = depth.saturating_sub(1),
+            '>' if !follows_minus => depth = depth.saturating_sub(1),
             _ => {}
         }
-        arrow = punct == '-';
+        follows_minus = punct == '-';
     }
 }
 
-/// The error, after skipping the rest of a group: syn adds a further error about what is left.
+/// Skips the rest of a group, and returns `error`. Otherwise syn would add a second error about the unparsed tokens.
 pub(crate) fn give_up(input: ParseStream<'_>, error: syn::Error) -> syn::Error {
     let _ = input.parse::<TokenStream>();
     error
 }
 
-/// A string literal.
+/// Parses a string literal.
 pub(crate) fn string(input: ParseStream<'_>) -> syn::Result<LitStr> {
     match literal(input) {
         Some(Lit::Str(string)) => Ok(string),
@@ -135,7 +135,7 @@ pub(crate) fn string(input: ParseStream<'_>) -> syn::Result<LitStr> {
     }
 }
 
-/// A whole number from 1 to 65535.
+/// Parses a whole number from 1 to 65535.
 pub(crate) fn positive(input: ParseStream<'_>) -> syn::Result<u16> {
     const EXPECTED: &str = "expected a whole number from 1 to 65535";
     let Some(value) = literal(input) else {
@@ -149,7 +149,7 @@ pub(crate) fn positive(input: ParseStream<'_>) -> syn::Result<u16> {
 }
 
 fn literal(input: ParseStream<'_>) -> Option<Lit> {
-    // `Lit` would take a minus sign as part of a number.
+    // A negative number is refused here, because `Lit` would parse the minus sign as part of the literal.
     if input.peek(Token![-]) {
         None
     } else {

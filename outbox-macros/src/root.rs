@@ -1,4 +1,5 @@
-//! The path of the crate that the written code uses: `::outbox`, `::outbox_core`, or the value of `crate = ".."`.
+//! Determines the path through which generated code reaches the library: `::outbox`, `::outbox_core`, or the value of
+//! `crate = ".."`.
 
 use std::path::Path as FilePath;
 
@@ -6,7 +7,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::quote_spanned;
 use syn::{LitStr, Path, parse::ParseStream};
 
-use crate::symbol::{CORE, CRATE, OUTBOX};
+use crate::symbol::{CORE, CRATE, CrateName, OUTBOX};
 
 /// The crate that re-exports the macros, and its path.
 #[derive(Debug, Clone)]
@@ -17,20 +18,20 @@ pub(crate) struct Root {
 }
 
 impl Root {
-    const fn new((name, package): (&'static str, &'static str)) -> Self {
+    const fn new(name: CrateName) -> Self {
         Self {
-            name,
-            package,
+            name: name.ident,
+            package: name.package,
             path: None,
         }
     }
 
-    /// The crate `outbox`.
+    /// Returns the root for users of the crate `outbox`.
     pub(crate) const fn outbox() -> Self {
         Self::new(OUTBOX)
     }
 
-    /// The crate `outbox-core`.
+    /// Returns the root for users of the crate `outbox-core`.
     pub(crate) const fn core() -> Self {
         Self::new(CORE)
     }
@@ -50,12 +51,13 @@ impl Root {
         Ok(())
     }
 
-    /// The module that the written code takes everything from.
+    /// Returns the path of the module `__private`, from which the generated code takes all items.
     pub(crate) fn private(&self) -> TokenStream {
         self.private_at(Span::call_site())
     }
 
-    /// The same with the span of something that the user wrote, so that the compiler reports errors there.
+    /// Returns the path of the module `__private` with the span of the user's code, so that the compiler reports errors
+    /// there.
     pub(crate) fn private_at(&self, span: Span) -> TokenStream {
         let name = Ident::new(self.name, span);
         match &self.path {
@@ -68,10 +70,10 @@ impl Root {
     /// not mention `crate = ".."`.
     pub(crate) fn check(&self, attribute: &str) -> syn::Result<()> {
         // The package of `outbox_core` can have any name, so a manifest does not show that it is absent.
-        if self.path.is_some() || self.name == CORE.0 || !self.is_absent() {
+        if self.path.is_some() || self.name == CORE.ident || !self.is_absent() {
             return Ok(());
         }
-        let (name, package) = (self.name, self.package);
+        let Self { name, package, .. } = self;
         Err(syn::Error::new(
             Span::call_site(),
             format!(
@@ -81,7 +83,7 @@ impl Root {
         ))
     }
 
-    /// Whether the package being compiled certainly has no dependency of this name.
+    /// Returns whether the package that is being compiled certainly does not depend on this crate.
     fn is_absent(&self) -> bool {
         let own_name = std::env::var("CARGO_PKG_NAME");
         if own_name.is_ok_and(|name| name == self.package) {
@@ -96,25 +98,27 @@ impl Root {
         }
     }
 
-    /// Whether the manifest has the crate's name anywhere but in a comment, in a path, or as the package of a renamed
-    /// dependency.
+    /// Returns whether the manifest may declare this crate as a dependency. Its name does not count in a comment, in a
+    /// path, or as the package of a renamed dependency.
     fn may_be_in(&self, manifest: &str) -> bool {
         manifest
             .lines()
             .filter(|line| !line.trim_start().starts_with('#'))
-            .any(|line| {
-                [self.package, self.name].iter().any(|name| {
-                    line.match_indices(name).any(|(start, name)| {
-                        let (before, after) = (&line[..start], &line[start + name.len()..]);
-                        let is_part = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '/');
-                        let whole = !before.ends_with(is_part) && !after.starts_with(is_part);
-                        let unquoted = before.trim_end_matches(['"', '\'']).trim_end();
-                        let value = unquoted.strip_suffix('=').map(str::trim_end);
-                        whole && !value.is_some_and(|key| key.ends_with("package"))
-                    })
-                })
-            })
+            .any(|line| names_dependency(line, self.package) || names_dependency(line, self.name))
     }
+}
+
+/// Returns whether a line of a manifest has `name` as a whole word, other than as the value of `package`.
+fn names_dependency(line: &str, name: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '/');
+    line.match_indices(name).any(|(start, _)| {
+        let before = &line[..start];
+        let after = &line[start + name.len()..];
+        let is_whole_word = !before.ends_with(is_part) && !after.starts_with(is_part);
+        let unquoted = before.trim_end_matches(['"', '\'']).trim_end();
+        let key = unquoted.strip_suffix('=').map(str::trim_end);
+        is_whole_word && !key.is_some_and(|key| key.ends_with("package"))
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! "Did you mean ..?"
+//! Suggests a known name in the error about an unknown one.
 
-/// The ending of an error about an unknown name: the nearest known one, or all of them.
-pub(crate) fn ending<S: AsRef<str>>(name: &str, known: &[S]) -> String {
+/// Returns the hint for an error about an unknown name. It has the nearest known name, or else all known names.
+pub(crate) fn hint<S: AsRef<str>>(name: &str, known: &[S]) -> String {
     if let Some(near) = nearest(name, known) {
         return format!("did you mean `{near}`?");
     }
@@ -16,22 +16,23 @@ pub(crate) fn ending<S: AsRef<str>>(name: &str, known: &[S]) -> String {
     }
 }
 
-/// The known name that differs from `name` in at most a third of its characters.
+/// Returns the nearest known name, if it differs from `name` in at most a third of the characters.
 fn nearest<'a, S: AsRef<str>>(name: &str, known: &'a [S]) -> Option<&'a str> {
-    let most = (name.chars().count() / 3).max(1);
+    let max_distance = (name.chars().count() / 3).max(1);
     known
         .iter()
         .map(AsRef::as_ref)
         .map(|candidate| (distance(name, candidate), candidate))
-        .filter(|(distance, _)| *distance <= most)
+        .filter(|(distance, _)| *distance <= max_distance)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
 }
 
-/// How many characters must be inserted, removed, replaced or swapped with their neighbour to
-/// turn `a` into `b`.
+/// Returns how many characters must be inserted, removed, replaced or swapped with their neighbour to turn `a` into
+/// `b`.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
+    let a: Vec<char> = a.chars().collect();
+    let b: Vec<char> = b.chars().collect();
     let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
     for i in 1..=a.len() {
         let mut row = vec![i];
@@ -65,13 +66,13 @@ mod tests {
     #[test]
     fn names_the_nearest_or_all() {
         let known = ["subject", "version", "key"];
-        assert_eq!(ending("subjects", &known), "did you mean `subject`?");
-        assert_eq!(ending("kye", &known), "did you mean `key`?");
+        assert_eq!(hint("subjects", &known), "did you mean `subject`?");
+        assert_eq!(hint("kye", &known), "did you mean `key`?");
         assert_eq!(
-            ending("retries", &known),
+            hint("retries", &known),
             "expected one of `subject`, `version`, `key`"
         );
-        assert_eq!(ending("x", &["key"]), "the only one is `key`");
-        assert_eq!(ending::<&str>("x", &[]), "there are none");
+        assert_eq!(hint("x", &["key"]), "the only one is `key`");
+        assert_eq!(hint::<&str>("x", &[]), "there are none");
     }
 }

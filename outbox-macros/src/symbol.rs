@@ -1,8 +1,22 @@
-//! The names that the macros read and write.
+//! Defines the names that the macros parse and generate.
 
-/// The crates that the written code uses: identifier and package.
-pub(crate) const OUTBOX: (&str, &str) = ("outbox", "outbox");
-pub(crate) const CORE: (&str, &str) = ("outbox_core", "outbox-core");
+/// The names of a crate that the generated code uses.
+#[derive(Clone, Copy)]
+pub(crate) struct CrateName {
+    /// The name in paths.
+    pub(crate) ident: &'static str,
+    /// The name in `Cargo.toml`.
+    pub(crate) package: &'static str,
+}
+
+pub(crate) const OUTBOX: CrateName = CrateName {
+    ident: "outbox",
+    package: "outbox",
+};
+pub(crate) const CORE: CrateName = CrateName {
+    ident: "outbox_core",
+    package: "outbox-core",
+};
 
 /// The attribute of the derive.
 pub(crate) const EVENT: &str = "event";
@@ -43,7 +57,7 @@ pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     CRATE,
 ];
 
-/// Options of a whole consumer. They are methods of `Consumer`.
+/// The options of a whole consumer. They are methods of `Consumer`, and `#[handler]` refuses them with a hint.
 pub(crate) const CONSUMER_OPTIONS: &[&str] = &[
     "concurrency",
     "batch_size",
@@ -53,7 +67,7 @@ pub(crate) const CONSUMER_OPTIONS: &[&str] = &[
     "unsupported_retry_delay",
 ];
 
-/// Arguments of a handler that are known by the last segment of their type.
+/// The types of a handler's arguments that the macro recognises, by the last segment of their path.
 pub(crate) const ENVELOPE_ARGUMENT: &str = "Envelope";
 pub(crate) const BATCH_ARGUMENT: &str = "Vec";
 pub(crate) const CONTEXT_ARGUMENT: &str = "Context";

@@ -1,4 +1,4 @@
-//! No input makes a macro panic, and what comes out can be read.
+//! Checks that no input makes a macro panic, and that each expansion is valid syntax.
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use quote::quote;
@@ -13,12 +13,13 @@ fn handle(options: TokenStream, item: TokenStream) -> TokenStream {
     handler::handler(options, item, Root::outbox())
 }
 
-/// `tokens` with one token left out at a time, at any depth, and every prefix of it.
+/// Returns every prefix of `tokens`, and every variant in which one token is left out, at any depth.
 fn mutilated(tokens: &TokenStream) -> Vec<TokenStream> {
     let tokens: Vec<TokenTree> = tokens.clone().into_iter().collect();
     let mut all = Vec::new();
     for index in 0..tokens.len() {
-        let (before, after) = (&tokens[..index], &tokens[index + 1..]);
+        let before = &tokens[..index];
+        let after = &tokens[index + 1..];
         all.push(before.iter().cloned().collect());
         all.push(before.iter().chain(after).cloned().collect());
         if let TokenTree::Group(group) = &tokens[index] {
@@ -104,7 +105,7 @@ fn handlers_of_anything() {
         let text = options.to_string();
         assert!(reads(handle(options, function())), "{text}");
     }
-    // The item itself is handed through, readable or not.
+    // The macro passes the item through even if it is invalid, so only the added tokens have to parse.
     for item in mutilated(&function()) {
         let added = handle(options(), item.clone())
             .into_iter()
@@ -128,20 +129,21 @@ fn the_function_is_handed_through_untouched() {
 #[test]
 fn invisible_groups_are_seen_through() {
     let group = |tokens| TokenTree::Group(Group::new(Delimiter::None, tokens));
-    let (subject, version) = (group(quote!("a.b")), group(quote!(2)));
-    let (key, older) = (group(quote!(id)), group(quote!(Old)));
+    let subject = group(quote!("a.b"));
+    let version = group(quote!(2));
+    let key = group(quote!(id));
+    let older = group(quote!(Old));
     let derived = derive(quote! {
         #[event(subject = #subject, version = #version, key = #key, upcast_from = #older)]
         struct Event { id: u8 }
     });
     assert!(!derived.to_string().contains("compile_error"), "{derived}");
 
-    let (consumer, attempts) = (group(quote!("c")), group(quote!(5)));
-    let (event, tx, result) = (
-        group(quote!(Envelope<E>)),
-        group(quote!(&Tx)),
-        group(quote!(Result<(), E>)),
-    );
+    let consumer = group(quote!("c"));
+    let attempts = group(quote!(5));
+    let event = group(quote!(Envelope<E>));
+    let tx = group(quote!(&Tx));
+    let result = group(quote!(Result<(), E>));
     let expanded = handle(
         quote!(consumer = #consumer, max_attempts = #attempts),
         quote!(async fn handles(event: #event, tx: #tx) -> #result { Ok(()) }),

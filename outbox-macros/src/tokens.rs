@@ -1,11 +1,10 @@
-//! Small questions about types and tokens.
+//! Inspects the syntax of types.
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{GenericArgument, PathArguments, PathSegment, Type};
 
-/// The type itself, without the invisible groups that `macro_rules` puts around it and without
-/// parentheses.
+/// Returns the type without parentheses, and without the invisible groups that `macro_rules` puts around it.
 pub(crate) fn peel(mut ty: &Type) -> &Type {
     loop {
         ty = match ty {
@@ -16,7 +15,7 @@ pub(crate) fn peel(mut ty: &Type) -> &Type {
     }
 }
 
-/// The last segment of a type that is a path.
+/// Returns the last segment of a type that is a path.
 pub(crate) fn last_segment(ty: &Type) -> Option<&PathSegment> {
     match peel(ty) {
         Type::Path(path) => path.path.segments.last(),
@@ -24,12 +23,12 @@ pub(crate) fn last_segment(ty: &Type) -> Option<&PathSegment> {
     }
 }
 
-/// Whether the type is a path that ends in `name`.
+/// Returns whether the type is a path that ends in `name`.
 pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
     last_segment(ty).is_some_and(|segment| segment.ident == name)
 }
 
-/// The `T` of `name<T>`.
+/// Returns the `T` of a type `name<T>`.
 pub(crate) fn only_argument<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
     let segment = last_segment(ty).filter(|segment| segment.ident == name)?;
     let PathArguments::AngleBracketed(arguments) = &segment.arguments else {
@@ -42,7 +41,7 @@ pub(crate) fn only_argument<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
     }
 }
 
-/// Whether a lifetime other than `'static` stands anywhere in the type.
+/// Returns whether the type contains a lifetime other than `'static`.
 pub(crate) fn has_lifetime(ty: &Type) -> bool {
     any(ty.to_token_stream(), &mut |tokens, token| {
         let quote = matches!(token, TokenTree::Punct(punct) if punct.as_char() == '\'');
@@ -51,7 +50,7 @@ pub(crate) fn has_lifetime(ty: &Type) -> bool {
     })
 }
 
-/// Whether the type holds an `impl Trait`.
+/// Returns whether the type contains an `impl Trait`.
 pub(crate) fn has_impl_trait(ty: &Type) -> bool {
     any(
         ty.to_token_stream(),
@@ -59,7 +58,7 @@ pub(crate) fn has_impl_trait(ty: &Type) -> bool {
     )
 }
 
-/// Whether `test` holds for any token; it is given the tokens behind as well.
+/// Returns whether `test` holds for a token at any depth. `test` gets the following tokens, and the token itself.
 fn any(tokens: TokenStream, test: &mut impl FnMut(&[TokenTree], &TokenTree) -> bool) -> bool {
     let tokens: Vec<TokenTree> = tokens.into_iter().collect();
     (0..tokens.len()).any(|index| match &tokens[index] {

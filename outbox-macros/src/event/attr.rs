@@ -13,15 +13,15 @@ use crate::{
     symbol::{CODEC, EVENT, EVENT_OPTIONS, KEY, SUBJECT, TYPE, UPCAST_FROM, VERSION},
 };
 
-/// The options, already checked; what was wrong is missing or has a stand-in.
+/// The checked options of `#[event(..)]`. An option with a mistake has its default value.
 pub(crate) struct EventAttr {
     pub(crate) subject: Subject,
-    /// `type = ..`; the fixed text of the subject if it is not given.
+    /// The value of `type = ..`. The default is the fixed text of the subject.
     pub(crate) event_type: Option<String>,
-    /// 1 if it is not given.
+    /// The value of `version = ..`. The default is 1.
     pub(crate) version: Option<u16>,
     pub(crate) key: Option<Field>,
-    /// JSON if it is not given.
+    /// The value of `codec = ..`. The default is JSON.
     pub(crate) codec: Option<Type>,
     pub(crate) upcast_from: Option<Type>,
     pub(crate) root: Root,
@@ -40,13 +40,13 @@ impl EventAttr {
             root,
         };
         let mut options = Options::new(EVENT_OPTIONS);
-        let mut place = None;
+        let mut first_attribute = None;
         for attr in input
             .attrs
             .iter()
             .filter(|attr| attr.path().is_ident(EVENT))
         {
-            place.get_or_insert(attr.path());
+            first_attribute.get_or_insert(attr.path());
             let Meta::List(list) = &attr.meta else {
                 ctxt.error(attr, "expected `#[event(subject = \"..\")]`");
                 continue;
@@ -57,10 +57,10 @@ impl EventAttr {
             };
             ctxt.ok(parser.parse2(list.tokens.clone()));
         }
-        // After another mistake it may only be misspelt.
+        // After another error, the subject may only be misspelt or invalid, and a second error would mislead.
         if this.subject.is_empty() && ctxt.is_clean() {
             let message = "an event needs a subject: `#[event(subject = \"..\")]`";
-            match place {
+            match first_attribute {
                 Some(path) => ctxt.error(path, message),
                 None => ctxt.error(&input.ident, message),
             }
@@ -82,13 +82,13 @@ impl EventAttr {
         Ok(())
     }
 
-    /// The stable name.
+    /// Returns the event's type, which is its stable name in messages.
     pub(crate) fn event_type(&self) -> String {
         let given = self.event_type.clone();
         given.unwrap_or_else(|| self.subject.fixed_text())
     }
 
-    /// The version of the payload.
+    /// Returns the version of the payload.
     pub(crate) fn version(&self) -> u16 {
         self.version.unwrap_or(1)
     }

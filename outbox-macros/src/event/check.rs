@@ -1,11 +1,11 @@
-//! Rules that need nothing but the text or the shape of the type.
+//! Checks an event's subject and type name, and the shape of its Rust type.
 
 use syn::{Data, DeriveInput, Field, Fields, Type};
 
 use crate::{ctxt::Ctxt, tokens};
 
 /// The longest subject and type in bytes.
-const LONGEST: usize = 200;
+const MAX_BYTES: usize = 200;
 
 /// Checks a subject whose fields are replaced by text.
 pub(crate) fn subject(text: &str) -> Result<(), String> {
@@ -47,16 +47,17 @@ fn printable(text: &str) -> Result<(), String> {
             c.escape_default()
         ));
     }
-    if text.len() > LONGEST {
+    if text.len() > MAX_BYTES {
         return Err(format!(
-            "it has {} bytes, and {LONGEST} is the limit",
+            "it has {} bytes, and {MAX_BYTES} is the limit",
             text.len()
         ));
     }
     Ok(())
 }
 
-/// Checks the shape of the type. False if no impl of the trait could compile.
+/// Checks that the type is a struct or an enum that borrows nothing. Returns `false` if no impl of the trait could
+/// compile.
 pub(crate) fn shape(input: &DeriveInput, ctxt: &Ctxt) -> bool {
     if let Data::Union(data) = &input.data {
         ctxt.error(data.union_token, "an event is a struct or an enum");
@@ -82,14 +83,15 @@ pub(crate) fn shape(input: &DeriveInput, ctxt: &Ctxt) -> bool {
     owned
 }
 
-/// With an attribute of serde's, such as `skip`, a `&'static str` can be right.
+/// Returns whether a field would be deserialised as a reference. A field with an attribute of serde does not count,
+/// because a `&'static str` is valid with `skip`, for example.
 fn is_read_by_reference(field: &Field) -> bool {
     let reference = matches!(tokens::peel(&field.ty), Type::Reference(_));
     reference && !field.attrs.iter().any(|attr| attr.path().is_ident("serde"))
 }
 
 fn fields(input: &DeriveInput) -> impl Iterator<Item = &Field> {
-    let of: Vec<&Fields> = match &input.data {
+    let groups: Vec<&Fields> = match &input.data {
         Data::Struct(data) => vec![&data.fields],
         Data::Enum(data) => data
             .variants
@@ -98,7 +100,7 @@ fn fields(input: &DeriveInput) -> impl Iterator<Item = &Field> {
             .collect(),
         Data::Union(_) => Vec::new(),
     };
-    of.into_iter().flatten()
+    groups.into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The impl and the envelope's alias.
+//! Generates the impl of `IntegrationEvent`, and the alias for the event's envelope.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -19,30 +19,31 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
         .as_ref()
         .map_or_else(json, ToTokens::to_token_stream);
     let where_clause = where_clause(&input.generics, attr, &codec);
-    let (event_type, version) = (attr.event_type(), attr.version());
+    let event_type = attr.event_type();
+    let number = attr.version();
 
     let subject = attr.subject.expand(input, &attr.root, ctxt);
     let key = attr
         .key
         .as_ref()
         .and_then(|key| key::method(key, input, &attr.root, ctxt));
-    // The checks are of use only once the rest is right.
+    // The checks of `upcast_from` compare type and version, so they would mislead after an error in those options.
     let older = attr.upcast_from.as_ref().filter(|_| ctxt.is_clean());
-    let beside = older.map(|older| upcast::items(older, input, attr, &where_clause));
+    let upcast_items = older.map(|older| upcast::items(older, input, attr, &where_clause));
     let upcast = older.map(|_| upcast::method(attr));
-    // Where there are parameters, only an associated constant can name them.
-    let generic = older.filter(|_| !input.generics.params.is_empty());
-    let version = generic.map_or_else(
-        || quote!(#version),
-        |_| quote!({ __check::<Self>(); #version }),
-    );
+    // A free constant cannot name the type's parameters, so a generic event runs the check in `VERSION`.
+    let version = if older.is_some() && !input.generics.params.is_empty() {
+        quote!({ __check::<Self>(); #number })
+    } else {
+        quote!(#number)
+    };
     let alias = alias(input, attr);
 
     quote! {
         #alias
 
         const _: () = {
-            #beside
+            #upcast_items
 
             #[automatically_derived]
             #[allow(deprecated)]
@@ -58,18 +59,18 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
     }
 }
 
-/// The type's own clause; for generic types with the trait's requirements, which thus hold
-/// wherever the codec can be used.
+/// Generates the impl's `where` clause. For a generic type it adds the trait's requirements, so the impl exists for
+/// exactly the parameters that the codec supports.
 fn where_clause(generics: &Generics, attr: &EventAttr, codec: &TokenStream) -> TokenStream {
     let private = attr.root.private();
     if generics.params.is_empty() {
         return generics.where_clause.to_token_stream();
     }
-    let own = generics
+    let predicates = generics
         .where_clause
         .iter()
         .flat_map(|clause| &clause.predicates);
-    let own = quote!(#(#own,)*);
+    let own = quote!(#(#predicates,)*);
     let older = &attr.upcast_from.iter().collect::<Vec<_>>();
     quote! {
         where
@@ -80,28 +81,30 @@ fn where_clause(generics: &Generics, attr: &EventAttr, codec: &TokenStream) -> T
     }
 }
 
-/// `type OrderPlacedEnvelope = Envelope<OrderPlaced>`.
+/// Generates an alias such as `type OrderPlacedEnvelope = Envelope<OrderPlaced>`.
 fn alias(input: &DeriveInput, attr: &EventAttr) -> TokenStream {
     let private = attr.root.private();
-    let (vis, name) = (&input.vis, &input.ident);
+    let vis = &input.vis;
+    let name = &input.ident;
     let alias = format_ident!("{}Envelope", name.unraw(), span = name.span());
     let doc = format!(
         "The event [`{0}`] with its id, time, source and headers.",
         name.unraw()
     );
     let (_, ty_generics, _) = input.generics.split_for_impl();
-    // Bounds on the parameters of an alias are not enforced, and warned of.
+    // The bounds are left out, because the compiler ignores them on an alias and warns of them.
     let params = input.generics.params.iter().map(|param| match param {
         GenericParam::Type(param) => {
-            let (name, default) = (&param.ident, param.default.iter());
+            let name = &param.ident;
+            let default = param.default.iter();
             quote!(#name #(= #default)*)
         }
         other => quote!(#other),
     });
-    let params = (!input.generics.params.is_empty()).then(|| quote!(<#(#params),*>));
+    let generics = (!input.generics.params.is_empty()).then(|| quote!(<#(#params),*>));
     quote! {
         #[doc = #doc]
         #[allow(dead_code, deprecated, unreachable_pub)]
-        #vis type #alias #params = #private::Envelope<#name #ty_generics>;
+        #vis type #alias #generics = #private::Envelope<#name #ty_generics>;
     }
 }

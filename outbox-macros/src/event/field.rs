@@ -1,4 +1,4 @@
-//! A value of an event, for its key or its subject: `field`, `a.b`, `method()`.
+//! Parses and generates the access to a value of an event, for its key or its subject: `field`, `a.b` or `method()`.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -15,11 +15,11 @@ use crate::{ctxt::Ctxt, options, suggest};
 const EXPECTED: &str = "expected a field (`key = order_id`), a path of fields (`key = order.id`), or a method without \
                         arguments (`key = order_key()`)";
 
-/// Where a value is taken from.
+/// The path from an event to one of its values.
 pub(crate) struct Field {
     /// The fields, from the outermost.
     fields: Vec<Member>,
-    /// The method that is called on what the fields lead to.
+    /// The method that is called on the last field, or on the event if there are no fields.
     method: Option<Ident>,
 }
 
@@ -64,7 +64,7 @@ impl Parse for Field {
 }
 
 impl Field {
-    /// Reads `0`, or the `0.1` that arrives as one literal.
+    /// Parses a tuple index such as `0`, or two indices such as `0.1`, which the lexer takes for one float literal.
     fn push_indices(&mut self, input: ParseStream<'_>) -> syn::Result<()> {
         let literal: Lit = input
             .parse()
@@ -86,8 +86,8 @@ impl Field {
         Ok(())
     }
 
-    /// The expression that passes the value to `convert`, as a reference. `None` if the type has no such field, which `ctxt`
-    /// is told.
+    /// Generates the expression that passes a reference to the value to `convert`. If the type lacks the field, records
+    /// an error in `ctxt` and returns `None`.
     pub(crate) fn expand(
         &self,
         this: &Token![self],
@@ -105,28 +105,32 @@ impl Field {
                     .iter()
                     .filter(|variant| !has(&variant.fields, first))
                 {
-                    let (variant, field) = (&variant.ident, name(first));
+                    let variant = &variant.ident;
+                    let field = name(first);
                     let message = format!(
                         "the variant `{variant}` has no field `{field}` to take {what} from: add it, or use a method (`{method}`)"
                     );
                     ctxt.error(variant, message);
                     complete = false;
                 }
-                complete.then(|| {
-                    let value = Ident::new("value", self.span());
-                    // Already a reference, as long as nothing is taken from it.
-                    let borrow = !rest.is_empty() || self.method.is_some();
-                    let taken = convert(self.take(&quote!(#value), rest, borrow));
-                    let arms = data.variants.iter().map(|variant| {
-                        let name = &variant.ident;
-                        quote!(Self::#name { #first: #value, .. } => #taken,)
-                    });
-                    if data.variants.is_empty() {
-                        quote!(match *#this {})
-                    } else {
-                        quote!(match #this { #(#arms)* })
-                    }
-                })
+                if !complete {
+                    return None;
+                }
+                if data.variants.is_empty() {
+                    return Some(quote!(match *#this {}));
+                }
+                let value = Ident::new("value", self.span());
+                // The pattern binds a reference. Only a nested field or a method's result has to be borrowed.
+                let taken = if rest.is_empty() && self.method.is_none() {
+                    convert(quote!(#value))
+                } else {
+                    convert(self.borrow(&quote!(#value), rest))
+                };
+                let arms = data.variants.iter().map(|variant| {
+                    let name = &variant.ident;
+                    quote!(Self::#name { #first: #value, .. } => #taken,)
+                });
+                Some(quote!(match #this { #(#arms)* }))
             }
             (Data::Struct(data), [first, ..]) if !has(&data.fields, first) => {
                 let known: Vec<String> = data.fields.members().map(|field| name(&field)).collect();
@@ -134,20 +138,20 @@ impl Field {
                     "`{}` has no field `{}` to take {what} from: {}",
                     input.ident,
                     name(first),
-                    suggest::ending(&name(first), &known)
+                    suggest::hint(&name(first), &known)
                 );
                 ctxt.error(first, message);
                 None
             }
-            (_, fields) => Some(convert(self.take(&quote!(#this), fields, true))),
+            (_, fields) => Some(convert(self.borrow(&quote!(#this), fields))),
         }
     }
 
-    /// Takes the value from `from.fields`. All of it stands where the user named the value, so that a wrong type is reported
-    /// there.
-    fn take(&self, from: &TokenStream, fields: &[Member], borrow: bool) -> TokenStream {
+    /// Generates `&from.fields`, with the method's call if there is one. The tokens get the span of the user's option,
+    /// so that a wrong type is reported there.
+    fn borrow(&self, from: &TokenStream, fields: &[Member]) -> TokenStream {
         let span = self.span();
-        let borrow = borrow.then(|| Token![&](span));
+        let borrow = Token![&](span);
         let place = fields.iter().fold(
             from.clone(),
             |place, field| quote_spanned!(span=> #place.#field),
@@ -162,9 +166,9 @@ impl Field {
         self.method.is_some()
     }
 
-    /// The names of the fields and of the method, without `r#`.
+    /// Returns the names of the fields and of the method, without `r#`.
     pub(crate) fn names(&self) -> Vec<String> {
-        let method = self.method.iter().map(|it| it.unraw().to_string());
+        let method = self.method.iter().map(|method| method.unraw().to_string());
         self.fields.iter().map(name).chain(method).collect()
     }
 
@@ -177,15 +181,15 @@ impl Field {
     }
 }
 
-/// The words of errors about a missing field.
+/// The phrases for the error about a missing field.
 pub(crate) struct Purpose {
-    /// The kind of the value.
+    /// The use of the value, such as "the ordering key".
     pub(crate) what: &'static str,
-    /// How a method is named instead.
+    /// The syntax for using a method instead of a field.
     pub(crate) method: &'static str,
 }
 
-/// A keyword becomes a raw identifier, so that `type` names the field `r#type`.
+/// Turns a keyword into a raw identifier, so that `type` names the field `r#type`.
 fn raw_if_needed(name: Ident) -> Ident {
     let text = name.to_string();
     let cannot_be_raw = ["_", "self", "Self", "super", "crate"].contains(&text.as_str());

@@ -1,4 +1,4 @@
-//! `key = ..`.
+//! Generates the method `key` from the option `key = ..`.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -12,7 +12,7 @@ const PURPOSE: Purpose = Purpose {
     method: "key = method()",
 };
 
-/// The method `key`; `None` if the key does not fit the type, which `ctxt` is told.
+/// Generates the method `key`. If the type lacks the key's field, records an error in `ctxt` and returns `None`.
 pub(crate) fn method(
     key: &Field,
     input: &DeriveInput,
@@ -20,7 +20,7 @@ pub(crate) fn method(
     ctxt: &Ctxt,
 ) -> Option<TokenStream> {
     let span = key.span();
-    // Of one hygiene with the rest of the expression, which the compiler then points at.
+    // `self` gets the key's span too, so that the compiler's errors point at the key.
     let this = Token![self](span);
     let private = root.private_at(span);
     let value = key.expand(&this, input, &PURPOSE, ctxt, |value| {
@@ -28,7 +28,7 @@ pub(crate) fn method(
         if !key.is_method() {
             return text;
         }
-        // The method's result does not outlive the expression.
+        // The method's result is a temporary, so the key must not borrow from it.
         quote_spanned! {span=>
             #private::Option::map(#text, |key| #private::Cow::Owned(#private::Cow::into_owned(key)))
         }

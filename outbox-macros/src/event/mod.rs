@@ -1,4 +1,4 @@
-//! `#[derive(IntegrationEvent)]`.
+//! Implements `#[derive(IntegrationEvent)]`.
 
 mod attr;
 mod check;
@@ -25,8 +25,8 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
     if let Err(error) = attr.root.check(crate::symbol::EVENT) {
         return error.to_compile_error();
     }
-    let owned = check::shape(&input, &ctxt);
-    let expansion = if owned {
+    let can_implement = check::shape(&input, &ctxt);
+    let expansion = if can_implement {
         expand::expand(&input, &attr, &ctxt)
     } else {
         TokenStream::new()

@@ -1,4 +1,4 @@
-//! `subject = "shop.{tenant}.orders.placed"`.
+//! Parses an event's subject, such as `shop.{tenant}.orders.placed`, and generates the items that return it.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -14,13 +14,14 @@ const PURPOSE: Purpose = Purpose {
     what: "a token of the subject",
     method: "{method()}",
 };
-const WHOLE: &str = "a field is a whole token between dots, as in `shop.{tenant}.orders`";
+const FIELD_IS_WHOLE_TOKEN: &str =
+    "a field is a whole token between dots, as in `shop.{tenant}.orders`";
 
-/// A subject that has passed the checks. Empty if none was given.
+/// A checked subject, as its dot-separated tokens. It is empty if the event has no valid subject.
 #[derive(Default)]
-pub(crate) struct Subject(Vec<Part>);
+pub(crate) struct Subject(Vec<SubjectToken>);
 
-enum Part {
+enum SubjectToken {
     Text(String),
     Field(Field),
 }
@@ -31,23 +32,28 @@ impl Subject {
         let refuse = |why: &str| error(format!("this subject is not allowed: {why}"));
         let mut parts = Vec::new();
         for token in split(&literal.value()) {
-            let inner = token.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+            let inner = token
+                .strip_prefix('{')
+                .and_then(|rest| rest.strip_suffix('}'));
             if inner.unwrap_or(token).contains(['{', '}']) {
-                return Err(refuse(WHOLE));
+                return Err(refuse(FIELD_IS_WHOLE_TOKEN));
             }
-            parts.push(match inner {
-                None => Part::Text(token.to_owned()),
-                Some(inner) => Part::Field(LitStr::new(inner, literal.span()).parse().map_err(|_| {
-                    refuse(&format!(
-                        "`{token}` is not a field (`{{tenant}}`), a path of fields (`{{order.tenant}}`), or a method without \
-                         arguments (`{{region()}}`)"
-                    ))
-                })?),
-            });
+            let Some(inner) = inner else {
+                parts.push(SubjectToken::Text(token.to_owned()));
+                continue;
+            };
+            let field = LitStr::new(inner, literal.span()).parse().map_err(|_| {
+                refuse(&format!(
+                    "`{token}` is not a field (`{{tenant}}`), a path of fields (`{{order.tenant}}`), or a method without \
+                     arguments (`{{region()}}`)"
+                ))
+            })?;
+            parts.push(SubjectToken::Field(field));
         }
-        if matches!(parts.first(), Some(Part::Field(_))) {
+        if matches!(parts.first(), Some(SubjectToken::Field(_))) {
             return Err(refuse(
-                "it must begin with fixed text, as in `shop.{tenant}`, so that no value leads to the subjects of NATS or of another service",
+                "it must begin with fixed text, as in `shop.{tenant}`, so that no value leads to the subjects of \
+                 NATS or of another service",
             ));
         }
         let subject = Self(parts);
@@ -59,19 +65,20 @@ impl Subject {
         self.0.is_empty()
     }
 
-    /// The tokens that are not fields. They stay the same when a field is added or renamed.
+    /// Returns the subject without its fields. This text does not change when a field is added or renamed.
     pub(crate) fn fixed_text(&self) -> String {
         self.text(|_| None)
     }
 
-    /// `SUBJECT`. With fields, also `SUBJECT_TEMPLATE` and the method `subject`.
+    /// Generates the constant `SUBJECT`. For a subject with fields, also generates `SUBJECT_TEMPLATE` and the method
+    /// `subject`.
     pub(crate) fn expand(&self, input: &DeriveInput, root: &Root, ctxt: &Ctxt) -> TokenStream {
         let private = root.private();
         let filter = self.text(|_| Some("*".to_owned()));
         let constant = quote!(const SUBJECT: &'static #private::str = #filter;);
         let fields = self.0.iter().filter_map(|part| match part {
-            Part::Field(field) => Some(field),
-            Part::Text(_) => None,
+            SubjectToken::Field(field) => Some(field),
+            SubjectToken::Text(_) => None,
         });
         let Some(span) = fields.clone().next().map(Field::span) else {
             return constant;
@@ -84,7 +91,7 @@ impl Subject {
             let value = field.expand(&this, input, &PURPOSE, ctxt, to_string)?;
             Some(quote!((#name, #value)))
         });
-        // A parameter of AsyncAPI has no dots in its name.
+        // The names are joined with `_`, because a parameter of AsyncAPI has no dots in its name.
         let template = self.text(|field| Some(format!("{{{}}}", field.names().join("_"))));
         quote! {
             #constant
@@ -101,8 +108,8 @@ impl Subject {
 
     fn text(&self, of_field: impl Fn(&Field) -> Option<String>) -> String {
         let tokens = self.0.iter().filter_map(|part| match part {
-            Part::Text(text) => Some(text.clone()),
-            Part::Field(field) => of_field(field),
+            SubjectToken::Text(text) => Some(text.clone()),
+            SubjectToken::Field(field) => of_field(field),
         });
         tokens.collect::<Vec<_>>().join(".")
     }
@@ -110,7 +117,9 @@ impl Subject {
 
 /// Splits at the dots that are not between braces.
 fn split(subject: &str) -> Vec<&str> {
-    let (mut tokens, mut start, mut in_field) = (Vec::new(), 0, false);
+    let mut tokens = Vec::new();
+    let mut start = 0;
+    let mut in_field = false;
     for (at, character) in subject.char_indices() {
         match character {
             '{' | '}' => in_field = character == '{',

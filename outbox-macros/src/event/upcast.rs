@@ -1,4 +1,4 @@
-//! `upcast_from = Older`.
+//! Generates the code for `upcast_from = Older`, which decodes an older version of an event and converts it.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -6,8 +6,8 @@ use syn::{DeriveInput, Type, spanned::Spanned};
 
 use super::attr::EventAttr;
 
-/// The items beside the impl: a trait that ties the event to its older version, so that
-/// everything that can be wrong with that version is reported once, where it is named.
+/// Generates the items beside the impl. A private trait ties the event to its older version, so that each problem with
+/// that version is reported once, at the option.
 pub(crate) fn items(
     older: &Type,
     input: &DeriveInput,
@@ -20,8 +20,9 @@ pub(crate) fn items(
     let mut name = input.ident.clone();
     name.set_span(span);
     let functions = functions(older, attr);
-    let check = input.generics.params.is_empty();
-    let check = check
+    // A generic event runs the check in its constant `VERSION` instead.
+    let is_concrete = input.generics.params.is_empty();
+    let check = is_concrete
         .then(|| quote_spanned!(span=> #[allow(deprecated)] const _: () = __check::<#name>();));
     quote_spanned! {span=>
         trait __Upcast:
@@ -41,7 +42,7 @@ pub(crate) fn items(
     }
 }
 
-/// The methods `upcast` and `content_type`.
+/// Generates the methods `upcast` and `content_type`.
 pub(crate) fn method(attr: &EventAttr) -> TokenStream {
     let private = attr.root.private();
     quote! {
@@ -58,12 +59,13 @@ pub(crate) fn method(attr: &EventAttr) -> TokenStream {
     }
 }
 
-/// The functions behind the methods, and one that does not compile unless `E::Older` is an older
-/// version of the same event.
+/// Generates the functions that the methods call, and `__check`, which fails at compile time unless `E::Older` is an
+/// older version of the same event.
 fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
     let span = older.span();
     let private = attr.root.private_at(span);
-    let (event_type, version) = (attr.event_type(), attr.version());
+    let event_type = attr.event_type();
+    let version = attr.version();
     let same = format!(
         "`upcast_from` must name an older version of this event, with the type `{event_type}`"
     );
@@ -76,8 +78,8 @@ fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
         ::core::assert!(<E::Older as #private::IntegrationEvent>::VERSION < #version, #lower);
     };
     let private = attr.root.private();
-    // Generic functions, where the bounds are taken for granted: what does not meet them is
-    // reported at the impl alone.
+    // The functions are generic, so they compile for any older type. A type that misses a bound is then reported only
+    // once, at the impl.
     quote! {
         fn __upcast<E: __Upcast>(
             version: #private::u16,

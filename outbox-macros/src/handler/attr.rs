@@ -20,17 +20,28 @@ use crate::{
 };
 
 /// The longest name of a consumer in bytes.
-const LONGEST: usize = 64;
+const MAX_BYTES: usize = 64;
 
-/// The options, already checked; what was wrong is missing.
+/// The checked options of `#[handler(..)]`. An option with a mistake is left out.
 pub(crate) struct HandlerAttr {
     pub(crate) consumer: String,
     subject: Option<String>,
-    /// `id` and `key`.
-    functions: Vec<(Ident, Expr)>,
-    /// Setters of `HandlerOptions` with their values.
-    values: Vec<(&'static str, Expr)>,
+    functions: Vec<FunctionOption>,
+    values: Vec<ValueOption>,
     pub(crate) root: Root,
+}
+
+/// The option `id` or `key`, whose value is a function of the message.
+struct FunctionOption {
+    /// The constant of the trait `Handler` that holds the function.
+    constant: Ident,
+    function: Expr,
+}
+
+/// An option that becomes a call of a setter of `HandlerOptions`.
+struct ValueOption {
+    setter: &'static str,
+    value: Expr,
 }
 
 impl HandlerAttr {
@@ -43,12 +54,12 @@ impl HandlerAttr {
             root,
         };
         let parser = |input: ParseStream<'_>| {
-            let mut options = Options::new(HANDLER_OPTIONS).or_of_consumer(CONSUMER_OPTIONS);
+            let mut options = Options::new(HANDLER_OPTIONS).with_consumer_options(CONSUMER_OPTIONS);
             options.parse(input, ctxt, |name, input| this.set(name, input));
             Ok(())
         };
         ctxt.ok(parser.parse2(tokens));
-        // After another mistake it may only be misspelt.
+        // After another error, the consumer may only be misspelt or invalid, and a second error would mislead.
         if this.consumer.is_empty() && ctxt.is_clean() {
             let message =
                 "a handler needs the name of its consumer: `#[handler(consumer = \"..\")]`";
@@ -58,51 +69,50 @@ impl HandlerAttr {
     }
 
     fn set(&mut self, name: &str, input: ParseStream<'_>) -> syn::Result<()> {
-        let value = match name {
-            CONSUMER => {
-                self.consumer = consumer(input)?;
-                return Ok(());
-            }
+        match name {
+            CONSUMER => self.consumer = consumer(input)?,
             SUBJECT => {
-                // After a mistake, any subject keeps `handlers!` from reporting that it is missing.
+                // If parsing fails, this placeholder keeps `handlers!` from also reporting a missing subject.
                 self.subject = Some(">".to_owned());
                 self.subject = Some(filter::parse(input)?);
-                return Ok(());
             }
             ID | KEY => {
                 let constant = Ident::new(&name.to_uppercase(), Span::call_site());
-                let example = "a function, such as `|message| message.payload.number`";
-                self.functions.push((constant, no_literal(input, example)?));
-                return Ok(());
-            }
-            CRATE => return self.root.read_path(input),
-            MAX_ATTEMPTS => (MAX_ATTEMPTS, count(input)?),
-            MAX_CRASHES => (MAX_CRASHES, count(input)?),
-            BACKOFF => (
-                BACKOFF,
-                no_literal(
+                let function = no_literal(
                     input,
-                    "a `Backoff`, such as `Backoff::fixed(Duration::from_secs(1))`",
-                )?,
-            ),
-            MAX_WAIT => (
-                MAX_WAIT,
-                no_literal(input, "a `Duration`, such as `Duration::from_hours(6)`")?,
-            ),
-            _ => (
-                TIMEOUT,
-                no_literal(input, "a `Duration`, such as `Duration::from_secs(30)`")?,
-            ),
-        };
-        self.values.push(value);
+                    "a function, such as `|message| message.payload.number`",
+                )?;
+                self.functions.push(FunctionOption { constant, function });
+            }
+            CRATE => self.root.read_path(input)?,
+            MAX_ATTEMPTS => self.add_value(MAX_ATTEMPTS, count(input)?),
+            MAX_CRASHES => self.add_value(MAX_CRASHES, count(input)?),
+            BACKOFF => {
+                let expected = "a `Backoff`, such as `Backoff::fixed(Duration::from_secs(1))`";
+                self.add_value(BACKOFF, no_literal(input, expected)?);
+            }
+            MAX_WAIT => {
+                let expected = "a `Duration`, such as `Duration::from_hours(6)`";
+                self.add_value(MAX_WAIT, no_literal(input, expected)?);
+            }
+            _ => {
+                let expected = "a `Duration`, such as `Duration::from_secs(30)`";
+                self.add_value(TIMEOUT, no_literal(input, expected)?);
+            }
+        }
         Ok(())
     }
 
-    /// The constants `SUBJECT`, `ID` and `KEY`, if they are set.
+    fn add_value(&mut self, setter: &'static str, value: Expr) {
+        self.values.push(ValueOption { setter, value });
+    }
+
+    /// Generates those of the constants `SUBJECT`, `ID` and `KEY` whose options are set.
     pub(crate) fn selection(&self) -> TokenStream {
         let private = self.root.private();
         let subject = self.subject.iter();
-        let (names, functions): (Vec<_>, Vec<_>) = self.functions.iter().cloned().unzip();
+        let names = self.functions.iter().map(|option| &option.constant);
+        let functions = self.functions.iter().map(|option| &option.function);
         quote! {
             #(const SUBJECT: #private::Option<&'static #private::str> = #private::Some(#subject);)*
             #(const #names: #private::Option<#private::UserFunction> =
@@ -110,12 +120,12 @@ impl HandlerAttr {
         }
     }
 
-    /// The function `options`. Not a constant, so that a value can come from a function.
+    /// Generates the function `options`. It is not a constant, so that an option's value can call any function.
     pub(crate) fn options(&self) -> TokenStream {
         let private = self.root.private();
-        // The call stands where the value does, and so does what the compiler says about its type.
-        let setters = self.values.iter().map(|(name, value)| {
-            let setter = Ident::new(name, value.span());
+        // The setter gets the value's span, so that the compiler reports a wrong type at the value.
+        let setters = self.values.iter().map(|ValueOption { setter, value }| {
+            let setter = Ident::new(setter, value.span());
             quote_spanned!(value.span()=> .#setter(#value))
         });
         quote! {
@@ -126,7 +136,7 @@ impl HandlerAttr {
     }
 }
 
-/// An expression for a number. A literal must be above zero.
+/// Parses an expression for a number. A literal must be above zero.
 fn count(input: ParseStream<'_>) -> syn::Result<Expr> {
     let value: Expr = input.parse()?;
     match literal(&value) {
@@ -139,7 +149,8 @@ fn count(input: ParseStream<'_>) -> syn::Result<Expr> {
     }
 }
 
-/// An expression for a value of a type that has no literals.
+/// Parses an expression for a type that has no literals, such as `Duration`. A literal is refused with the text
+/// `expected`.
 fn no_literal(input: ParseStream<'_>, expected: &str) -> syn::Result<Expr> {
     let value: Expr = input.parse()?;
     match literal(&value) {
@@ -151,7 +162,7 @@ fn no_literal(input: ParseStream<'_>, expected: &str) -> syn::Result<Expr> {
     }
 }
 
-/// The literal that the expression is, also if it comes from `macro_rules`.
+/// Returns the literal if the expression is one, even inside an invisible group of `macro_rules`.
 fn literal(value: &Expr) -> Option<&Lit> {
     match value {
         Expr::Lit(literal) => Some(&literal.lit),
@@ -168,8 +179,8 @@ fn consumer(input: ParseStream<'_>) -> syn::Result<String> {
         "it is empty".to_owned()
     } else if !name.bytes().all(allowed) {
         "use letters, digits, `-` and `_`".to_owned()
-    } else if name.len() > LONGEST {
-        format!("it has {} bytes, and {LONGEST} is the limit", name.len())
+    } else if name.len() > MAX_BYTES {
+        format!("it has {} bytes, and {MAX_BYTES} is the limit", name.len())
     } else {
         return Ok(name);
     };

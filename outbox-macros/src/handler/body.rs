@@ -1,4 +1,4 @@
-//! The methods that take the arguments from a delivery and call the function.
+//! Generates the methods that take the arguments from a delivery and call the user's function.
 //!
 //! Code that depends on a type of the user has the span of that type, so that the compiler reports an error there. All
 //! other code has the span of the attribute, which lints ignore.
@@ -14,8 +14,8 @@ use super::{
 };
 use crate::tokens;
 
-/// The function that decodes the first argument. It is generic, so that a type that is no event gives one error, at
-/// `type Event`, and no second one here.
+/// Generates the function that decodes the first argument. The function is generic, so a type that is no event gives
+/// one error at `type Event`, and no second error here.
 pub(crate) fn take(attr: &HandlerAttr, shape: &Shape<'_>, event: Event<'_>) -> TokenStream {
     let private = attr.root.private();
     let one = match event {
@@ -37,7 +37,7 @@ pub(crate) fn take(attr: &HandlerAttr, shape: &Shape<'_>, event: Event<'_>) -> T
     }
 }
 
-/// The method `handle`.
+/// Generates the method `handle`, which extracts each argument and calls the user's function.
 pub(crate) fn handle(
     function: &Function,
     attr: &HandlerAttr,
@@ -90,7 +90,8 @@ pub(crate) fn handle(
     }
 }
 
-/// A method `handle` for a function with a wrong signature, so that `handlers!` reports no further errors.
+/// Generates an empty method `handle` for a function with a wrong signature, so that `handlers!` reports no further
+/// errors.
 pub(crate) fn stub(attr: &HandlerAttr) -> TokenStream {
     let private = attr.root.private();
     quote! {
@@ -100,7 +101,7 @@ pub(crate) fn stub(attr: &HandlerAttr) -> TokenStream {
     }
 }
 
-/// The method `requirements`.
+/// Generates the method `requirements`, which collects what the arguments need from the runtime.
 pub(crate) fn requirements(attr: &HandlerAttr, shape: &Shape<'_>) -> TokenStream {
     let private = attr.root.private();
     let steps = shape.arguments.iter().map(|argument| match argument {
@@ -117,7 +118,7 @@ pub(crate) fn requirements(attr: &HandlerAttr, shape: &Shape<'_>) -> TokenStream
     }
 }
 
-/// A variable whose name no function of the user has.
+/// Returns the name of a local variable. The prefix keeps the variable from shadowing the user's function.
 fn local(name: &str, span: Span) -> Ident {
     Ident::new(&format!("outbox_{name}"), span)
 }

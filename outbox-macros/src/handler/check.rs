@@ -12,7 +12,7 @@ use crate::{
     tokens,
 };
 
-/// Checks the signature.
+/// Checks the signature, and returns the arguments that are valid.
 pub(crate) fn shape<'a>(sig: &'a Signature, ctxt: &Ctxt) -> Shape<'a> {
     let mut shape = Shape::default();
     if let Some(FnArg::Receiver(receiver)) = sig.inputs.first() {
@@ -30,9 +30,9 @@ pub(crate) fn shape<'a>(sig: &'a Signature, ctxt: &Ctxt) -> Shape<'a> {
     });
     match arguments.next() {
         Some(first) => {
-            let borrows_more = arguments.clone().any(|argument| is_reference(&argument.ty));
             shape.takes_batches = element(&first.ty).is_some();
-            shape.event = event(first, borrows_more, ctxt).or_else(|| misplaced(arguments.clone()));
+            shape.event =
+                event(first, arguments.clone(), ctxt).or_else(|| misplaced(arguments.clone()));
         }
         None => ctxt.error(
             &sig.ident,
@@ -81,12 +81,15 @@ fn is_reference(ty: &Type) -> bool {
     matches!(tokens::peel(ty), Type::Reference(_))
 }
 
-/// The first argument. `borrows_more` tells whether another argument is a reference.
-fn event<'a>(argument: &'a PatType, borrows_more: bool, ctxt: &Ctxt) -> Option<Event<'a>> {
+/// Checks the first argument, which must be the event. `others` are the remaining arguments.
+fn event<'a>(
+    argument: &'a PatType,
+    mut others: impl Iterator<Item = &'a PatType>,
+    ctxt: &Ctxt,
+) -> Option<Event<'a>> {
     check_attributes(argument, ctxt);
     let ty = tokens::peel(&argument.ty);
     if let Type::Reference(TypeReference { elem, .. }) = ty {
-        // If another argument is a reference, that is the transaction, and this is the event.
         ctxt.error(
             ty,
             if tokens::is_named(elem, TRANSACTION_ARGUMENT) {
@@ -95,7 +98,9 @@ fn event<'a>(argument: &'a PatType, borrows_more: bool, ctxt: &Ctxt) -> Option<E
                 "the first argument of a handler is its event, by value: remove the `&`"
             },
         );
-        return usable(elem).filter(|_| borrows_more);
+        // If another argument is a reference, that one is the transaction, so this argument is meant as the event.
+        let has_transaction = others.any(|other| is_reference(&other.ty));
+        return if has_transaction { usable(elem) } else { None };
     }
     for name in [CONTEXT_ARGUMENT, STATE_ARGUMENT] {
         if tokens::is_named(ty, name) {
@@ -117,7 +122,8 @@ fn event<'a>(argument: &'a PatType, borrows_more: bool, ctxt: &Ctxt) -> Option<E
     usable(ty)
 }
 
-/// The event behind a wrong first argument. With it the handler has an impl, so that `handlers!` reports no second error.
+/// Looks for the event among the later arguments, after a wrong first argument. With an event the handler gets an impl,
+/// so `handlers!` reports no second error.
 fn misplaced<'a>(mut arguments: impl Iterator<Item = &'a PatType>) -> Option<Event<'a>> {
     let is_event = |ty: &&Type| {
         let others = [CONTEXT_ARGUMENT, STATE_ARGUMENT, TRANSACTION_ARGUMENT];
@@ -127,12 +133,12 @@ fn misplaced<'a>(mut arguments: impl Iterator<Item = &'a PatType>) -> Option<Eve
     ty.and_then(usable)
 }
 
-/// The `E` of `Vec<E>`.
+/// Returns the `E` of `Vec<E>`.
 fn element(ty: &Type) -> Option<&Type> {
     tokens::only_argument(ty, BATCH_ARGUMENT).map(tokens::peel)
 }
 
-/// The event in `ty`; `None` if no impl could name its type.
+/// Returns the event in `ty`, or `None` if an impl could not name the event's type.
 fn usable(ty: &Type) -> Option<Event<'_>> {
     if tokens::has_lifetime(ty) || tokens::has_impl_trait(ty) {
         return None;

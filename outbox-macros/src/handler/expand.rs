@@ -1,4 +1,4 @@
-//! The struct that `handlers!` names, and its impls of `Handler` and `tower::Service`.
+//! Generates the struct that `handlers!` names, and its impls of `Handler` and `tower::Service`.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -11,27 +11,40 @@ use super::{
     shape::{Argument, Event, Shape},
 };
 
-/// The items that are added to the function. Unless `is_clean`, the impl does not call the function.
+/// The body of the generated method `handle`.
+#[derive(Clone, Copy)]
+pub(crate) enum HandleBody {
+    CallFunction,
+    /// The signature has errors. A call would make the compiler report them again.
+    Stub,
+}
+
+/// Generates the items that follow the function: a struct with the function's name, and its impls.
 pub(crate) fn expand(
     function: &Function,
     attr: &HandlerAttr,
     shape: &Shape<'_>,
-    is_clean: bool,
+    handle_body: HandleBody,
 ) -> TokenStream {
     if shape.is_method {
         return TokenStream::new();
     }
-    let (vis, name, cfgs) = (&function.vis, &function.sig.ident, function.cfgs());
+    let vis = &function.vis;
+    let name = &function.sig.ident;
+    let cfgs = function.cfgs();
     let handler = shape.event.map(|event| {
         let constants = constants(function, attr, shape, event);
-        let (functions, methods) = if is_clean {
-            let methods = [
-                body::requirements(attr, shape),
-                body::handle(function, attr, shape, event),
-            ];
-            (body::take(attr, shape, event), quote!(#(#methods)*))
-        } else {
-            (TokenStream::new(), body::stub(attr))
+        let functions = match handle_body {
+            HandleBody::CallFunction => body::take(attr, shape, event),
+            HandleBody::Stub => TokenStream::new(),
+        };
+        let methods = match handle_body {
+            HandleBody::CallFunction => {
+                let requirements = body::requirements(attr, shape);
+                let handle = body::handle(function, attr, shape, event);
+                quote!(#requirements #handle)
+            }
+            HandleBody::Stub => body::stub(attr),
         };
         let service = service(function, attr);
         let private = attr.root.private_at(name.span());
@@ -63,7 +76,8 @@ pub(crate) fn expand(
 }
 
 fn service(function: &Function, attr: &HandlerAttr) -> TokenStream {
-    let (name, private) = (&function.sig.ident, attr.root.private());
+    let name = &function.sig.ident;
+    let private = attr.root.private();
     quote! {
         #[allow(unreachable_pub, clippy::implicit_return)]
         impl #name {
@@ -95,7 +109,7 @@ fn service(function: &Function, attr: &HandlerAttr) -> TokenStream {
     }
 }
 
-/// The items that do not depend on a delivery.
+/// Generates the items of `Handler` that do not depend on a delivery: the event's type, the constants and the options.
 fn constants(
     function: &Function,
     attr: &HandlerAttr,
@@ -103,7 +117,8 @@ fn constants(
     event: Event<'_>,
 ) -> TokenStream {
     let private = attr.root.private();
-    let (options, consumer) = (attr.options(), &attr.consumer);
+    let options = attr.options();
+    let consumer = &attr.consumer;
     let name = function.sig.ident.unraw().to_string();
     let event = match event {
         Event::Bare(ty) | Event::Enveloped(ty) => quote_spanned!(ty.span()=> type Event = #ty;),

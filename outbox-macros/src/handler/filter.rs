@@ -1,11 +1,11 @@
-//! The `subject` of a handler: a subject that can have NATS wildcards.
+//! Parses and checks the option `subject` of a handler, which can have NATS wildcards.
 
 use syn::parse::ParseStream;
 
 use crate::options;
 
 /// The longest filter in bytes.
-const LONGEST: usize = 200;
+const MAX_BYTES: usize = 200;
 
 pub(super) fn parse(input: ParseStream<'_>) -> syn::Result<String> {
     let literal = options::string(input)?;
@@ -23,7 +23,7 @@ fn mistake(filter: &str) -> Option<&'static str> {
     let tokens = || filter.split('.');
     Some(if tokens().any(str::is_empty) {
         "it is empty, has two dots in a row, or begins or ends with a dot"
-    } else if filter.len() > LONGEST {
+    } else if filter.len() > MAX_BYTES {
         "it is longer than 200 bytes"
     } else if !filter.bytes().all(|byte| byte.is_ascii_graphic()) {
         "use printable ASCII characters without spaces"

@@ -1,4 +1,4 @@
-//! The annotated function, without its body.
+//! Parses the function that has the attribute `#[handler]`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -20,8 +20,7 @@ impl Parse for Function {
     fn parse(input: ParseStream<'_>) -> syn::Result<Self> {
         let attrs = input.call(Attribute::parse_outer)?;
         let vis: Visibility = input.parse()?;
-        // `default`, `const`, `async`, `unsafe`, `extern "C"`, `fn`: only a function has a `fn`
-        // before its name.
+        // Only qualifiers may precede `fn`. Any other item gets a clear error here, instead of a syntax error from syn.
         let ahead = input.fork();
         while !ahead.is_empty() && !ahead.peek(Token![fn]) {
             let keyword = ahead.peek(Token![const])
@@ -44,7 +43,7 @@ impl Parse for Function {
 }
 
 impl Function {
-    /// The conditions under which the function exists, for what is added beside it.
+    /// Returns the function's `#[cfg]` attributes, which the generated items need too.
     pub(crate) fn cfgs(&self) -> TokenStream {
         let cfgs = self.attrs.iter().filter(|attr| attr.path().is_ident("cfg"));
         quote!(#(#cfgs)*)

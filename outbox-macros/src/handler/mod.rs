@@ -1,4 +1,4 @@
-//! `#[handler]`.
+//! Implements `#[handler]`.
 
 mod attr;
 mod body;
@@ -10,6 +10,7 @@ mod shape;
 
 use proc_macro2::TokenStream;
 
+use self::expand::HandleBody;
 use crate::{ctxt::Ctxt, root::Root, symbol::HANDLER};
 
 /// Expands the attribute: the function as it was written, `compile_error!`s, and an impl. There is an impl even after an
@@ -28,12 +29,18 @@ fn expand(options: TokenStream, item: TokenStream, root: Root) -> syn::Result<To
     let ctxt = Ctxt::new();
     let attr = attr::HandlerAttr::read(options, root, &ctxt);
     attr.root.check(HANDLER)?;
-    // Mistakes in the options do not keep the compiler from checking the types in the signature.
-    let of_signature = Ctxt::new();
-    let shape = check::shape(&function.sig, &of_signature);
-    let expansion = expand::expand(&function, &attr, &shape, of_signature.is_clean());
+    // The signature's errors are collected separately. After a mistake in the options alone, the function is still
+    // called, so the compiler checks its types.
+    let signature_errors = Ctxt::new();
+    let shape = check::shape(&function.sig, &signature_errors);
+    let handle_body = if signature_errors.is_clean() {
+        HandleBody::CallFunction
+    } else {
+        HandleBody::Stub
+    };
+    let expansion = expand::expand(&function, &attr, &shape, handle_body);
     let mut tokens = ctxt.into_compile_errors();
-    tokens.extend(of_signature.into_compile_errors());
+    tokens.extend(signature_errors.into_compile_errors());
     tokens.extend(expansion);
     Ok(tokens)
 }

@@ -1,45 +1,46 @@
-//! The kinds of a handler's arguments.
+//! Describes the kinds of a handler's arguments.
 
 use syn::Type;
 
 use crate::tokens;
 
-/// The arguments, as far as they are right.
+/// The valid arguments of a handler.
 #[derive(Default)]
 pub(crate) struct Shape<'a> {
-    /// `None` if no impl could compile.
+    /// The handler's event. It is `None` if no impl could compile.
     pub(crate) event: Option<Event<'a>>,
-    /// The first argument is a `Vec` of it.
+    /// The first argument is a `Vec` of events.
     pub(crate) takes_batches: bool,
     /// The arguments after the event.
     pub(crate) arguments: Vec<Argument<'a>>,
-    /// The function is in a trait or an impl, where no struct can be.
+    /// The function takes `self`. It is then inside a trait or an impl, where the macro cannot add a struct.
     pub(crate) is_method: bool,
 }
 
-/// The first argument, or what it is a `Vec` of.
+/// The form of the first argument, or of its elements if it is a `Vec`.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
-    /// `E`.
+    /// The event type `E` itself.
     Bare(&'a Type),
-    /// `Envelope<E>`; the `E`.
+    /// An `Envelope<E>`. The value is `E`.
     Enveloped(&'a Type),
     /// A name such as `OrderPlacedEnvelope`. It can be the alias that the derive adds, or an event with such a name. Only
     /// the compiler can tell.
     Named(&'a Type),
 }
 
-/// Another argument.
+/// An argument after the event.
 #[derive(Clone, Copy)]
 pub(crate) enum Argument<'a> {
-    /// `&DatabaseTransaction`; the type after the `&`.
+    /// A reference such as `&DatabaseTransaction`. The value is the type after the `&`.
     Transaction(&'a Type),
-    /// Any other, by value.
+    /// An argument by value, whose type has to implement `FromDelivery`.
     Extractor(&'a Type),
 }
 
 impl Argument<'_> {
-    /// Whether the function can use the transaction through it. An extractor can borrow it.
+    /// Returns whether the function can reach the transaction through this argument. An extractor with a lifetime can
+    /// borrow the transaction.
     pub(crate) fn may_use_transaction(&self) -> bool {
         match self {
             Argument::Transaction(_) => true,
