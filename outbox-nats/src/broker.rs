@@ -1,4 +1,5 @@
-//! The broker.
+//! Defines [`JetStream`], and implements the broker traits of `outbox-core` for it. Most methods delegate to other
+//! modules.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -33,13 +34,14 @@ use crate::{
     topology::Topology,
 };
 
-/// The longest name of a durable that NATS accepts, less room for the suffixes of stand-ins and instances.
+/// The longest name of a consumer's durable. NATS accepts a little more, which leaves room for the suffixes of
+/// stand-ins and instances.
 const MAX_DURABLE: usize = 240;
 
 /// NATS JetStream as the broker of an outbox.
 ///
-/// Cheap to clone. All clones share one connection, and each [`publisher`](PublishingBroker::publisher) opens another one. Lost
-/// connections are replaced automatically.
+/// Cloning is cheap. All clones share one connection, and each [`publisher`](PublishingBroker::publisher) opens another
+/// one. Lost connections are replaced automatically.
 #[derive(Clone)]
 pub struct JetStream {
     inner: Arc<Inner>,
@@ -47,7 +49,7 @@ pub struct JetStream {
     dlq: Arc<Dlq>,
 }
 
-/// The parts that all owners share.
+/// The state that all clones of a [`JetStream`] share, even clones that act for different services.
 pub(crate) struct Inner {
     pub(crate) settings: Arc<ConnectSettings>,
     pub(crate) api: Api,
@@ -80,13 +82,13 @@ impl JetStream {
         Self::new(self.inner.clone(), scope)
     }
 
-    /// Whether the shared connection is up.
+    /// Returns whether the shared connection is up.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.inner.api.client.current().is_some()
     }
 
-    /// The error of the last attempt to connect, if the shared connection is down.
+    /// Returns the error of the last attempt to connect, if the shared connection is down.
     #[must_use]
     pub fn connection_error(&self) -> Option<BrokerError> {
         self.inner
@@ -122,14 +124,14 @@ impl JetStream {
         Ok(())
     }
 
-    /// After how long a stream deletes a message. `None` if it has no age limit.
+    /// Returns the age at which a stream deletes a message, or `None` if the stream has no age limit.
     async fn max_age(&self, stream: &str) -> Result<Option<Duration>, BrokerError> {
         match self.inner.api.stream(stream).await {
             Ok(info) => {
                 let age = info.config.get("max_age").and_then(Value::as_u64);
                 Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
             }
-            // Without the permission to look, what the application says of the stream counts.
+            // Without the permission to read the settings, the application's `StreamSpec` is the only source.
             Err(error) if error.is_denied() => {
                 let streams = &self.inner.provision.streams;
                 Ok(streams
@@ -154,13 +156,11 @@ impl PublishingBroker for JetStream {
             ..
         } = &*self.inner;
         let client = ReconnectingClient::open(settings.clone());
-        match client.first_attempt().await {
-            Ok(_) => {}
-            Err(error) if error.kind == BrokerErrorKind::Configuration => {
-                return Err(BrokerError::from(&*error));
-            }
-            // The broker is unavailable; the client goes on trying.
-            Err(_) => {}
+        // An unavailable broker is no error here, because the client keeps trying to connect.
+        if let Err(error) = client.first_attempt().await
+            && error.kind == BrokerErrorKind::Configuration
+        {
+            return Err(BrokerError::from(&*error));
         }
         Ok(Arc::new(JetStreamPublisher::new(
             api.with_client(client),
@@ -171,11 +171,16 @@ impl PublishingBroker for JetStream {
     }
 
     fn describe(&self) -> BrokerInfo {
-        let addresses = self.inner.settings.servers.comparable().into_iter();
-        let addresses = addresses.map(|address| match &self.inner.domain {
-            Some(domain) => format!("{address}/{domain}"),
-            None => address,
-        });
+        let addresses = self
+            .inner
+            .settings
+            .servers
+            .comparable()
+            .into_iter()
+            .map(|address| match &self.inner.domain {
+                Some(domain) => format!("{address}/{domain}"),
+                None => address,
+            });
         let mut info = BrokerInfo::new("NATS JetStream");
         info.addresses = addresses.collect();
         info.namespace = self.scope.namespace.get().map(str::to_owned);
@@ -185,7 +190,7 @@ impl PublishingBroker for JetStream {
             settings,
             ..
         } = &*self.inner;
-        let settings = [
+        let options = [
             ("domain", domain.as_ref()),
             ("dead_letter_stream", Some(&dead_letters.stream)),
             ("dead_letter_prefix", Some(&dead_letters.prefix)),
@@ -193,7 +198,7 @@ impl PublishingBroker for JetStream {
         ];
         let given =
             |(name, value): (&str, Option<&String>)| Some((name.to_owned(), value?.clone()));
-        info.settings = settings.into_iter().filter_map(given).collect();
+        info.settings = options.into_iter().filter_map(given).collect();
         info
     }
 }
@@ -214,7 +219,8 @@ impl SubscribingBroker for JetStream {
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
-        // Another installation must not create a durable for a consumer that is new to the service.
+        // The DLQ records which installation owns the service. Without this check, another installation could create
+        // the durable of a new consumer.
         self.dlq.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
         let subscription = JetStreamSubscription::open(self.reader(spec)).await?;
@@ -319,7 +325,8 @@ impl Inspect for JetStream {
             history: History::Unknown,
             keys: Default::default(),
         });
-        let (name, mut all) = (reader.name(), Vec::new());
+        let name = reader.name();
+        let mut all = Vec::new();
         for stream in reader.streams().await? {
             match api.consumer(&stream, &name).await {
                 Ok(info) if self.scope.consumer(&name, &info.config).is_some() => {
@@ -360,7 +367,7 @@ impl Inspect for JetStream {
         let streams = event_streams(api, &self.scope, &self.dlq.stream).await?;
         let warnings = streams
             .iter()
-            .flat_map(|(stream, info)| losses(stream, &info.config));
+            .flat_map(|stream| losses(&stream.name, &stream.info.config));
         Ok(ServerInfo::new(version, warnings.collect()))
     }
 
@@ -384,7 +391,7 @@ impl IntoBroker for JetStream {
     }
 }
 
-/// Checks that a consumer's name can be a durable's, and a token of a subject.
+/// Checks that a consumer's name is valid in a durable's name, and as a token of a subject.
 fn check_name(name: &str) -> Result<(), BrokerError> {
     let wrong = |c: char| c.is_whitespace() || c.is_control() || ".*>/\\".contains(c);
     if name.is_empty() || name.len() > 200 || name.contains(wrong) {

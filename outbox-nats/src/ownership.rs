@@ -1,12 +1,12 @@
-//! Operators' changes to what a service owns: a takeover, and the removal of a consumer.
+//! Implements two commands of operators: taking over a service from another installation, and removing a consumer.
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use crate::{
-    api::{Api, ConsumerInfo, JsonSettings},
+    api::{Api, ConsumerAction, ConsumerInfo, JsonSettings, ListedConsumer},
     dlq::Dlq,
     durable::{position::DurablePositions, settings::mark},
-    scope::{Ownership, ServiceScope, installation_of},
+    scope::{MissingOwner, Ownership, ServiceScope, installation_of},
 };
 
 /// A durable of the service that another installation owns, or that has no owner.
@@ -23,10 +23,12 @@ pub(crate) async fn take_over(
     scope: &ServiceScope,
     dlq: &Dlq,
 ) -> Result<Vec<String>, BrokerError> {
-    let queue = dlq.settings().await?;
-    let queue = queue.map(|settings| (scope.ownership(&settings, None), settings));
-    if let Some((Ownership::OtherName, settings)) = &queue {
-        dlq.check(settings, false)?;
+    let dlq_settings = dlq.settings().await?;
+    if let Some(settings) = &dlq_settings
+        && scope.ownership(settings, None) == Ownership::OtherName
+    {
+        // This check fails, with an error that names both owners.
+        dlq.check(settings, MissingOwner::Accept)?;
     }
     let candidates = candidates(api, scope, dlq).await?;
     let in_use = candidates.iter().find(|Candidate { consumer, info, .. }| {
@@ -55,21 +57,28 @@ pub(crate) async fn take_over(
         let mut settings = info.config;
         mark(&mut settings);
         scope.stamp(&mut settings, Some(&consumer));
-        let updated = api.put_consumer(&stream, &name, &settings, "update").await;
-        updated.map_err(|error| {
-            error.while_doing(format_args!(
-                "take over consumer `{name}` of stream `{stream}`"
-            ))
-        })?;
+        api.put_consumer(&stream, &name, &settings, ConsumerAction::Update)
+            .await
+            .map_err(|error| {
+                error.while_doing(format_args!(
+                    "take over consumer `{name}` of stream `{stream}`"
+                ))
+            })?;
         taken.push(name);
     }
-    if let Some((Ownership::Unrecorded | Ownership::OtherInstallation, settings)) = queue {
+    if let Some(settings) = dlq_settings
+        && matches!(
+            scope.ownership(&settings, None),
+            Ownership::Unrecorded | Ownership::OtherInstallation
+        )
+    {
         dlq.stamp(settings).await?;
         taken.push(dlq.stream.clone());
     }
     Ok(taken)
 }
 
+/// Lists the service's durables whose owner a takeover would change.
 async fn candidates(
     api: &Api,
     scope: &ServiceScope,
@@ -77,7 +86,8 @@ async fn candidates(
 ) -> Result<Vec<Candidate>, BrokerError> {
     let streams = streams(api, scope).await?;
     let prefix = scope.durable("");
-    // A durable `shop_eu_mails` without an owner is not for service `shop` if service `shop_eu` has a dead-letter stream.
+    // Names are ambiguous: an unowned durable `shop_eu_mails` could belong to service `shop` or `shop_eu`. It is left
+    // to `shop_eu` if that service has a dead-letter stream.
     let is_of_other_service = |consumer: &str| {
         let longer = streams
             .iter()
@@ -88,11 +98,10 @@ async fn candidates(
     };
     let mut candidates = Vec::new();
     for stream in &streams {
-        let durables = api.consumers(stream).await;
-        let durables = durables.map_err(|error| {
+        let durables = api.consumers(stream).await.map_err(|error| {
             error.while_doing(format_args!("list the consumers of stream `{stream}`"))
         })?;
-        for (name, info) in durables {
+        for ListedConsumer { name, info } in durables {
             let Some(consumer) = name.strip_prefix(&prefix).map(str::to_owned) else {
                 continue;
             };
@@ -128,25 +137,27 @@ pub(crate) async fn remove_consumer(
     positions: &DurablePositions,
     consumer: &str,
 ) -> Result<bool, BrokerError> {
+    let name = scope.durable(consumer);
+    let describe = |stream: &str| format!("consumer `{name}` of stream `{stream}`");
+    // All owners are checked before the first deletion, so that a refusal leaves the consumer complete.
     let mut own = Vec::new();
     for stream in streams(api, scope).await? {
-        let name = scope.durable(consumer);
-        let what = format!("consumer `{name}` of stream `{stream}`");
+        let what = describe(&stream);
         match api.consumer(&stream, &name).await {
             // The durable belongs to another service or consumer, so this consumer has none here.
             Ok(info) if scope.ownership(&info.config, Some(consumer)) == Ownership::OtherName => {}
             Ok(info) => {
-                scope.check(&what, &info.config, Some(consumer), true)?;
-                own.push((stream, name, what));
+                scope.check(&what, &info.config, Some(consumer), MissingOwner::Refuse)?;
+                own.push(stream);
             }
             Err(error) if error.is_missing() => {}
             Err(error) => return Err(error.while_doing(format_args!("look for {what}"))),
         }
     }
-    for (stream, name, what) in &own {
-        let deleted = api.delete_consumer(stream, name).await;
-        deleted.map_err(|error| error.while_doing(format_args!("delete {what}")))?;
-        positions.forget(stream, name);
+    for stream in &own {
+        let deleted = api.delete_consumer(stream, &name).await;
+        deleted.map_err(|error| error.while_doing(format_args!("delete {}", describe(stream))))?;
+        positions.forget(stream, &name);
     }
     Ok(!own.is_empty())
 }

@@ -1,4 +1,5 @@
-//! The names that a service has on the server, and the owner that its durables and its dead-letter stream record.
+//! Derives the names that a service has on the server. Records and checks the owner of its durables and of its
+//! dead-letter stream.
 
 use std::{fmt, sync::Arc};
 
@@ -7,6 +8,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, Owner};
 use crate::{
     api::{Api, ApiError, JsonSettings, metadata},
     namespace::{self, Namespace},
+    topology::Topology,
 };
 
 const INSTALLATION: &str = "outbox.installation";
@@ -18,19 +20,37 @@ const CONSUMER: &str = "outbox.consumer";
 #[derive(Debug, Clone)]
 pub(crate) struct ServiceScope {
     pub(crate) namespace: Namespace,
-    /// Without an owner, names have no service and no owner is checked.
+    /// The service and its installation. With `None`, names contain no service, and no owner is checked.
     pub(crate) owner: Option<Arc<Owner>>,
 }
 
-/// The owner that a durable or a dead-letter stream records, compared with a [`Scope`].
+/// The owner that a durable or a dead-letter stream records, compared with a [`ServiceScope`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
     Own,
     Unrecorded,
-    /// The same service with another database.
+    /// The owner is the same service with another database.
     OtherInstallation,
-    /// Another namespace, service or consumer, whose names give the same name when they are joined.
+    /// The owner is another namespace, service or consumer with the same joined name, such as `shop_eu` + `mails` and
+    /// `shop` + `eu_mails`.
     OtherName,
+}
+
+/// How a check of the owner treats a durable or a stream that records no owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingOwner {
+    Accept,
+    Refuse,
+}
+
+impl MissingOwner {
+    /// Returns `Refuse` for [`Topology::Verify`], which may not record the owner afterwards.
+    pub(crate) const fn under(topology: Topology) -> Self {
+        match topology {
+            Topology::Verify => Self::Refuse,
+            Topology::Ensure | Topology::Apply => Self::Accept,
+        }
+    }
 }
 
 impl ServiceScope {
@@ -38,7 +58,7 @@ impl ServiceScope {
         self.owner.as_ref().map(|owner| owner.service.as_ref())
     }
 
-    /// The name of a consumer's durable.
+    /// Returns the name of a consumer's durable.
     pub(crate) fn durable(&self, consumer: &str) -> String {
         match self.service() {
             Some(service) => self.namespace.name(&format!("{service}_{consumer}")),
@@ -46,20 +66,20 @@ impl ServiceScope {
         }
     }
 
-    /// The name of the consumer that a durable belongs to; `None` if the durable is outside this scope.
+    /// Returns the name of the consumer that a durable belongs to, or `None` if the durable is outside this scope.
     pub(crate) fn consumer<'a>(
         &self,
         durable: &'a str,
         settings: &JsonSettings,
     ) -> Option<&'a str> {
         let consumer = durable.strip_prefix(&self.durable(""))?;
-        let own = is_ours(settings)
+        let own = has_outbox_mark(settings)
             && metadata::get(settings, namespace::KEY) == self.namespace.get()
             && self.ownership(settings, Some(consumer)) == Ownership::Own;
         own.then_some(consumer)
     }
 
-    /// The streams that can hold messages of the namespace. Without a namespace, all streams.
+    /// Lists the streams that can hold messages of the namespace. Without a namespace, it lists all streams.
     pub(crate) async fn streams(&self, api: &Api) -> Result<Vec<String>, ApiError> {
         let mut streams = api.streams().await?;
         if self.namespace.get().is_some() {
@@ -103,13 +123,13 @@ impl ServiceScope {
         }
     }
 
-    /// Refuses `what` if it has another owner, or if it has none and an owner is `required`.
+    /// Fails if `settings` record another owner. `what` names the durable or the stream in the error.
     pub(crate) fn check(
         &self,
         what: &dyn fmt::Display,
         settings: &JsonSettings,
         consumer: Option<&str>,
-        required: bool,
+        missing_owner: MissingOwner,
     ) -> Result<Ownership, BrokerError> {
         let Some(owner) = &self.owner else {
             return Ok(Ownership::Own);
@@ -121,7 +141,7 @@ impl ServiceScope {
             ..
         } = &**owner;
         let message = match self.ownership(settings, consumer) {
-            Ownership::Unrecorded if required => format!(
+            Ownership::Unrecorded if missing_owner == MissingOwner::Refuse => format!(
                 "{what} records no owner. To assign it to installation \
                  {installation} (database `{database}`), run `outbox take-over --service {service}`"
             ),
@@ -134,13 +154,13 @@ impl ServiceScope {
             Ownership::OtherName => format!(
                 "{what} belongs to {} of {}. The same name is needed for {} of installation {installation} (database \
                  `{database}`). Rename the consumer, the service or the namespace",
-                names(
+                describe_names(
                     metadata::get(settings, namespace::KEY),
                     metadata::get(settings, SERVICE).unwrap_or_default(),
                     metadata::get(settings, CONSUMER)
                 ),
                 installation_of(settings),
-                names(self.namespace.get(), service, consumer),
+                describe_names(self.namespace.get(), service, consumer),
             ),
             accepted => return Ok(accepted),
         };
@@ -148,19 +168,19 @@ impl ServiceScope {
     }
 }
 
-/// Whether a stream holds the dead letters of a service. No other stream records a service.
+/// Returns whether a stream holds the dead letters of a service. No other stream records a service.
 pub(crate) fn holds_dead_letters(settings: &JsonSettings) -> bool {
     metadata::get(settings, SERVICE).is_some()
 }
 
-/// The recorded installation, as text for a message.
+/// Describes the installation that `settings` record, for an error message.
 pub(crate) fn installation_of(settings: &JsonSettings) -> String {
-    let [installation, database] =
-        [INSTALLATION, DATABASE].map(|key| metadata::get(settings, key).unwrap_or_default());
+    let installation = metadata::get(settings, INSTALLATION).unwrap_or_default();
+    let database = metadata::get(settings, DATABASE).unwrap_or_default();
     format!("installation {installation} (database `{database}`)")
 }
 
-fn names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> String {
+fn describe_names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> String {
     let consumer = consumer.map(|consumer| format!("consumer `{consumer}` of "));
     let namespace = namespace.map(|namespace| format!(" in namespace `{namespace}`"));
     format!(
@@ -170,7 +190,7 @@ fn names(namespace: Option<&str>, service: &str, consumer: Option<&str>) -> Stri
     )
 }
 
-/// Whether the framework has made a consumer with these settings.
-fn is_ours(settings: &JsonSettings) -> bool {
+/// Returns whether the settings have the mark that outbox puts on its durables.
+fn has_outbox_mark(settings: &JsonSettings) -> bool {
     metadata::get(settings, "outbox") == Some("1")
 }

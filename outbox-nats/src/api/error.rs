@@ -1,4 +1,4 @@
-//! Errors of the JetStream API.
+//! Describes the failures of requests to the JetStream API, and sorts them into the kinds of `BrokerError`.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::connection::NatsRequestError;
 
-/// Codes of the JetStream API that are told apart.
+/// The values of JetStream's `err_code` that this crate handles specially.
 pub(crate) mod code {
     pub(crate) const NO_PEERS: u32 = 10005;
     pub(crate) const CONSUMER_NOT_FOUND: u32 = 10014;
@@ -27,10 +27,12 @@ pub(crate) mod code {
     pub(crate) const MAX_BYTES_REQUIRED: u32 = 10113;
 }
 
-/// An answer of JetStream that is an error.
+/// The `error` field of a response from JetStream.
 #[derive(Debug, Clone, Deserialize, PartialEq, Eq)]
 pub(crate) struct Refusal {
+    /// The class of the error, like an HTTP status.
     pub(crate) code: u16,
+    /// The specific error. The module [`code`] names some values.
     #[serde(default)]
     pub(crate) err_code: u32,
     #[serde(default)]
@@ -38,12 +40,13 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    /// The subject has as many messages as it may have.
+    /// Returns whether the stream has refused a message because of its limit of messages per subject.
     pub(crate) fn is_subject_taken(&self) -> bool {
         self.err_code == code::STORE_FAILED && self.description.contains("per subject")
     }
 
-    /// Too few servers of a cluster are up, as while it starts. The description names other reasons, such as tags or storage.
+    /// Returns whether too few servers of a cluster are up, as while the cluster starts. The same code also reports
+    /// lasting causes, such as missing tags or storage, so the description decides.
     fn lacks_servers(&self) -> bool {
         let text = &self.description;
         self.err_code == code::NO_PEERS && (text.ends_with("placement") || text.contains("offline"))
@@ -62,12 +65,16 @@ impl fmt::Display for Refusal {
 
 #[derive(Debug, Clone)]
 pub(crate) enum ApiError {
+    /// The request has got no response.
     Request {
         error: NatsRequestError,
         subject: String,
+        /// The server runs with JetStream, or the client cannot tell.
         jetstream: bool,
     },
+    /// JetStream has responded with an error.
     Refused(Refusal),
+    /// The response cannot be parsed, for the given reason.
     Unreadable(String),
 }
 
@@ -76,7 +83,7 @@ impl ApiError {
         matches!(self, Self::Refused(refusal) if refusal.err_code == code)
     }
 
-    /// The permission to ask is missing, as far as the server says so.
+    /// Returns whether the server has reported that the permission for the request is missing.
     pub(crate) fn is_denied(&self) -> bool {
         matches!(
             self,
@@ -87,7 +94,7 @@ impl ApiError {
         )
     }
 
-    /// The stream or the consumer does not exist.
+    /// Returns whether the stream or the consumer does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         self.is(code::CONSUMER_NOT_FOUND) || self.is(code::STREAM_NOT_FOUND)
     }
@@ -120,7 +127,7 @@ impl ApiError {
         }
     }
 
-    /// Says what was being done; this error is the cause.
+    /// Returns the error "could not `what`", with this error as its source.
     pub(crate) fn while_doing(&self, what: impl fmt::Display) -> BrokerError {
         BrokerError::new(self.kind(), format!("could not {what}")).with_source(self.clone())
     }

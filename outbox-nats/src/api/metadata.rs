@@ -1,15 +1,15 @@
-//! The `metadata` field in the settings of streams and consumers.
+//! Reads and writes the `metadata` field in the settings of streams and consumers.
 
 use serde_json::{Map, Value};
 
-/// The keys that outbox writes begin with this.
+/// The prefix of the metadata keys that outbox writes.
 pub(crate) const PREFIX: &str = "outbox.";
 
 pub(crate) fn get<'a>(settings: &'a Map<String, Value>, key: &str) -> Option<&'a str> {
     settings.get("metadata")?.get(key)?.as_str()
 }
 
-/// Sets an entry, or removes it. Other entries stay.
+/// Sets an entry, or removes the entry if `value` is `None`. Other entries stay.
 pub(crate) fn set(settings: &mut Map<String, Value>, key: &str, value: Option<&str>) {
     let mut entries = match settings.remove("metadata") {
         Some(Value::Object(entries)) => entries,

@@ -1,7 +1,8 @@
-//! Requests to the JetStream API.
+//! Sends requests to the JetStream API.
 //!
-//! async-nats has its own; this one sees permission violations at once, forgets requests that are
-//! never answered, and leaves settings alone that this version knows nothing about.
+//! async-nats has a client for this API too. Unlike that client, this one fails at once on a permission violation, and
+//! frees requests that are never answered. It also keeps settings as JSON, so an update preserves the fields that this
+//! version does not know.
 
 mod error;
 pub(crate) mod metadata;
@@ -23,11 +24,11 @@ use crate::connection::{NatsRequestError, ReconnectingClient};
 /// The settings of a stream or a consumer, as JSON.
 pub(crate) type JsonSettings = Map<String, Value>;
 
-/// The JetStream API over a client.
+/// A client of the JetStream API.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     pub(crate) client: ReconnectingClient,
-    /// The prefix of its subjects: `$JS.API`, or `$JS.<domain>.API`.
+    /// The prefix of the API's subjects: `$JS.API`, or `$JS.<domain>.API`.
     prefix: String,
     pub(crate) timeout: Duration,
 }
@@ -39,24 +40,51 @@ struct ApiResponse<T> {
     body: Option<T>,
 }
 
+/// What a request to `CONSUMER.CREATE` may do.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ConsumerAction {
+    Create,
+    Update,
+    CreateOrUpdate,
+}
+
+impl ConsumerAction {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::CreateOrUpdate => "",
+        }
+    }
+}
+
+/// An entry in the list of a stream's consumers.
+#[derive(Debug, Deserialize)]
+pub(crate) struct ListedConsumer {
+    pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) info: ConsumerInfo,
+}
+
 /// The settings and the state of a stream.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct StreamInfo {
     pub(crate) config: JsonSettings,
     #[serde(default)]
     pub(crate) state: StreamState,
-    /// Has no `leader` during an election. The state can then be out of date.
+    /// The state of the stream's cluster. During an election it has no `leader`, and `state` can be out of date.
     #[serde(default)]
     pub(crate) cluster: Option<JsonSettings>,
-    /// When the stream was created. One that was deleted and created again has another time.
+    /// The time at which the stream was created. It changes when the stream is deleted and created again.
     #[serde(default)]
     pub(crate) created: String,
-    /// The server's time.
+    /// The server's time when it responded.
     #[serde(default)]
     pub(crate) ts: String,
 }
 
-/// The first sequence that a stream has, and the last one that it has given.
+/// The range of messages in a stream. `last_seq` is the last sequence that was assigned, even if that message is
+/// deleted.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct StreamState {
     #[serde(default)]
@@ -83,10 +111,10 @@ pub(crate) struct ConsumerInfo {
     pub(crate) num_redelivered: u64,
     #[serde(default)]
     pub(crate) delivered: SequenceInfo,
-    /// Everything up to here is settled.
+    /// The position up to which all messages are settled.
     #[serde(default)]
     pub(crate) ack_floor: SequenceInfo,
-    /// How many pull requests are open.
+    /// The number of open pull requests.
     #[serde(default)]
     pub(crate) num_waiting: u64,
     /// The consumer is paused, for another `pause_remaining` nanoseconds.
@@ -94,17 +122,18 @@ pub(crate) struct ConsumerInfo {
     pub(crate) paused: bool,
     #[serde(default)]
     pub(crate) pause_remaining: u64,
-    /// When the consumer was created. One that was deleted and created again has another time.
+    /// The time at which the consumer was created. It changes when the consumer is deleted and created again.
     #[serde(default)]
     pub(crate) created: String,
-    /// The server's time.
+    /// The server's time when it responded.
     #[serde(default)]
     pub(crate) ts: String,
 }
 
+/// A position of a consumer, as a sequence of the stream and as a count of the consumer's deliveries.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct SequenceInfo {
-    /// When the position last moved. Empty if it has not moved since the server started.
+    /// The time at which the position last moved. It is empty if the position has not moved since the server started.
     #[serde(default)]
     pub(crate) last_active: String,
     #[serde(default)]
@@ -126,7 +155,7 @@ impl Api {
         }
     }
 
-    /// The same API over another client.
+    /// Returns a copy that sends its requests with another client.
     pub(crate) fn with_client(&self, client: ReconnectingClient) -> Self {
         Self {
             client,
@@ -134,7 +163,7 @@ impl Api {
         }
     }
 
-    /// The subject of a request.
+    /// Returns the full subject of the API function `suffix`.
     pub(crate) fn subject(&self, suffix: &str) -> String {
         format!("{}.{suffix}", self.prefix)
     }
@@ -145,7 +174,7 @@ impl Api {
         body: &Value,
     ) -> Result<T, ApiError> {
         let subject = self.subject(suffix);
-        // A refused subject is not used again for a while, since the server logs an error each time.
+        // A request to a recently denied subject is not sent, because the server logs an error each time.
         let connection = self.client.current();
         if let Some(text) = connection.and_then(|connection| connection.denial(&subject)) {
             return Err(ApiError::Request {
@@ -169,17 +198,8 @@ impl Api {
             )
             .await;
         match reply {
-            Ok(reply) => {
-                let answer: ApiResponse<Value> = parse(&reply.payload)?;
-                match answer {
-                    ApiResponse {
-                        error: Some(refusal),
-                        ..
-                    } => Err(ApiError::Refused(refusal)),
-                    ApiResponse { body, .. } => serde_json::from_value(body.unwrap_or_default())
-                        .map_err(|error| ApiError::Unreadable(error.to_string())),
-                }
-            }
+            Ok(reply) => serde_json::from_value(response_body(&reply.payload)?)
+                .map_err(|error| ApiError::Unreadable(error.to_string())),
             Err(error) => {
                 let jetstream = self
                     .client
@@ -194,12 +214,12 @@ impl Api {
         }
     }
 
-    /// Whether JetStream answers at all.
+    /// Checks that JetStream responds for this account.
     pub(crate) async fn account(&self) -> Result<(), ApiError> {
         self.request::<Value>("INFO", &Value::Null).await.map(drop)
     }
 
-    /// The names of the streams that carry `subject`, or any part of it.
+    /// Returns the names of the streams that store any subject that `subject` matches.
     pub(crate) async fn streams_of(&self, subject: &str) -> Result<Vec<String>, ApiError> {
         #[derive(Deserialize)]
         struct Names {
@@ -212,7 +232,7 @@ impl Api {
         Ok(names.streams.unwrap_or_default())
     }
 
-    /// The names of all streams.
+    /// Returns the names of all streams.
     pub(crate) async fn streams(&self) -> Result<Vec<String>, ApiError> {
         #[derive(Deserialize)]
         struct Names {
@@ -226,9 +246,9 @@ impl Api {
             let body = json!({ "offset": all.len() });
             let page: Names = self.request("STREAM.NAMES", &body).await?;
             let names = page.streams.unwrap_or_default();
-            let last = names.is_empty();
+            let is_empty_page = names.is_empty();
             all.extend(names);
-            if last || all.len() >= page.total {
+            if is_empty_page || all.len() >= page.total {
                 return Ok(all);
             }
         }
@@ -268,23 +288,14 @@ impl Api {
             .await
     }
 
-    /// All consumers of a stream, with their names.
-    pub(crate) async fn consumers(
-        &self,
-        stream: &str,
-    ) -> Result<Vec<(String, ConsumerInfo)>, ApiError> {
-        #[derive(Deserialize)]
-        struct Named {
-            name: String,
-            #[serde(flatten)]
-            info: ConsumerInfo,
-        }
+    /// Lists all consumers of a stream.
+    pub(crate) async fn consumers(&self, stream: &str) -> Result<Vec<ListedConsumer>, ApiError> {
         #[derive(Deserialize)]
         struct Page {
             #[serde(default)]
             total: usize,
             #[serde(default)]
-            consumers: Option<Vec<Named>>,
+            consumers: Option<Vec<ListedConsumer>>,
         }
         let mut all = Vec::new();
         loop {
@@ -293,28 +304,28 @@ impl Api {
                 .request(&format!("CONSUMER.LIST.{stream}"), &body)
                 .await?;
             let consumers = page.consumers.unwrap_or_default();
-            let last = consumers.is_empty();
-            all.extend(consumers.into_iter().map(|named| (named.name, named.info)));
-            if last || all.len() >= page.total {
+            let is_empty_page = consumers.is_empty();
+            all.extend(consumers);
+            if is_empty_page || all.len() >= page.total {
                 return Ok(all);
             }
         }
     }
 
-    /// Creates or updates a consumer; `action` is `create` or `update`.
+    /// Creates or updates a consumer.
     pub(crate) async fn put_consumer(
         &self,
         stream: &str,
         name: &str,
         settings: &JsonSettings,
-        action: &str,
+        action: ConsumerAction,
     ) -> Result<ConsumerInfo, ApiError> {
-        let body = json!({ "stream_name": stream, "config": settings, "action": action });
+        let body = json!({ "stream_name": stream, "config": settings, "action": action.as_str() });
         self.request(&format!("CONSUMER.CREATE.{stream}.{name}"), &body)
             .await
     }
 
-    /// Deletes a consumer, which may be gone already.
+    /// Deletes a consumer. A missing consumer or stream is no error.
     pub(crate) async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
         let subject = format!("CONSUMER.DELETE.{stream}.{name}");
         match self.request::<Value>(&subject, &Value::Null).await {
@@ -323,18 +334,18 @@ impl Api {
         }
     }
 
-    /// A stored message; `None` if there is none (any more).
+    /// Reads one message from a stream. Returns `None` if no message matches `selector`.
     async fn message(
         &self,
         stream: &str,
-        which: &Value,
+        selector: &Value,
     ) -> Result<Option<RawStreamMessage>, ApiError> {
         #[derive(Deserialize)]
         struct Found {
             message: stored::Base64Message,
         }
         match self
-            .request::<Found>(&format!("STREAM.MSG.GET.{stream}"), which)
+            .request::<Found>(&format!("STREAM.MSG.GET.{stream}"), selector)
             .await
         {
             Ok(found) => found.message.decode().map(Some),
@@ -351,7 +362,7 @@ impl Api {
         self.message(stream, &json!({ "seq": sequence })).await
     }
 
-    /// The first message from `sequence` on whose subject matches.
+    /// Reads the first message at or after `sequence` whose subject matches `filter`.
     pub(crate) async fn next_message(
         &self,
         stream: &str,
@@ -371,13 +382,13 @@ impl Api {
             .await
     }
 
-    /// Deletes a stored message; `false` if it was not there.
+    /// Deletes a message from a stream. Returns `false` if the message was not there.
     pub(crate) async fn delete_message(
         &self,
         stream: &str,
         sequence: u64,
     ) -> Result<bool, ApiError> {
-        // Without overwriting its blocks: they are not secrets that must not be recovered.
+        // By default the server overwrites the message's bytes on disk. That is only needed for secrets.
         let body = json!({ "seq": sequence, "no_erase": true });
         match self
             .request::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &body)
@@ -387,7 +398,8 @@ impl Api {
             Err(error) if error.is(code::SEQUENCE_NOT_FOUND) || error.is(code::NO_MESSAGE) => {
                 Ok(false)
             }
-            // Of two deletions at the same moment, one can fail with this general code.
+            // If two processes delete a message at once, one can get this general code. The message is then gone
+            // anyway.
             Err(error) if error.is(code::DELETE_FAILED) => {
                 match self.message_at(stream, sequence).await {
                     Ok(None) => Ok(false),
@@ -398,7 +410,7 @@ impl Api {
         }
     }
 
-    /// Publishes on a stream's subject and waits for its confirmation: the sequence.
+    /// Publishes a message, waits for the stream's confirmation, and returns the message's sequence.
     pub(crate) async fn publish(
         &self,
         subject: &str,
@@ -417,26 +429,18 @@ impl Api {
                 payload,
                 self.timeout,
             )
-            .await;
-        let reply = reply.map_err(|error| ApiError::Request {
-            error,
-            subject: subject.to_owned(),
-            jetstream: true,
-        })?;
-        match parse::<ApiResponse<Value>>(&reply.payload)? {
-            ApiResponse {
-                error: Some(refusal),
-                ..
-            } => Err(ApiError::Refused(refusal)),
-            ApiResponse { body, .. } => serde_json::from_value::<Ack>(body.unwrap_or_default())
-                .map(|ack| ack.seq)
-                .map_err(|_| {
-                    ApiError::Unreadable("something other than a stream answered".to_owned())
-                }),
-        }
+            .await
+            .map_err(|error| ApiError::Request {
+                error,
+                subject: subject.to_owned(),
+                jetstream: true,
+            })?;
+        serde_json::from_value::<Ack>(response_body(&reply.payload)?)
+            .map(|ack| ack.seq)
+            .map_err(|_| ApiError::Unreadable("something other than a stream answered".to_owned()))
     }
 
-    /// Settles a delivery: a request, so that it is known to have arrived.
+    /// Sends an acknowledgement of any kind as a request, so that the server confirms its arrival.
     pub(crate) async fn settle(
         &self,
         reply: &Subject,
@@ -449,6 +453,12 @@ impl Api {
     }
 }
 
-fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(payload).map_err(|error| ApiError::Unreadable(error.to_string()))
+/// Parses a response of JetStream, and turns the response's `error` field into an error.
+fn response_body(payload: &[u8]) -> Result<Value, ApiError> {
+    let response: ApiResponse<Value> =
+        serde_json::from_slice(payload).map_err(|error| ApiError::Unreadable(error.to_string()))?;
+    match response.error {
+        Some(refusal) => Err(ApiError::Refused(refusal)),
+        None => Ok(response.body.unwrap_or_default()),
+    }
 }

@@ -1,4 +1,7 @@
-//! Messages as a stream holds them, read without parsing their headers on the way.
+//! Decodes the messages that `STREAM.MSG.GET` returns.
+//!
+//! The API sends the header block in base64. So it can return a message whose headers would make async-nats end the
+//! connection in a normal delivery.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -8,7 +11,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::ApiError;
 
-/// A stored message.
+/// A message that was read from a stream through the API.
 #[derive(Debug, Clone)]
 pub(crate) struct RawStreamMessage {
     pub(crate) subject: String,
@@ -19,6 +22,7 @@ pub(crate) struct RawStreamMessage {
     pub(crate) stored_at: OffsetDateTime,
 }
 
+/// A message in the JSON form of the API.
 #[derive(Deserialize)]
 pub(super) struct Base64Message {
     subject: String,
@@ -49,8 +53,8 @@ impl Base64Message {
 }
 
 impl RawStreamMessage {
-    /// The headers, sorted by name as those of deliveries are; those of messages that we stored are
-    /// always readable.
+    /// Returns the headers sorted by name, like the headers of a delivery. The result is empty if the header block
+    /// cannot be parsed, which never happens with messages that outbox has published.
     pub(crate) fn headers(&self) -> Headers {
         let headers = parse_headers(&self.raw_headers).unwrap_or_default();
         let mut sorted: Vec<_> = headers.iter().collect();
@@ -62,24 +66,25 @@ impl RawStreamMessage {
     }
 }
 
-/// The origin of a message. Its time is truncated to microseconds, so that it is the same after the database has stored it.
+/// Returns a message's position in its stream. The time is truncated to microseconds, so that it does not change when
+/// the database stores it.
 pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -> StreamPosition {
     let truncated = stored_at.replace_microsecond(stored_at.microsecond());
     StreamPosition::new(stream, sequence, truncated.unwrap_or(stored_at).into())
 }
 
-/// Reads a header block as async-nats does; `None` if async-nats would not, and end its connection
-/// instead.
+/// Parses a header block by the rules of async-nats. Returns `None` for a block on which async-nats would end its
+/// connection.
 pub(crate) fn parse_headers(block: &[u8]) -> Option<Headers> {
     let mut headers = Headers::new();
     if block.is_empty() {
         return Some(headers);
     }
     let mut lines = std::str::from_utf8(block).ok()?.lines().peekable();
-    let status = lines.next()?.strip_prefix("NATS/1.0")?.trim();
-    let status = status
+    let status_line = lines.next()?.strip_prefix("NATS/1.0")?.trim();
+    let status = status_line
         .split_once(' ')
-        .map_or(status, |(status, _)| status.trim());
+        .map_or(status_line, |(code, _)| code.trim());
     if !status.is_empty() && status.parse::<async_nats::StatusCode>().is_err() {
         return None;
     }

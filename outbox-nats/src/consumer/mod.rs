@@ -1,7 +1,8 @@
-//! A consumer, which has a durable in each of its streams.
+//! Subscribes a consumer to all its streams. The consumer has one durable in each stream.
 //!
-//! `plan` chooses the streams, and `reader` opens their durables. A stream that cannot be opened is a problem, and the others are
-//! read. When `watch` finds that the plan is out of date, the next pull fails, and the caller subscribes again.
+//! `plan` chooses the streams, and `reader` opens their durables. A stream that cannot be opened is reported as a
+//! problem, while the other streams are read. When `watch` finds that the plan is out of date, the next pull fails, and
+//! the caller subscribes again.
 
 mod new_streams;
 mod plan;
@@ -24,6 +25,7 @@ use self::{
     new_streams::NewStreams,
     problems::{ProblemTopic, StreamProblems},
     pulls::{Deliveries, Pulls, SharedSubscription},
+    reader::PlannedStream,
     watch::PlanWatch,
 };
 use crate::{
@@ -34,48 +36,52 @@ use crate::{
 
 pub(crate) use self::reader::ConsumerReader;
 
-/// How long several streams have to deliver the messages that wait in them.
+/// The time that `pull_waiting` gives several streams to deliver the messages that they already hold.
 const ROUND_TRIP: Duration = Duration::from_millis(3);
-/// How long closing waits for the position of an instance.
-const LAST_POSITION: Duration = Duration::from_millis(500);
+/// The longest time that `close` waits for the last position of an instance's durables.
+const LAST_POSITION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The deliveries of one consumer, from all its streams.
 ///
-/// If you drop it without [`close`](Subscription::close), messages that have arrived are delivered again after the ack wait.
+/// If it is dropped without [`close`](Subscription::close), messages that have arrived are redelivered only after the
+/// ack wait.
 pub(crate) struct JetStreamSubscription {
     streams: Vec<SharedSubscription>,
-    /// One per stream.
+    /// The backlog query of each stream, in the order of `streams`.
     queries: Vec<BacklogQuery>,
-    /// Not used for a single stream.
+    /// The tasks that pull from several streams at once. A single stream is pulled directly.
     pulls: Pulls,
     problems: StreamProblems,
-    /// Ends the watch when it is dropped.
+    /// The task of the [`PlanWatch`]. It is aborted when the last subscription that shares it is dropped.
     watch: Arc<JoinSet<()>>,
-    /// Why a stream is not among `streams`.
-    unopened: Option<BrokerError>,
+    /// The error of a stream that could not be opened, and is therefore missing from `streams`.
+    open_error: Option<BrokerError>,
     new_streams: Option<Arc<NewStreams>>,
-    /// It is one of the results of `take_streams`.
+    /// This subscription comes from `take_streams`, so an ordered consumer merges its messages with those of other
+    /// streams.
     is_merged: bool,
 }
 
 impl JetStreamSubscription {
-    /// Opens the durables. Fails if none can be opened, or if a setting is wrong at the consumer's first start in this process.
+    /// Plans the consumer's streams, opens their durables, and starts the watch.
+    ///
+    /// Fails if no durable can be opened, or if a position is lost. At the consumer's first subscription in this
+    /// process, each error other than an outage fails too, so that a wrong setting stops the start.
     pub(crate) async fn open(reader: ConsumerReader) -> Result<Box<dyn Subscription>, BrokerError> {
-        let (name, consumer) = (reader.name(), reader.spec.name.clone());
-        let is_running = !reader.positions.streams_of(&name).is_empty();
+        let is_running = !reader.positions.streams_of(&reader.name()).is_empty();
         let mut plan = Box::pin(reader.plan()).await?;
-        let (resubscribe, to_open) = (
-            ResubscribeSignal::default(),
-            std::mem::take(&mut plan.to_open),
-        );
-        let in_parts = to_open.iter().map(|planned| &planned.stream);
-        let known = in_parts.chain(&plan.obsolete).cloned().collect();
+        let resubscribe = ResubscribeSignal::default();
+        let to_open = std::mem::take(&mut plan.to_open);
+        let planned_streams = to_open.iter().map(|planned| &planned.stream);
+        let known = planned_streams.chain(&plan.obsolete).cloned().collect();
         let opening: Vec<_> = to_open
             .iter()
             .map(|planned| Box::pin(reader.open(planned, &resubscribe)))
             .collect();
         let opened = join_all(opening).await;
-        let (mut streams, mut failed, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut streams = Vec::new();
+        let mut failed = Vec::new();
+        let mut errors = Vec::new();
         for (planned, opened) in to_open.into_iter().zip(opened) {
             match opened {
                 Ok(stream) => streams.extend(stream),
@@ -89,29 +95,15 @@ impl JetStreamSubscription {
                 }
             }
         }
-        if streams.is_empty() || plan.located.streams.is_empty() && !is_running {
+        if streams.is_empty() || (plan.located.streams.is_empty() && !is_running) {
             let subject = reader.subjects().into_iter().next().unwrap_or_default();
             return Err(errors
                 .pop()
                 .unwrap_or_else(|| no_stream(&reader.provision.streams, &subject)));
         }
-        let problems = StreamProblems::default();
-        for (planned, error) in failed.iter().zip(&errors) {
-            problems.set(
-                &consumer,
-                ProblemTopic::Stream(planned.stream.clone()),
-                Some(chain(error)),
-            );
-        }
+        let problems = report_failures(&reader.spec.name, &failed, &errors);
         if failed.is_empty() {
-            for stream in &plan.obsolete {
-                reader.positions.forget(stream, &name);
-                if let Err(error) = reader.api.delete_consumer(stream, &name).await {
-                    tracing::warn!(
-                        "consumer `{name}` of stream `{stream}` is no longer needed, but cannot be deleted: {error}"
-                    );
-                }
-            }
+            reader.delete_durables(&plan.obsolete).await;
         }
         let new_streams = NewStreams::of(&reader, &plan.located, &resubscribe);
         let watch = PlanWatch {
@@ -128,14 +120,14 @@ impl JetStreamSubscription {
         Ok(Box::new(Self {
             problems,
             watch: Arc::new(task),
-            unopened: errors.pop(),
+            open_error: errors.pop(),
             new_streams: new_streams.map(Arc::new),
-            ..Self::of(streams)
+            ..Self::from_streams(streams)
         }))
     }
 
-    /// Reads these durables, and looks for no others.
-    pub(crate) fn of(streams: Vec<StreamSubscription>) -> Self {
+    /// Creates a subscription that reads `streams`, and does not watch for other streams.
+    pub(crate) fn from_streams(streams: Vec<StreamSubscription>) -> Self {
         let queries: Vec<_> = streams
             .iter()
             .map(StreamSubscription::backlog_query)
@@ -145,26 +137,26 @@ impl JetStreamSubscription {
             pulls: Pulls::new(streams.len(), ack_wait.unwrap_or_default()),
             streams: streams
                 .into_iter()
-                .map(|it| Arc::new(Mutex::new(it)))
+                .map(|stream| Arc::new(Mutex::new(stream)))
                 .collect(),
             queries,
             problems: StreamProblems::default(),
             watch: Arc::default(),
-            unopened: None,
+            open_error: None,
             new_streams: None,
             is_merged: false,
         }
     }
 
-    /// The messages of several streams that arrive `within` this time. Requests stay open at idle streams, since ending one takes
-    /// longer than callers wait.
+    /// Waits at most `within` for `min_count` messages from several streams, and returns at most `demand` messages. The
+    /// pull requests of idle streams stay open, because ending a request takes longer than callers wait.
     async fn collect(
         &mut self,
-        least: usize,
+        min_count: usize,
         demand: usize,
         within: Duration,
     ) -> Result<Deliveries, BrokerError> {
-        let filled = timeout(within, self.pulls.fill(&self.streams, least, demand)).await;
+        let filled = timeout(within, self.pulls.fill(&self.streams, min_count, demand)).await;
         filled.unwrap_or(Ok(()))?;
         Ok(self.pulls.take(demand))
     }
@@ -201,7 +193,7 @@ impl Subscription for JetStreamSubscription {
         self.collect(demand, demand, ROUND_TRIP).await
     }
 
-    /// One stream after the other.
+    /// Returns the next page of the first stream that still has a backfill.
     async fn backfill(
         &mut self,
         max: usize,
@@ -223,18 +215,19 @@ impl Subscription for JetStreamSubscription {
         let closed = join_all(closing).await;
         let mut rest = self.pulls.take(usize::MAX);
         rest.extend(closed.into_iter().flatten());
-        // The server deletes the durable of an instance during a long pause. The next one starts at the last known position.
-        let own = self
+        // The server deletes an instance's durable during a long pause. The query records the durable's position, at
+        // which its replacement starts.
+        let of_instances = self
             .queries
             .iter()
-            .filter(|it| it.durable.instance.is_some());
-        let asking: Vec<_> = own.cloned().map(BacklogQuery::ask).collect();
-        let _ = timeout(LAST_POSITION, join_all(asking)).await;
+            .filter(|query| query.durable.instance.is_some());
+        let queries: Vec<_> = of_instances.cloned().map(BacklogQuery::run).collect();
+        let _ = timeout(LAST_POSITION_TIMEOUT, join_all(queries)).await;
         rest
     }
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
-        let backlog = sum(self.queries.clone(), self.problems.clone());
+        let backlog = total_backlog(self.queries.clone(), self.problems.clone());
         let new_streams = self.new_streams.clone().filter(|_| self.is_merged);
         Box::pin(async move {
             if let Some(new_streams) = new_streams {
@@ -249,51 +242,68 @@ impl Subscription for JetStreamSubscription {
     }
 
     fn take_streams(&mut self) -> Result<Vec<Box<dyn Subscription>>, BrokerError> {
-        if let Some(error) = self.unopened.take() {
+        if let Some(error) = self.open_error.take() {
             let message = "an ordered consumer waits until it can read all its streams";
             return Err(BrokerError::new(error.kind(), message).with_source(error));
         }
-        let single = |(stream, query): (SharedSubscription, BacklogQuery)| Self {
+        let single = |stream: SharedSubscription, query: BacklogQuery| Self {
             streams: vec![stream],
             pulls: Pulls::new(1, query.durable.ack_wait),
             queries: vec![query],
             problems: self.problems.clone(),
             watch: Arc::clone(&self.watch),
-            unopened: None,
+            open_error: None,
             new_streams: self.new_streams.clone(),
             is_merged: true,
         };
         let streams = self.streams.drain(..).zip(self.queries.drain(..));
-        Ok(streams.map(|it| Box::new(single(it)) as _).collect())
+        Ok(streams
+            .map(|(stream, query)| Box::new(single(stream, query)) as _)
+            .collect())
     }
+}
+
+/// Reports each stream that could not be opened as a problem. `errors` has one error per entry of `failed`.
+fn report_failures(
+    consumer: &str,
+    failed: &[PlannedStream],
+    errors: &[BrokerError],
+) -> StreamProblems {
+    let problems = StreamProblems::default();
+    for (planned, error) in failed.iter().zip(errors) {
+        let topic = ProblemTopic::Stream(planned.stream.clone());
+        problems.set(consumer, topic, Some(chain(error)));
+    }
+    problems
 }
 
 async fn close(stream: SharedSubscription) -> Deliveries {
     stream.lock().await.close().await
 }
 
-/// The backlog of the streams that answer. Fails if none does.
-async fn sum(
+/// Adds up the backlogs of the streams that answer, and reports unavailable streams as problems. Fails if no stream
+/// answers.
+async fn total_backlog(
     queries: Vec<BacklogQuery>,
     problems: StreamProblems,
 ) -> Result<ConsumerBacklog, BrokerError> {
-    let asking: Vec<_> = queries.iter().cloned().map(BacklogQuery::ask).collect();
-    let answers = join_all(asking).await;
+    let requests: Vec<_> = queries.iter().cloned().map(BacklogQuery::run).collect();
+    let answers = join_all(requests).await;
     let none_answers = answers.iter().all(Result::is_err);
-    let mut sum = ConsumerBacklog::default();
+    let mut total = ConsumerBacklog::default();
     for (query, answer) in queries.iter().zip(answers) {
         let error = match answer {
             Ok(backlog) => {
-                sum.pending += backlog.pending;
-                sum.ack_pending += backlog.ack_pending;
-                sum.paused_for = sum.paused_for.max(backlog.paused_for);
-                sum.needs_backfill |= backlog.needs_backfill;
+                total.pending += backlog.pending;
+                total.ack_pending += backlog.ack_pending;
+                total.paused_for = total.paused_for.max(backlog.paused_for);
+                total.needs_backfill |= backlog.needs_backfill;
                 None
             }
             Err(error) if none_answers => return Err(error),
             Err(error) => {
-                sum.needs_backfill |= query.needed_backfill();
-                // The next pull returns the other errors.
+                total.needs_backfill |= query.needed_backfill();
+                // Only an outage is reported here. The next pull returns the other errors.
                 (error.kind() == BrokerErrorKind::Unavailable).then(|| chain(&error))
             }
         };
@@ -304,7 +314,7 @@ async fn sum(
             error,
         );
     }
-    Ok(sum)
+    Ok(total)
 }
 
 impl fmt::Debug for JetStreamSubscription {
@@ -312,7 +322,7 @@ impl fmt::Debug for JetStreamSubscription {
         let durables: Vec<_> = self
             .queries
             .iter()
-            .map(|it| it.durable.to_string())
+            .map(|query| query.durable.to_string())
             .collect();
         f.debug_struct("JetStreamSubscription")
             .field("durables", &durables)

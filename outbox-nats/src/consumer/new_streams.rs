@@ -1,6 +1,7 @@
-//! Tells an ordered consumer at once that it has a further stream.
+//! Checks for new streams each time an ordered consumer asks for its backlog.
 //!
-//! The watch would take some seconds. Meanwhile, later messages of the known streams would pass those of the new one.
+//! The periodic watch would notice a new stream only after some seconds. Meanwhile, later messages of the known streams
+//! would overtake the messages of the new stream.
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind},
@@ -14,14 +15,15 @@ use crate::{
 };
 
 pub(super) struct NewStreams {
-    /// It has only the subjects that a new stream can carry.
+    /// A copy of the consumer's reader, with only the subjects that a new stream could carry.
     reader: ConsumerReader,
     known: LocatedStreams,
     resubscribe: ResubscribeSignal,
 }
 
 impl NewStreams {
-    /// `None` if the opened streams carry all of each subject. The subjects of two streams cannot overlap.
+    /// Returns `None` if there is nothing to check: the permission to list streams is missing, or the opened streams
+    /// cover each subject completely. A new stream cannot take a covered subject, because streams cannot overlap.
     pub(super) fn of(
         reader: &ConsumerReader,
         known: &LocatedStreams,
@@ -34,11 +36,15 @@ impl NewStreams {
             .filter_map(|stream| reader.positions.of(stream, &name).stream_settings())
             .flat_map(|settings| subjects(&settings))
             .collect();
-        let (mut reader, namespace) = (reader.clone(), &reader.scope.namespace);
+        let namespace = &reader.scope.namespace;
+        let mut reader = reader.clone();
         reader.spec.subjects.retain(|subject| {
             let subject = namespace.subject(subject);
-            known.missing.contains(&subject)
-                || subject.contains(['*', '>']) && !carried.iter().any(|it| covers(it, &subject))
+            let is_partly_carried = || {
+                subject.contains(['*', '>'])
+                    && !carried.iter().any(|filter| covers(filter, &subject))
+            };
+            known.missing.contains(&subject) || is_partly_carried()
         });
         (!known.denied && !reader.spec.subjects.is_empty()).then(|| Self {
             reader,
@@ -47,7 +53,7 @@ impl NewStreams {
         })
     }
 
-    /// Fails, and lets the next pull fail, if there is a new stream.
+    /// Asks the server for the streams. If there is a new one, this call fails, and so does the next pull.
     pub(super) async fn check(&self) -> Result<(), BrokerError> {
         let Some(why) = self.reader.locate().await?.added_to(&self.known) else {
             return Ok(());

@@ -1,7 +1,8 @@
 //! Decides which streams a consumer reads.
 //!
-//! It reads the streams that carry its subjects. It also reads each other stream in which it has a durable: that stream has the
-//! rest of a subject that has moved, or the subject of a handler that this build does not have.
+//! A consumer reads the streams that carry its subjects. It also reads each other stream in which it has a durable.
+//! Such a stream has the remaining messages of a subject that has moved, or the subject of a handler that this build
+//! lacks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,19 +25,38 @@ use crate::{
     stream::locate::LocatedStreams,
 };
 
-/// How long the start waits for a stream that may have nothing to do with the consumer.
-const SEARCH: Duration = Duration::from_secs(3);
+/// The longest wait for a stream to say whether it has the consumer's durable. An unrelated stream that is down must
+/// not block the start.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The streams that a consumer reads, and those that need attention later.
 #[derive(Debug, Default)]
 pub(super) struct StreamPlan {
     pub(super) located: LocatedStreams,
     pub(super) to_open: Vec<PlannedStream>,
-    /// Streams, each with the filter of a moved subject. The subject's new stream waits until they are read to their end.
-    pub(super) draining: Vec<(String, String)>,
-    /// Streams whose durable is no longer needed once the parts are open.
+    /// The moved subjects whose old streams are still being read. Their new streams are read only afterwards, to keep
+    /// the order.
+    pub(super) draining: Vec<MovedSubject>,
+    /// The streams whose durable is deleted once all streams of `to_open` are open.
     pub(super) obsolete: Vec<String>,
-    /// Streams that have not said whether they have a durable.
+    /// The streams that have not answered whether they have a durable of the consumer.
     pub(super) unresponsive: Vec<String>,
+}
+
+/// A subject that has moved to another stream, and still has unsettled messages in its old stream.
+#[derive(Debug)]
+pub(super) struct MovedSubject {
+    pub(super) old_stream: String,
+    /// The filter that matches the subject's messages in the old stream.
+    pub(super) filter: String,
+}
+
+/// The result of asking one stream for the consumer's durable.
+pub(super) enum DurableLookup {
+    Found(Box<ExistingDurable>),
+    /// The stream has no durable that this consumer should read, or the permission to ask is missing.
+    Absent,
+    NoAnswer,
 }
 
 /// A durable of the consumer, and its stream.
@@ -45,12 +65,43 @@ pub(super) struct ExistingDurable {
     info: ConsumerInfo,
 }
 
+impl StreamPlan {
+    /// Plans the existing durables in streams that are not planned yet. Such a durable is obsolete if its stream is
+    /// one of the `former` streams of moved subjects, and has nothing left to deliver. All others are read.
+    fn add_remaining_durables(
+        &mut self,
+        existing: BTreeMap<String, ExistingDurable>,
+        former: &[String],
+    ) {
+        for (stream, ExistingDurable { stream_info, info }) in existing {
+            if self.to_open.iter().any(|planned| planned.stream == stream) {
+                continue;
+            }
+            let filters = subscribed(&info.config);
+            let is_done = former.contains(&stream)
+                && self.draining.is_empty()
+                && info.num_pending + info.num_ack_pending == 0
+                && !filters.iter().any(|filter| carries(&stream_info, filter));
+            if is_done {
+                self.obsolete.push(stream);
+            } else {
+                self.to_open.push(PlannedStream {
+                    stream,
+                    filters,
+                    ..PlannedStream::default()
+                });
+            }
+        }
+    }
+}
+
 impl ConsumerReader {
+    /// Decides which streams the consumer reads. If a subject has no stream, the configured streams are created first.
     pub(super) async fn plan(&self) -> Result<StreamPlan, BrokerError> {
         let provision = &self.provision;
         let mut located = self.locate().await?;
         if !located.missing.is_empty() {
-            // Perhaps the server came back empty.
+            // The server may have restarted without its data.
             provision.create_missing().await?;
             located = self.locate().await?;
         }
@@ -58,7 +109,7 @@ impl ConsumerReader {
             located,
             ..StreamPlan::default()
         };
-        let existing = self.search(&mut plan).await?;
+        let existing = self.find_durables(&mut plan).await?;
         let mut former = Vec::new();
         for (stream, subjects) in plan.located.streams.clone() {
             let mut planned = PlannedStream {
@@ -66,51 +117,36 @@ impl ConsumerReader {
                 subjects,
                 ..PlannedStream::default()
             };
-            let followed = self
-                .follow_moves(&mut planned, &existing, &mut plan, &mut former)
-                .await;
-            followed.map_err(|error| {
-                error.while_doing(format_args!(
-                    "look for subjects that have moved to stream `{}`",
-                    planned.stream
-                ))
-            })?;
+            self.follow_moves(&mut planned, &existing, &mut plan, &mut former)
+                .await
+                .map_err(|error| {
+                    error.while_doing(format_args!(
+                        "look for subjects that have moved to stream `{}`",
+                        planned.stream
+                    ))
+                })?;
             if planned.since.is_none() && !existing.contains_key(&planned.stream) {
-                self.start_beside(&mut planned, &existing).await;
+                self.choose_start(&mut planned, &existing).await;
             }
             if !planned.subjects.is_empty() {
                 plan.to_open.push(planned);
             }
         }
-        for (stream, ExistingDurable { stream_info, info }) in existing {
-            if plan.to_open.iter().any(|planned| planned.stream == stream) {
-                continue;
-            }
-            let filters = subscribed(&info.config);
-            let is_done = former.contains(&stream)
-                && plan.draining.is_empty()
-                && info.num_pending + info.num_ack_pending == 0
-                && !filters.iter().any(|filter| carries(&stream_info, filter));
-            if is_done {
-                plan.obsolete.push(stream);
-            } else {
-                plan.to_open.push(PlannedStream {
-                    stream,
-                    filters,
-                    ..PlannedStream::default()
-                });
-            }
-        }
+        plan.add_remaining_durables(existing, &former);
         Ok(plan)
     }
 
-    /// The streams in which the consumer can have a durable.
+    /// Lists the streams in which the consumer could have a durable.
     pub(super) async fn streams_to_search(
         &self,
         located: &LocatedStreams,
     ) -> Result<Vec<String>, BrokerError> {
-        // The original of a copy can have another consumer of the same name.
-        let reads_copy = located.streams.keys().any(|it| self.provision.copies(it));
+        // If the consumer reads a mirror, a durable of the same name in the original stream can belong to another
+        // consumer.
+        let reads_copy = located
+            .streams
+            .keys()
+            .any(|stream| self.provision.copies(stream));
         if self.instance.is_some() || located.denied || reads_copy {
             return Ok(Vec::new());
         }
@@ -124,53 +160,55 @@ impl ConsumerReader {
     }
 
     /// Finds the consumer's durables in all streams.
-    async fn search(
+    async fn find_durables(
         &self,
         plan: &mut StreamPlan,
     ) -> Result<BTreeMap<String, ExistingDurable>, BrokerError> {
         let mut existing = BTreeMap::new();
         let streams = self.streams_to_search(&plan.located).await?;
-        let looking: Vec<_> = streams
+        let lookups: Vec<_> = streams
             .iter()
             .map(|stream| self.find_durable(stream))
             .collect();
-        let found = join_all(looking).await;
+        let found = join_all(lookups).await;
         for (stream, found) in streams.into_iter().zip(found) {
-            let is_carrier = plan.located.streams.contains_key(&stream);
+            let carries_subjects = plan.located.streams.contains_key(&stream);
             match found {
-                Some(Some(found)) => drop(existing.insert(stream, found)),
-                // Opening its durable tells more.
-                _ if is_carrier => {}
-                Some(None) => self.positions.forget(&stream, &self.name()),
-                None => plan.unresponsive.push(stream),
+                DurableLookup::Found(durable) => drop(existing.insert(stream, *durable)),
+                // This stream is opened anyway, and a failure is reported then.
+                _ if carries_subjects => {}
+                DurableLookup::Absent => self.positions.forget(&stream, &self.name()),
+                DurableLookup::NoAnswer => plan.unresponsive.push(stream),
             }
         }
         Ok(existing)
     }
 
-    /// The consumer's durable in a stream, if it has one. `None` if the stream does not answer.
-    pub(super) async fn find_durable(&self, stream: &str) -> Option<Option<ExistingDurable>> {
+    /// Asks a stream for the consumer's durable. A durable in a stream that copies other streams does not count.
+    pub(super) async fn find_durable(&self, stream: &str) -> DurableLookup {
         let name = &self.name();
-        let looking = async {
+        let lookup = async {
             let info = self.api.consumer(stream, name).await?;
             let stream_info = self.api.stream(stream).await?;
             let copies = ["mirror", "sources"].iter().any(|field| {
                 stream_info
                     .config
                     .get(*field)
-                    .is_some_and(|it| !it.is_null())
+                    .is_some_and(|value| !value.is_null())
             });
             let is_own = self.scope.consumer(name, &info.config).is_some();
             Ok::<_, ApiError>((is_own && !copies).then_some(ExistingDurable { stream_info, info }))
         };
-        match timeout(SEARCH, looking).await.ok()? {
-            Ok(found) => Some(found),
-            Err(error) => (error.is_missing() || error.is_denied()).then_some(None),
+        match timeout(LOOKUP_TIMEOUT, lookup).await {
+            Ok(Ok(Some(durable))) => DurableLookup::Found(Box::new(durable)),
+            Ok(Ok(None)) => DurableLookup::Absent,
+            Ok(Err(error)) if error.is_missing() || error.is_denied() => DurableLookup::Absent,
+            Ok(Err(_)) | Err(_) => DurableLookup::NoAnswer,
         }
     }
 
-    /// Finds the subjects of `part` that have come from other streams, and adds these streams to `former`. While they have unsettled
-    /// messages, the part does not get the subjects.
+    /// Finds the subjects of `planned` that have moved there from other streams, and adds the old streams to `former`.
+    /// While an old stream has unsettled messages, the moved subjects are removed from `planned`.
     async fn follow_moves(
         &self,
         planned: &mut PlannedStream,
@@ -178,13 +216,15 @@ impl ConsumerReader {
         plan: &mut StreamPlan,
         former: &mut Vec<String>,
     ) -> Result<(), ApiError> {
-        let own = existing
+        let own_filters = existing
             .get(&planned.stream)
-            .map(|it| subscribed(&it.info.config));
-        let own = own.unwrap_or_default();
-        let (mut moved, mut since, mut waits) = (Vec::new(), Vec::new(), false);
+            .map(|durable| subscribed(&durable.info.config))
+            .unwrap_or_default();
+        let mut moved = Vec::new();
+        let mut since = Vec::new();
+        let mut waits = false;
         for subject in &planned.subjects {
-            if own.iter().any(|filter| covers(filter, subject)) {
+            if own_filters.iter().any(|filter| covers(filter, subject)) {
                 continue;
             }
             for (stream, ExistingDurable { stream_info, info }) in existing {
@@ -201,7 +241,10 @@ impl ConsumerReader {
                         planned.stream,
                         self.spec.name
                     );
-                    plan.draining.push((stream.clone(), filter));
+                    plan.draining.push(MovedSubject {
+                        old_stream: stream.clone(),
+                        filter,
+                    });
                     waits = true;
                 }
             }
@@ -209,29 +252,35 @@ impl ConsumerReader {
         if waits {
             planned.subjects.retain(|subject| !moved.contains(subject));
         } else {
-            // Subjects can move one after the other, and the first one counts.
+            // Subjects can move at different times. The durable starts at the earliest, so that it misses nothing.
             planned.since = since.into_iter().min();
         }
         Ok(())
     }
 
-    /// Chooses the start of a further durable of a consumer with [`StartAt::Now`]. An added handler gets only new messages. A stream
-    /// that was created after the consumer has only such messages.
-    async fn start_beside(
+    /// Chooses where a new durable starts if its consumer has [`StartAt::Now`] and already has durables in other
+    /// streams.
+    ///
+    /// If a deploy has added the handlers, they get only new messages. Otherwise, a stream that is younger than the
+    /// consumer is read from its beginning, because all its messages are new to the consumer.
+    async fn choose_start(
         &self,
         planned: &mut PlannedStream,
         existing: &BTreeMap<String, ExistingDurable>,
     ) {
-        let first = existing
+        let first_created = existing
             .values()
-            .map(|it| server_time(&it.info.created))
+            .map(|durable| server_time(&durable.info.created))
             .min();
         let is_known = self
             .positions
             .of(&planned.stream, &self.name())
             .settings()
             .is_some();
-        let Some(first) = first.filter(|_| self.spec.start == StartAt::Now && !is_known) else {
+        if self.spec.start != StartAt::Now || is_known {
+            return;
+        }
+        let Some(first_created) = first_created else {
             return;
         };
         let lacks_all = |other: &ExistingDurable| {
@@ -239,13 +288,13 @@ impl ConsumerReader {
                 planned
                     .subjects
                     .iter()
-                    .all(|it| !recorded.contains(&it.as_str()))
+                    .all(|subject| !recorded.contains(&subject.as_str()))
             })
         };
         planned.is_added = existing.values().all(lacks_all);
         if !planned.is_added
             && let Ok(stream_info) = self.api.stream(&planned.stream).await
-            && server_time(&stream_info.created) > first
+            && server_time(&stream_info.created) > first_created
         {
             planned.since = Some(OffsetDateTime::UNIX_EPOCH);
         }

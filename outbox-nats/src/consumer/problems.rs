@@ -1,4 +1,4 @@
-//! Why some streams of a consumer cannot be read.
+//! Collects the reasons why a consumer cannot read some of its streams, for the health report.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 /// The topic of a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProblemTopic {
-    /// Subjects that no stream carries.
+    /// The consumer has subjects that no stream carries.
     Subjects,
+    /// The stream of this name cannot be read.
     Stream(String),
 }
 
@@ -16,7 +17,7 @@ pub(super) enum ProblemTopic {
 pub(super) struct StreamProblems(Arc<Mutex<BTreeMap<ProblemTopic, String>>>);
 
 impl StreamProblems {
-    /// Sets or ends a problem. A new one is logged.
+    /// Records the problem of a topic, or clears it if `error` is `None`. A new problem is logged.
     pub(super) fn set(&self, consumer: &str, topic: ProblemTopic, error: Option<String>) {
         let mut problems = self.0.lock();
         let Some(error) = error else {

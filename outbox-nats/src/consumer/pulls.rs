@@ -1,7 +1,7 @@
 //! Pulls from several streams at the same time.
 //!
-//! Each stream's pull runs in a task until it has messages. Inside the caller's future, it would be dropped whenever another stream
-//! delivers, and a stream that needs some requests to recover would never finish them.
+//! Each stream's pull runs in a task until it has messages. Inside the caller's future, a pull would be cancelled
+//! whenever another stream delivers. A stream that needs several requests to recover would then never finish them.
 
 use std::{
     collections::VecDeque,
@@ -19,17 +19,31 @@ use crate::subscription::StreamSubscription;
 
 pub(super) type SharedSubscription = Arc<Mutex<StreamSubscription>>;
 pub(super) type Deliveries = Vec<Delivered>;
-/// The place of a stream, the time of the arrival, and the result of the pull.
-type Pulled = (usize, Instant, Result<Deliveries, BrokerError>);
+
+/// The result of the task that has pulled from one stream.
+#[derive(Debug)]
+struct FinishedPull {
+    /// The index of the stream.
+    index: usize,
+    at: Instant,
+    result: Result<Deliveries, BrokerError>,
+}
+
+/// A delivery that the caller has not taken yet.
+#[derive(Debug)]
+struct BufferedDelivery {
+    delivered: Delivered,
+    /// The time of the arrival or of the last heartbeat, from which the ack wait runs.
+    renewed_at: Instant,
+}
 
 #[derive(Debug)]
 pub(super) struct Pulls {
     ack_wait: Duration,
-    tasks: JoinSet<Pulled>,
-    /// The places of the streams without a task.
+    tasks: JoinSet<FinishedPull>,
+    /// The indices of the streams that have no running task.
     idle: VecDeque<usize>,
-    /// Messages, each with the time from which its ack wait runs.
-    ready: VecDeque<(Instant, Delivered)>,
+    ready: VecDeque<BufferedDelivery>,
 }
 
 impl Pulls {
@@ -42,18 +56,19 @@ impl Pulls {
         }
     }
 
-    /// Waits until `least` messages are ready. The streams share `demand`, so that few messages wait here for a handler. Cancel safe.
+    /// Waits until `min_count` messages are buffered. `demand` is divided among the streams, so that few messages wait
+    /// here for a handler. This method is cancel safe.
     pub(super) async fn fill(
         &mut self,
         streams: &[SharedSubscription],
-        least: usize,
+        min_count: usize,
         demand: usize,
     ) -> Result<(), BrokerError> {
         loop {
             while let Some(pulled) = self.tasks.try_join_next() {
                 self.add(pulled)?;
             }
-            self.renew().await;
+            self.send_heartbeats().await;
             let share = demand
                 .saturating_sub(self.ready.len())
                 .div_ceil(streams.len().max(1));
@@ -62,35 +77,45 @@ impl Pulls {
                 && let Some(stream) = streams.get(index).cloned()
             {
                 self.tasks.spawn(async move {
-                    let pulled = stream.lock().await.pull(share).await;
-                    (index, Instant::now(), pulled)
+                    let result = stream.lock().await.pull(share).await;
+                    FinishedPull {
+                        index,
+                        at: Instant::now(),
+                        result,
+                    }
                 });
             }
-            if self.ready.len() >= least {
+            if self.ready.len() >= min_count {
                 return Ok(());
             }
             match self.tasks.join_next().await {
                 Some(pulled) => self.add(pulled)?,
-                None => return Err(ended()),
+                None => return Err(task_ended()),
             }
         }
     }
 
-    fn add(&mut self, pulled: Result<Pulled, JoinError>) -> Result<(), BrokerError> {
-        let (index, at, deliveries) = pulled.map_err(|_| ended())?;
+    fn add(&mut self, pulled: Result<FinishedPull, JoinError>) -> Result<(), BrokerError> {
+        let FinishedPull { index, at, result } = pulled.map_err(|_| task_ended())?;
         self.idle.push_back(index);
         self.ready
-            .extend(deliveries?.into_iter().map(|delivered| (at, delivered)));
+            .extend(result?.into_iter().map(|delivered| BufferedDelivery {
+                delivered,
+                renewed_at: at,
+            }));
         Ok(())
     }
 
-    /// Keeps the messages that have waited for slow handlers. Drops those that the server delivers again.
-    async fn renew(&mut self) {
+    /// Sends heartbeats for buffered messages that wait for slow handlers. Drops the messages whose ack wait has
+    /// passed, because the server redelivers them.
+    async fn send_heartbeats(&mut self) {
         let ack_wait = self.ack_wait;
-        self.ready.retain(|(at, _)| at.elapsed() < ack_wait);
-        for (at, delivered) in &mut self.ready {
-            if at.elapsed() > ack_wait / 3 && delivered.handle.in_progress().await.is_ok() {
-                *at = Instant::now();
+        self.ready
+            .retain(|buffered| buffered.renewed_at.elapsed() < ack_wait);
+        for buffered in &mut self.ready {
+            let is_due = buffered.renewed_at.elapsed() > ack_wait / 3;
+            if is_due && buffered.delivered.handle.in_progress().await.is_ok() {
+                buffered.renewed_at = Instant::now();
             }
         }
     }
@@ -99,22 +124,22 @@ impl Pulls {
         let count = demand.min(self.ready.len());
         self.ready
             .drain(..count)
-            .map(|(_, delivered)| delivered)
+            .map(|buffered| buffered.delivered)
             .collect()
     }
 
-    /// Ends the tasks. What they have not returned stays in their streams.
+    /// Aborts the tasks. Messages that a task has not returned yet stay in the buffer of its stream's subscription.
     pub(super) async fn stop(&mut self, streams: usize) {
         self.tasks.abort_all();
         while let Some(pulled) = self.tasks.join_next().await {
-            // A lasting error comes again at the next pull.
+            // An error can be ignored here, because the next pull reports it again if it persists.
             let _ = self.add(pulled);
         }
         self.idle = (0..streams).collect();
     }
 }
 
-fn ended() -> BrokerError {
+fn task_ended() -> BrokerError {
     BrokerError::new(
         BrokerErrorKind::Other,
         "pulling from a stream ended unexpectedly",

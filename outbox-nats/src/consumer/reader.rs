@@ -8,7 +8,10 @@ use time::OffsetDateTime;
 use crate::{
     api::{Api, JsonSettings},
     durable::{
-        old_filters::conflict, position::DurablePositions, settings::filters, spec::Durable,
+        old_filters::{FilterConflict, conflict},
+        position::DurablePositions,
+        settings::filters,
+        spec::Durable,
         transform::stored_filter,
     },
     provision::Provision,
@@ -23,7 +26,8 @@ use crate::{
     version::Version,
 };
 
-/// One consumer of a service. It has a durable of the same name in each stream that it reads.
+/// The settings and handles that are needed to read for one consumer. The consumer has a durable of the same name in
+/// each of its streams.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerReader {
     pub(crate) api: Api,
@@ -36,7 +40,7 @@ pub(crate) struct ConsumerReader {
     pub(crate) instance: Option<Instance>,
 }
 
-/// A stream that is to be read.
+/// A stream that the plan has chosen, with the details of the consumer's durable in that stream.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PlannedStream {
     pub(super) stream: String,
@@ -44,24 +48,24 @@ pub(super) struct PlannedStream {
     pub(super) subjects: Vec<String>,
     /// The filters of the existing durable, if the stream carries none of the consumer's subjects.
     pub(super) filters: Vec<String>,
-    /// Since when the stream has messages for a consumer that is older than its durable there.
+    /// The time from which a new durable has to deliver, if the consumer is older than its durable in this stream.
     pub(super) since: Option<OffsetDateTime>,
     /// A deploy has added all of `subjects` to the consumer.
     pub(super) is_added: bool,
 }
 
 impl ConsumerReader {
-    /// The name of its durables.
+    /// Returns the name that the consumer's durable has in each stream.
     pub(crate) fn name(&self) -> String {
         let name = self.scope.durable(&self.spec.name);
         match self.instance {
-            // The random part of the id.
+            // The suffix is the last 48 bits of the runtime's id, which are random.
             Some(instance) => format!("{name}-{:012x}", instance.id.as_u128() & 0xffff_ffff_ffff),
             None => name,
         }
     }
 
-    /// Its subjects on the server.
+    /// Returns the consumer's subjects as the server knows them, with the namespace.
     pub(super) fn subjects(&self) -> Vec<String> {
         let subjects = self.spec.subjects.iter();
         subjects
@@ -75,17 +79,17 @@ impl ConsumerReader {
         Ok(located)
     }
 
-    /// Lets the next pull fail. Returns the text of its error.
+    /// Makes the next pull fail, so that the caller subscribes again. Returns the text of that pull's error.
     pub(super) fn subscribe_again(&self, resubscribe: &ResubscribeSignal, why: &str) -> String {
         let name = &self.spec.name;
         let message = format!("consumer `{name}` subscribes again, because {why}");
         resubscribe
-            .get_or_init(|| (BrokerErrorKind::Other, message))
-            .1
-            .clone()
+            .raise(BrokerErrorKind::Other, message)
+            .to_owned()
     }
 
-    /// The streams that this process reads, or would read.
+    /// Returns the streams that this process reads for the consumer. Before the first subscription, returns the streams
+    /// that carry its subjects.
     pub(crate) async fn streams(&self) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.positions.streams_of(&self.name());
         if streams.is_empty() {
@@ -96,19 +100,21 @@ impl ConsumerReader {
     }
 
     fn topology(&self) -> Topology {
-        // Nobody can create the durable of an instance beforehand.
+        // An instance's durable has a random name, so no operator can create it beforehand.
         self.instance
             .map_or(self.provision.topology, |_| Topology::Ensure)
     }
 
-    /// Whether the server skips messages with some filters. Without a connection, that is the safe guess.
+    /// Returns whether the server is so old that it skips messages with certain filters. An unknown version counts as
+    /// old, which is safe.
     fn has_old_server(&self) -> bool {
         let connection = self.api.client.current();
-        let version = connection.and_then(|it| Version::parse(&it.nats.server_info().version));
+        let version = connection
+            .and_then(|connection| Version::parse(&connection.nats.server_info().version));
         version.is_none_or(|version| version < Version::ANY_FILTERS)
     }
 
-    /// Its durable for `subjects` in a stream with these settings.
+    /// Describes the durable that the consumer needs for `subjects`, in a stream with these settings.
     pub(super) fn durable(
         &self,
         stream: &str,
@@ -116,9 +122,10 @@ impl ConsumerReader {
         settings: &JsonSettings,
     ) -> Result<Durable, BrokerError> {
         let spec = &self.spec;
-        let subjects = match self.provision.copies(stream) {
-            true => subjects.to_vec(),
-            false => without_copies(settings, subjects),
+        let subjects = if self.provision.copies(stream) {
+            subjects.to_vec()
+        } else {
+            without_copies(settings, subjects)
         };
         let stored = subjects.iter().map(|subject| {
             stored_filter(settings, subject).map_err(|why| {
@@ -129,20 +136,25 @@ impl ConsumerReader {
                 BrokerError::new(BrokerErrorKind::Configuration, message)
             })
         });
-        // Only the start of such a consumer depends on whether a subject is new.
-        let records = spec.start == StartAt::Now && self.instance.is_none();
-        // A wider filter would take the messages of others out of a work queue.
-        let is_queue = settings
+        // The recorded subjects show later whether a deploy has added a subject. Only `StartAt::Now` needs to know
+        // that.
+        let records_subjects = spec.start == StartAt::Now && self.instance.is_none();
+        // In a work queue, a widened filter would consume messages that belong to other consumers.
+        let is_work_queue = settings
             .get("retention")
-            .is_some_and(|it| it == "workqueue");
+            .is_some_and(|retention| retention == "workqueue");
         Ok(Durable {
-            widens: self.has_old_server() && self.topology() != Topology::Verify && !is_queue,
+            widens: self.has_old_server() && self.topology() != Topology::Verify && !is_work_queue,
             filters: stored.collect::<Result<_, _>>()?,
             stream: stream.to_owned(),
             name: self.name(),
             consumer: spec.name.clone(),
             scope: self.scope.clone(),
-            all_subjects: if records { self.subjects() } else { Vec::new() },
+            all_subjects: if records_subjects {
+                self.subjects()
+            } else {
+                Vec::new()
+            },
             ack_wait: spec.ack_wait,
             start: spec.start,
 
@@ -151,7 +163,8 @@ impl ConsumerReader {
         })
     }
 
-    /// Creates the durable of a part, or compares it with the code, and subscribes to it. `None` if the stream has no events.
+    /// Creates the durable in a planned stream or compares it with the code, and subscribes to it. Returns `None` for a
+    /// stream that is not meant for this consumer.
     pub(super) async fn open(
         &self,
         planned: &PlannedStream,
@@ -173,27 +186,40 @@ impl ConsumerReader {
         };
         let position = self.positions.of(&durable.stream, &durable.name);
         let info = Box::pin(durable.ensure(&self.api, topology, &position, history)).await?;
-        if let Some((one, other, _)) = conflict(&filters(&info.config))
+        if let Some(FilterConflict { skipped, cause, .. }) = conflict(&filters(&info.config))
             && self.has_old_server()
         {
             let message = format!(
-                "{durable} has the filters `{one}` and `{other}`, with which a server before {} skips messages; upgrade the \
+                "{durable} has the filters `{skipped}` and `{cause}`, with which a server before {} skips messages; upgrade the \
                  server, or give one of the two handlers another consumer",
                 Version::ANY_FILTERS
             );
             return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
         }
-        let (api, resubscribe) = (self.api.clone(), Arc::clone(resubscribe));
         Ok(Some(StreamSubscription::new(
-            api,
+            self.api.clone(),
             durable,
             position,
             &info,
-            resubscribe,
+            resubscribe.clone(),
         )))
     }
 
-    /// Whether only a wildcard matches the stream, and the stream holds dead letters, another namespace, or data of NATS itself.
+    /// Deletes the consumer's durable in each of `streams`. A failure is only logged, because the durable does no harm.
+    pub(super) async fn delete_durables(&self, streams: &[String]) {
+        let name = self.name();
+        for stream in streams {
+            self.positions.forget(stream, &name);
+            if let Err(error) = self.api.delete_consumer(stream, &name).await {
+                tracing::warn!(
+                    "consumer `{name}` of stream `{stream}` is no longer needed, but cannot be deleted: {error}"
+                );
+            }
+        }
+    }
+
+    /// Returns whether only wildcards match the stream, and the stream holds dead letters, another namespace, or data
+    /// of NATS itself.
     async fn is_foreign(&self, planned: &PlannedStream) -> Result<bool, BrokerError> {
         let has_wildcard = |subject: &String| subject.contains(['*', '>']);
         if planned.subjects.is_empty() || !planned.subjects.iter().all(has_wildcard) {
@@ -210,13 +236,14 @@ impl ConsumerReader {
             }
         };
         let subjects = subjects(&settings);
-        let is_internal = !subjects.is_empty() && subjects.iter().all(|it| it.starts_with('$'));
+        let is_internal =
+            !subjects.is_empty() && subjects.iter().all(|subject| subject.starts_with('$'));
         let is_of_others = is_internal || self.scope.namespace.other(&settings).is_some();
-        // A subject such as `$KV.settings.>` asks for this stream.
+        // A subject that begins with a literal token, such as `$KV.settings.>`, selects the stream on purpose.
         let is_named = planned
             .subjects
             .iter()
-            .any(|it| !it.starts_with(['*', '>']));
-        Ok(holds_dead_letters(&settings) || is_of_others && !is_named)
+            .any(|subject| !subject.starts_with(['*', '>']));
+        Ok(holds_dead_letters(&settings) || (is_of_others && !is_named))
     }
 }

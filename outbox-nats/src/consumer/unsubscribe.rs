@@ -7,10 +7,12 @@ use outbox_core::{
     subject,
 };
 
-use super::reader::ConsumerReader;
+use super::{plan::DurableLookup, reader::ConsumerReader};
+use crate::{durable::spec::FilterRemoval, scope::MissingOwner};
 
 impl ConsumerReader {
-    /// Keeps only the reader's subjects, unless one of them covers the `removed` subject. Returns whether none does.
+    /// Removes all filters that the reader's subjects do not need, and returns `true`. If one of these subjects covers
+    /// `removed`, changes nothing and returns `false`.
     pub(crate) async fn unsubscribe(&self, removed: &str) -> Result<bool, BrokerError> {
         let Self {
             api,
@@ -18,7 +20,8 @@ impl ConsumerReader {
             scope,
             ..
         } = self;
-        let (name, mut durables) = (self.name(), Vec::new());
+        let name = self.name();
+        let mut durables = Vec::new();
         for stream in self.streams_to_change(removed).await? {
             let settings = match positions.of(&stream, &name).stream_settings() {
                 Some(settings) => settings,
@@ -38,10 +41,10 @@ impl ConsumerReader {
             let info = match api.consumer(stream, &name).await {
                 Ok(info) => info,
                 Err(error) if error.is_missing() => continue,
-                Err(error) => return Err(durable.refused(&error, "read the settings of")),
+                Err(error) => return Err(durable.api_error(&error, "read the settings of")),
             };
-            durable.check_owner(&info, false)?;
-            if !durable.remove_extra_filters(api, &info).await? {
+            durable.check_owner(&info, MissingOwner::Accept)?;
+            if durable.remove_extra_filters(api, &info).await? == FilterRemoval::NoFilterLeft {
                 let Some(subjects) = self.locate().await?.streams.remove(stream) else {
                     unneeded.push(durable);
                     continue;
@@ -53,13 +56,13 @@ impl ConsumerReader {
         }
         for durable in unneeded {
             let deleted = api.delete_consumer(&durable.stream, &name).await;
-            deleted.map_err(|error| durable.refused(&error, "delete"))?;
+            deleted.map_err(|error| durable.api_error(&error, "delete"))?;
             tracing::info!("{durable} is deleted, because no handler needs its subjects");
         }
         Ok(true)
     }
 
-    /// The streams of the subjects that stay, and the stream of `removed` if the consumer has a durable there.
+    /// Returns the streams of the remaining subjects, and the streams of `removed` in which the consumer has a durable.
     async fn streams_to_change(&self, removed: &str) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.streams().await?;
         let subject = self.scope.namespace.subject(removed);
@@ -68,23 +71,26 @@ impl ConsumerReader {
             Err(error) if error.is_denied() => Vec::new(),
             Err(error) => return Err(error.while_doing("find the stream of a removed handler")),
         };
-        // No stream carries the result of a subject transform, so the message can be from any stream.
+        // No stream lists a subject that results from a subject transform, so such a subject can be in any stream.
         let is_transformed = located.is_empty();
         if !is_transformed && located.iter().all(|stream| streams.contains(stream)) {
             return Ok(streams);
         }
         for stream in self.streams_to_search(&self.locate().await?).await? {
-            if streams.contains(&stream) || !is_transformed && !located.contains(&stream) {
+            if streams.contains(&stream) || (!is_transformed && !located.contains(&stream)) {
                 continue;
             }
-            let Some(existing) = self.find_durable(&stream).await else {
-                let message = format!(
-                    "consumer `{}` cannot unsubscribe, because stream `{stream}` does not answer",
-                    self.spec.name
-                );
-                return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
-            };
-            streams.extend(existing.map(|_| stream));
+            match self.find_durable(&stream).await {
+                DurableLookup::Found(_) => streams.push(stream),
+                DurableLookup::Absent => {}
+                DurableLookup::NoAnswer => {
+                    let message = format!(
+                        "consumer `{}` cannot unsubscribe, because stream `{stream}` does not answer",
+                        self.spec.name
+                    );
+                    return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+                }
+            }
         }
         Ok(streams)
     }

@@ -1,4 +1,4 @@
-//! A dead letter as a message: the original with a few headers more.
+//! Builds the headers of a dead letter's copy: the original's headers, and `outbox-` headers that describe the failure.
 
 use async_nats::HeaderMap;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -30,15 +30,15 @@ pub(crate) const DELIVERIES: &str = "outbox-deliveries";
 pub(crate) const REPLAYS: &str = "outbox-replays";
 pub(crate) const FIRST_FAILED_AT: &str = "outbox-first-failed-at";
 pub(crate) const DEAD_AT: &str = "outbox-dead-at";
-/// The sequence of the message that holds headers and body, if they are apart.
+/// The sequence of the second message, if the original's headers and body are stored separately.
 pub(crate) const BODY: &str = "outbox-body";
 
 /// The longest error text, in bytes.
 const MAX_ERROR: usize = 1024;
-/// No server takes a longer subject by default.
+/// The longest subject in bytes that a server accepts by default.
 const MAX_SUBJECT: usize = 4096;
 
-/// The original's headers, without those that mean something to NATS or to us.
+/// Returns the original's headers, without those that are reserved for NATS or for outbox.
 pub(crate) fn originals(headers: &Headers) -> Headers {
     headers
         .iter()
@@ -47,7 +47,7 @@ pub(crate) fn originals(headers: &Headers) -> Headers {
         .collect()
 }
 
-/// The headers that identify the original.
+/// Returns the headers that identify the original message.
 pub(crate) fn identity(key: &DlqKey, message: &WireMessage) -> Headers {
     let mut headers = Headers::new();
     headers.append(CONSUMER, key.consumer.clone());
@@ -66,7 +66,7 @@ pub(crate) fn identity(key: &DlqKey, message: &WireMessage) -> Headers {
         message
             .headers
             .iter()
-            .find(|(it, _)| it.eq_ignore_ascii_case(name))
+            .find(|(other, _)| other.eq_ignore_ascii_case(name))
     };
     if let (Some((_, id)), None) = (find("nats-msg-id"), find("ce-specversion")) {
         headers.append(NATS_MSG_ID, id.to_owned());
@@ -74,7 +74,7 @@ pub(crate) fn identity(key: &DlqKey, message: &WireMessage) -> Headers {
     headers
 }
 
-/// The history of its failure.
+/// Returns the headers that describe how the message has failed.
 pub(crate) fn history(letter: &DeadLetter) -> Headers {
     let mut headers = Headers::new();
     headers.append(REASON, letter.reason.as_str());
@@ -92,8 +92,8 @@ pub(crate) fn history(letter: &DeadLetter) -> Headers {
     headers
 }
 
-/// Headers for sending, from several sets; what cannot be sent is left out with a warning.
-pub(crate) fn map<'a>(sets: impl IntoIterator<Item = &'a Headers>) -> HeaderMap {
+/// Merges several sets of headers for sending. A header that cannot be sent is left out with a warning.
+pub(crate) fn to_header_map<'a>(sets: impl IntoIterator<Item = &'a Headers>) -> HeaderMap {
     let mut map = HeaderMap::new();
     for (name, value) in sets.into_iter().flat_map(Headers::iter) {
         if let Err(why) = wire::append(&mut map, name.to_owned().into(), value.to_owned().into()) {

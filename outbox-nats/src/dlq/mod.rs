@@ -1,14 +1,17 @@
-//! The DLQ: one stream per service, with a copy of each dead letter for other NATS clients. The row in the database is the truth.
+//! Maintains the DLQ: one stream per service, with a copy of each dead letter for other NATS clients. The row in the
+//! database is the truth.
 //!
-//! `<prefix>` has the namespace and the service.
+//! In the subjects, `<prefix>` contains the namespace and the service.
 //!
 //! | subject | holds |
 //! |---|---|
-//! | `<prefix>.letter.<consumer>.<stream>.<sequence>.<stored at>` | a dead letter: the original's headers and body, and `outbox-` headers that say what happened |
-//! | the same with `.body` after it | headers and body of a letter that is too large for one message |
+//! | `<prefix>.letter.<key>` | the original's headers and body, and `outbox-` headers that describe the failure |
+//! | `<prefix>.letter.<key>.body` | the original's headers and body, if the letter is too large for one message |
 //!
-//! The stream keeps one message a subject and refuses a second, so a step that is repeated after a
-//! crash or a lost answer is recognised.
+//! The `<key>` is `<consumer>.<stream>.<sequence>.<stored at>`.
+//!
+//! The stream keeps one message per subject, and refuses a second. So a publish that is repeated after a crash or a
+//! lost response creates no duplicate.
 
 mod letter;
 mod owner;
@@ -35,7 +38,7 @@ pub(crate) struct DeadLetterOptions {
     pub(crate) max_bytes: Option<u64>,
 }
 
-/// The dead-letter queue.
+/// The dead-letter stream of one service.
 #[derive(Debug, Clone)]
 pub(crate) struct Dlq {
     pub(crate) api: Api,
@@ -53,11 +56,12 @@ impl Dlq {
         options: &DeadLetterOptions,
         topology: Topology,
     ) -> Self {
-        let DeadLetterOptions { stream, prefix, .. } = options;
-        let (stream, prefix) = match scope.service() {
-            Some(service) => (format!("{stream}_{service}"), format!("{prefix}.{service}")),
-            None => (stream.clone(), prefix.clone()),
-        };
+        let mut stream = options.stream.clone();
+        let mut prefix = options.prefix.clone();
+        if let Some(service) = scope.service() {
+            stream = format!("{stream}_{service}");
+            prefix = format!("{prefix}.{service}");
+        }
         let subjects = DlqSubjects(scope.namespace.subject(&prefix));
         let mut spec = StreamSpec::new(stream, [DlqSubjects(prefix).all()])
             .setting("max_msgs_per_subject", json!(1))
@@ -80,15 +84,14 @@ impl Dlq {
         }
     }
 
-    /// A subject to which the consumer must have the permission to publish, if it reads this stream. No letter has it.
-    pub(crate) fn example(&self, consumer: &str, stream: &str) -> String {
-        let (consumer, stream) = (consumer.to_owned(), stream.to_owned());
-        let stored_at = time::OffsetDateTime::UNIX_EPOCH;
+    /// Returns a subject for testing the permission to publish the consumer's dead letters from `stream`. No real
+    /// letter has this subject.
+    pub(crate) fn example_subject(&self, consumer: &str, stream: &str) -> String {
         let key = DlqKey {
-            consumer,
-            stream,
+            consumer: consumer.to_owned(),
+            stream: stream.to_owned(),
             sequence: 0,
-            stored_at,
+            stored_at: time::OffsetDateTime::UNIX_EPOCH,
         };
         self.subjects.letter(&key)
     }

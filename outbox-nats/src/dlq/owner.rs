@@ -5,9 +5,14 @@ use outbox_core::broker::BrokerError;
 use super::Dlq;
 use crate::{
     api::{ApiError, JsonSettings, code},
-    scope::Ownership,
-    topology::Topology,
+    scope::{MissingOwner, Ownership},
 };
+
+/// The settings of the dead-letter stream, after its owner was accepted.
+pub(crate) struct CheckedDlq {
+    ownership: Ownership,
+    settings: JsonSettings,
+}
 
 impl Dlq {
     /// Creates or compares the stream, and records its owner if it has none.
@@ -16,23 +21,25 @@ impl Dlq {
         self.spec.ensure(&self.api, self.topology).await?;
         // Another installation may have created the stream at the same time.
         match self.check_if_permitted().await? {
-            Some((Ownership::Unrecorded, settings)) => self.stamp(settings).await,
+            Some(CheckedDlq {
+                ownership: Ownership::Unrecorded,
+                settings,
+            }) => self.stamp(settings).await,
             _ => Ok(()),
         }
     }
 
-    /// Refuses a stream of another owner, if its settings may be read. For consumers, whose durables are checked too.
-    pub(crate) async fn check_if_permitted(
-        &self,
-    ) -> Result<Option<(Ownership, JsonSettings)>, BrokerError> {
+    /// Fails if the stream has another owner. Returns `None` if the check is impossible, for example without the
+    /// permission to read the stream's settings. That is acceptable, because a consumer's durables are checked too.
+    pub(crate) async fn check_if_permitted(&self) -> Result<Option<CheckedDlq>, BrokerError> {
         if self.scope.owner.is_none() {
             return Ok(None);
         }
         match self.api.stream(&self.stream).await {
-            Ok(info) => Ok(Some((
-                self.check(&info.config, self.requires_owner())?,
-                info.config,
-            ))),
+            Ok(info) => Ok(Some(CheckedDlq {
+                ownership: self.check(&info.config, MissingOwner::under(self.topology))?,
+                settings: info.config,
+            })),
             Err(error) if error.is(code::STREAM_NOT_FOUND) || error.is_denied() => Ok(None),
             Err(error) => Err(self.unknown_owner(&error)),
         }
@@ -41,17 +48,13 @@ impl Dlq {
     pub(crate) fn check(
         &self,
         settings: &JsonSettings,
-        required: bool,
+        missing_owner: MissingOwner,
     ) -> Result<Ownership, BrokerError> {
         let what = format_args!("dead-letter stream `{}`", self.stream);
-        self.scope.check(&what, settings, None, required)
+        self.scope.check(&what, settings, None, missing_owner)
     }
 
-    pub(super) fn requires_owner(&self) -> bool {
-        self.topology == Topology::Verify
-    }
-
-    /// The stream's settings; `None` if the stream does not exist.
+    /// Reads the stream's settings. Returns `None` if the stream does not exist.
     pub(crate) async fn settings(&self) -> Result<Option<JsonSettings>, BrokerError> {
         match self.api.stream(&self.stream).await {
             Ok(info) => Ok(Some(info.config)),

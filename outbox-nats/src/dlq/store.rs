@@ -9,33 +9,41 @@ use crate::{
     topology::Topology,
 };
 
-/// Refusals for the size of a message or its headers.
+/// The error codes for a message or a header block that is too large.
 const TOO_LARGE: [u32; 2] = [10_054, 10_097];
 
 impl Dlq {
-    /// Stores a letter, in two messages if it is too large for one. Returns its sequence.
+    /// Stores the copy of a dead letter, in two messages if it is too large for one. Returns the copy's sequence.
     pub(crate) async fn store(&self, letter: &DeadLetter) -> Result<u64, BrokerError> {
-        match self.try_store(letter).await {
-            // The stream has gone: put it back and try once more.
-            Err(ApiError::Request { error: NatsRequestError::NoResponders, .. }) if self.topology != Topology::Verify => {
+        let stored = match self.try_store(letter).await {
+            // The stream may have been deleted. It is created again for one more attempt.
+            Err(ApiError::Request {
+                error: NatsRequestError::NoResponders,
+                ..
+            }) if self.topology != Topology::Verify => {
                 self.ensure().await?;
                 self.try_store(letter).await
             }
             other => other,
-        }
-        .map_err(|error| {
-            let StreamPosition { stream, sequence, .. } = &letter.origin;
-            let refused = is_too_large(&error) || matches!(&error, ApiError::Refused(refusal) if refusal.code < 500) || error.is(code::STORE_FAILED);
-            let kind = if refused { BrokerErrorKind::Refused } else { error.kind() };
-            BrokerError::new(
-                kind,
-                format!(
-                    "could not store the dead letter of message {sequence} of stream `{stream}` in stream `{}`",
-                    self.stream
-                ),
-            )
-            .with_source(error)
-        })
+        };
+        stored.map_err(|error| self.store_error(&letter.origin, error))
+    }
+
+    fn store_error(&self, origin: &StreamPosition, error: ApiError) -> BrokerError {
+        let StreamPosition {
+            stream, sequence, ..
+        } = origin;
+        let is_bad_request = matches!(&error, ApiError::Refused(refusal) if refusal.code < 500);
+        let kind = if is_too_large(&error) || is_bad_request || error.is(code::STORE_FAILED) {
+            BrokerErrorKind::Refused
+        } else {
+            error.kind()
+        };
+        let message = format!(
+            "could not store the dead letter of message {sequence} of stream `{stream}` in stream `{}`",
+            self.stream
+        );
+        BrokerError::new(kind, message).with_source(error)
     }
 
     async fn try_store(&self, letter: &DeadLetter) -> Result<u64, ApiError> {
@@ -44,21 +52,21 @@ impl Dlq {
         let originals = letter::originals(&letter.message.headers);
         let identity = letter::identity(&key, &letter.message);
         let mut history = letter::history(letter);
-        let whole = letter::map([&originals, &identity, &history]);
+        let whole = letter::to_header_map([&originals, &identity, &history]);
         match self.put(&subject, &whole, &letter.message.payload).await {
             Err(error) if is_too_large(&error) => {}
             other => return other,
         }
-        let content = letter::map([&originals]);
+        let content = letter::to_header_map([&originals]);
         let body = self
             .put(&self.subjects.body(&key), &content, &letter.message.payload)
             .await?;
         history.append(letter::BODY, body.to_string());
-        let pointer = letter::map([&identity, &history]);
+        let pointer = letter::to_header_map([&identity, &history]);
         self.put(&subject, &pointer, &bytes::Bytes::new()).await
     }
 
-    /// Publishes one message, unless it is there already; returns its sequence.
+    /// Publishes one message unless the stream already has it, and returns its sequence.
     async fn put(
         &self,
         subject: &str,
@@ -69,7 +77,7 @@ impl Dlq {
             Err(error) if error.is(code::STORE_FAILED) => error,
             other => return other,
         };
-        // Either the subject is taken or the stream is full: the code is the same.
+        // The server uses the same code for a subject that already has a message and for a full stream.
         let Some(stored) = self.api.last_message(&self.stream, subject).await? else {
             return Err(refused);
         };
@@ -79,7 +87,7 @@ impl Dlq {
         if stored.payload == payload && stored.headers().get(letter::DEAD_AT) == dead_at {
             return Ok(stored.sequence);
         }
-        // The copy is from before a replay that has failed.
+        // The stored copy is outdated: the letter was replayed and has failed again.
         self.api
             .delete_message(&self.stream, stored.sequence)
             .await?;

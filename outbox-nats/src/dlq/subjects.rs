@@ -1,12 +1,12 @@
-//! The subjects of the dead-letter stream.
+//! Builds the subjects of the dead-letter stream.
 
 use std::fmt;
 
 use outbox_core::broker::StreamPosition;
 use time::OffsetDateTime;
 
-/// The identity of a dead letter: the consumer, and the stored message. The time is part of it because
-/// sequences are used again after a server lost the end of a stream, or a stream was made anew.
+/// The identity of a dead letter: its consumer and its original message. The time is included because a stream reuses
+/// sequences after it has lost its last messages, or after it was created again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DlqKey {
     pub(crate) consumer: String,
@@ -50,7 +50,7 @@ impl DlqSubjects {
         format!("{}.letter.{key}", self.0)
     }
 
-    /// Where the body of a letter is that is too large for one message.
+    /// Returns the subject for the body of a letter that is too large for one message.
     pub(crate) fn body(&self, key: &DlqKey) -> String {
         format!("{}.letter.{key}.body", self.0)
     }

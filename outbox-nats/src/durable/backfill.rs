@@ -1,4 +1,5 @@
-//! Reads the messages that a durable passed before it had their filter.
+//! Reads the older messages of a subject that was added to a durable. The durable has already passed these messages,
+//! and the server does not go back to them.
 
 use outbox_core::{
     broker::{BrokerError, StreamPosition, WireMessage},
@@ -15,14 +16,41 @@ use crate::{
     wire,
 };
 
-/// A page ends with the message that brings it to this size.
+/// The size in bytes at which a page ends. The page's last message may exceed it.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// The backfill of one subscription.
+/// The reader of one subscription's backfill. The progress itself is stored in the durable's metadata.
 #[derive(Debug, Default)]
 pub(crate) struct BackfillReader {
-    /// The page that the next call confirms: the id of its backfill, and its last sequence.
-    unconfirmed: Option<(Uuid, u64)>,
+    /// The page that the last call returned. The next call confirms it.
+    unconfirmed: Option<ReturnedPage>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ReturnedPage {
+    backfill_id: Uuid,
+    last_sequence: u64,
+}
+
+/// The messages that the pages of a backfill contain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PageContent {
+    /// Only the passed messages of the added subjects.
+    AddedSubjects,
+    /// Also the unsettled messages of the other subjects, so that an ordered consumer gets all in the stream's order.
+    AllSubjects,
+}
+
+struct BackfillPage {
+    messages: Vec<(WireMessage, StreamPosition)>,
+    /// The last sequence that was read, even if that message was left out of `messages`.
+    last_sequence: u64,
+}
+
+/// The next message that one filter matches.
+struct FilterCursor<'a> {
+    filter: &'a str,
+    message: RawStreamMessage,
 }
 
 impl BackfillReader {
@@ -32,7 +60,7 @@ impl BackfillReader {
         api: &Api,
         durable: &Durable,
         max: usize,
-        in_order: bool,
+        content: PageContent,
     ) -> Result<Vec<(WireMessage, StreamPosition)>, BrokerError> {
         loop {
             let mut info = durable.info(api).await?;
@@ -42,8 +70,8 @@ impl BackfillReader {
                 return Ok(Vec::new());
             }
             let mut state = recorded.clone();
-            if let Some((_, last)) = self.unconfirmed.filter(|(id, _)| *id == state.id) {
-                state.after = state.after.max(last);
+            if let Some(page) = self.unconfirmed.filter(|page| page.backfill_id == state.id) {
+                state.after = state.after.max(page.last_sequence);
             }
             let until = match state.until {
                 Some(until) => until,
@@ -54,15 +82,19 @@ impl BackfillReader {
                 state.write(&mut info.config);
                 durable.update(api, &info.config).await?;
             }
-            let (page, last) = durable
-                .page(api, &info, &state, max.max(1), in_order)
+            let page = durable
+                .page(api, &info, &state, max.max(1), content)
                 .await?;
-            if !page.is_empty() {
-                self.unconfirmed = Some((state.id, last));
-                return Ok(page);
+            if !page.messages.is_empty() {
+                self.unconfirmed = Some(ReturnedPage {
+                    backfill_id: state.id,
+                    last_sequence: page.last_sequence,
+                });
+                return Ok(page.messages);
             }
-            if !BackfillState::read(&durable.end_backfill(api, state.id).await?.config).is_pending()
-            {
+            // If another process has restarted the backfill meanwhile, the loop continues with the new one.
+            let ended = durable.end_backfill(api, state.id).await?;
+            if !BackfillState::read(&ended.config).is_pending() {
                 self.unconfirmed = None;
                 return Ok(Vec::new());
             }
@@ -71,15 +103,16 @@ impl BackfillReader {
 }
 
 impl Durable {
-    /// A sequence after which the durable has passed no message.
+    /// Returns an upper bound for the sequences that the durable has passed. The backfill ends there.
     ///
-    /// `delivered.stream_seq` is not enough. Server 2.10 includes skipped messages in it, but server 2.15 reports the last
-    /// delivery, and still does not go back to messages that it has skipped since. On both, all pending messages lie
-    /// between the durable's real position and the end of the stream.
+    /// `delivered.stream_seq` is not enough. Server 2.10 includes skipped messages in that field. Server 2.15 reports
+    /// the last delivery, and still does not go back to the messages that it has skipped since. On both servers, all
+    /// pending messages lie between the durable's real position and the end of the stream.
     async fn passed(&self, api: &Api, info: &ConsumerInfo) -> Result<u64, BrokerError> {
-        let stream = api.stream(&self.stream).await;
-        let stream =
-            stream.map_err(|error| self.refused(&error, "find the end of the backfill of"))?;
+        let stream = api
+            .stream(&self.stream)
+            .await
+            .map_err(|error| self.api_error(&error, "find the end of the backfill of"))?;
         let passed = stream.state.last_seq.saturating_sub(info.num_pending);
         Ok(passed.max(info.delivered.stream_seq))
     }
@@ -95,7 +128,7 @@ impl Durable {
         if !state.is_pending() || state.until.is_some() || topology == Topology::Verify {
             return info;
         }
-        let ended = async {
+        let end_if_empty = async {
             let passed = self.passed(api, &info).await?;
             for filter in &state.filters {
                 if self.next_message(api, filter, 0, passed).await?.is_some() {
@@ -104,8 +137,9 @@ impl Durable {
             }
             self.end_backfill(api, state.id).await.map(Some)
         };
-        let ended = ended.await.unwrap_or_else(|error: BrokerError| {
-            // The backfill stays pending, and its first page reports a lasting error.
+        let ended = end_if_empty.await.unwrap_or_else(|error: BrokerError| {
+            // The error can be ignored. The backfill stays pending, and its first page reports the error if it
+            // persists.
             tracing::debug!("{}", chain(&error));
             None
         });
@@ -122,63 +156,89 @@ impl Durable {
         self.update(api, &info.config).await
     }
 
-    /// The next messages in the order of the stream, and the sequence of the last one.
+    /// Reads the next page of the backfill, in the order of the stream.
     async fn page(
         &self,
         api: &Api,
         info: &ConsumerInfo,
         state: &BackfillState,
         max: usize,
-        in_order: bool,
-    ) -> Result<(Vec<(WireMessage, StreamPosition)>, u64), BrokerError> {
+        content: PageContent,
+    ) -> Result<BackfillPage, BrokerError> {
         let until = state.until.unwrap_or_default();
-        let mut cursors: Vec<_> = state
-            .filters
-            .iter()
-            .map(|filter| (filter.clone(), state.after))
-            .collect();
-        if in_order {
-            let others = filters(&info.config)
-                .into_iter()
-                .filter(|filter| !state.filters.contains(filter));
-            cursors.extend(others.map(|filter| (filter, state.after.max(ack_floor(info)))));
+        let mut other_filters = Vec::new();
+        if content == PageContent::AllSubjects {
+            other_filters = filters(&info.config);
+            other_filters.retain(|filter| !state.filters.contains(filter));
         }
-        // The next message of each filter.
-        let mut heads = Vec::new();
-        for (filter, after) in &cursors {
-            let head = self.next_message(api, filter, *after, until).await?;
-            heads.extend(head.map(|stored| (filter, stored)));
+        // The other filters need only their unsettled messages.
+        let others_after = state.after.max(ack_floor(info));
+        let added = state.filters.iter().map(|filter| (filter, state.after));
+        let others = other_filters.iter().map(|filter| (filter, others_after));
+        let starts: Vec<_> = added.chain(others).collect();
+
+        // The API reads with one filter at a time, so the filters' messages are merged by their sequence.
+        let mut cursors = Vec::new();
+        for (filter, after) in starts {
+            let next = self.next_message(api, filter, after, until).await?;
+            cursors.extend(next.map(|message| FilterCursor { filter, message }));
         }
-        let (mut page, mut last, mut bytes) = (Vec::new(), state.after, 0);
+        let mut page = BackfillPage {
+            messages: Vec::new(),
+            last_sequence: state.after,
+        };
+        let mut bytes = 0;
         loop {
-            heads.sort_unstable_by_key(|(_, stored)| std::cmp::Reverse(stored.sequence));
-            let Some((filter, stored)) = heads.pop() else {
+            cursors.sort_unstable_by_key(|cursor| std::cmp::Reverse(cursor.message.sequence));
+            let Some(FilterCursor {
+                filter,
+                message: stored,
+            }) = cursors.pop()
+            else {
                 break;
             };
-            // Two filters can match one message.
-            if stored.sequence > last {
-                last = stored.sequence;
+            // Two filters can match one message, which must be returned only once.
+            if stored.sequence > page.last_sequence {
+                page.last_sequence = stored.sequence;
                 bytes += stored.raw_headers.len() + stored.payload.len();
-                let origin = origin(self.stream.clone(), last, stored.stored_at);
-                let is_known = (!in_order || last <= ack_floor(info))
-                    && state
-                        .delivered
-                        .iter()
-                        .any(|old| matches(old, &stored.subject));
-                let is_foreign = self.matches_any_namespace(&stored.subject)
-                    && stored.headers().get(namespace::HEADER).is_some();
-                let message = wire::from_stored(stored, &self.scope.namespace);
-                if !is_known && !is_foreign && message.headers.get(wire::MARKER).is_none() {
-                    page.push((message, origin));
-                }
+                page.messages
+                    .extend(self.page_entry(stored, info, state, content));
             }
-            if page.len() >= max || (bytes >= PAGE_BYTES && !page.is_empty()) {
+            if page.messages.len() >= max || (bytes >= PAGE_BYTES && !page.messages.is_empty()) {
                 break;
             }
-            let head = self.next_message(api, filter, last, until).await?;
-            heads.extend(head.map(|stored| (filter, stored)));
+            let next = self
+                .next_message(api, filter, page.last_sequence, until)
+                .await?;
+            cursors.extend(next.map(|message| FilterCursor { filter, message }));
         }
-        Ok((page, last))
+        Ok(page)
+    }
+
+    /// Converts a message for a page. Returns `None` if the durable delivers or has delivered the message itself, if
+    /// the message belongs to another namespace, or if it is a delete marker.
+    fn page_entry(
+        &self,
+        stored: RawStreamMessage,
+        info: &ConsumerInfo,
+        state: &BackfillState,
+        content: PageContent,
+    ) -> Option<(WireMessage, StreamPosition)> {
+        let origin = origin(self.stream.clone(), stored.sequence, stored.stored_at);
+        let is_needed_for_order =
+            content == PageContent::AllSubjects && stored.sequence > ack_floor(info);
+        let is_delivered = !is_needed_for_order
+            && state
+                .delivered
+                .iter()
+                .any(|old| matches(old, &stored.subject));
+        let is_foreign = self.matches_any_namespace(&stored.subject)
+            && stored.headers().get(namespace::HEADER).is_some();
+        let message = wire::from_stored(stored, &self.scope.namespace);
+        if is_delivered || is_foreign || message.headers.get(wire::MARKER).is_some() {
+            return None;
+        }
+        Some((message, origin))
     }
 
     async fn next_message(
@@ -191,8 +251,10 @@ impl Durable {
         if after >= until {
             return Ok(None);
         }
-        let next = api.next_message(&self.stream, filter, after + 1).await;
-        let next = next.map_err(|error| self.refused(&error, "read older messages for"))?;
+        let next = api
+            .next_message(&self.stream, filter, after + 1)
+            .await
+            .map_err(|error| self.api_error(&error, "read older messages for"))?;
         Ok(next.filter(|stored| stored.sequence <= until))
     }
 }

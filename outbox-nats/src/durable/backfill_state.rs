@@ -1,4 +1,4 @@
-//! A pending backfill, as the durable's metadata records it.
+//! Stores the progress of a backfill in the durable's metadata, so that any process can continue the backfill.
 
 use outbox_core::subject::{covers, overlaps, union};
 
@@ -12,9 +12,9 @@ const KEY: &str = "outbox.backfill";
 /// The filters whose older messages the durable has passed, and how far these messages have been read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackfillState {
-    /// Changes when the backfill starts again, so that a page of the earlier one confirms nothing.
+    /// The id of this run. A restart changes it, so that a page of the earlier run cannot confirm progress.
     pub(super) id: Uuid,
-    /// Empty if no backfill is pending.
+    /// The filters whose older messages are to be read. The list is empty if no backfill is pending.
     pub(super) filters: Vec<String>,
     /// The filters that the durable had before. Their messages were delivered, even if a wider filter matches them now.
     #[serde(default)]
@@ -23,6 +23,13 @@ pub(crate) struct BackfillState {
     pub(super) after: u64,
     /// The last sequence to read. The first page sets it.
     pub(super) until: Option<u64>,
+}
+
+/// The treatment of the older messages of a filter that is added to a durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OlderMessages {
+    Backfill,
+    Skip,
 }
 
 impl BackfillState {
@@ -42,7 +49,7 @@ impl BackfillState {
         !self.filters.is_empty()
     }
 
-    /// The same filters, from the first message.
+    /// Returns a new run of the backfill, which reads the same filters from the first message.
     pub(crate) fn restarted(self) -> Self {
         Self {
             id: Uuid::new_v4(),
@@ -53,12 +60,13 @@ impl BackfillState {
         }
     }
 
-    /// The state after the durable's filters have changed from `old` to `new`. Added filters count if `backfills` is set.
-    pub(crate) fn with_filters(self, old: &[String], new: &[String], backfills: bool) -> Self {
+    /// Returns the state after the durable's filters have changed from `old` to `new`. A filter that needs a backfill
+    /// restarts the run.
+    pub(crate) fn with_filters(self, old: &[String], new: &[String], older: OlderMessages) -> Self {
         let mut filters = Vec::new();
         let mut added = false;
         for filter in new {
-            if backfills && !old.iter().any(|other| covers(other, filter)) {
+            if older == OlderMessages::Backfill && !old.iter().any(|other| covers(other, filter)) {
                 added = true;
                 filters.push(filter.as_str());
             }
@@ -78,11 +86,11 @@ impl BackfillState {
         let complete = old
             .iter()
             .filter(|old| self.filters.iter().all(|pending| !overlaps(old, pending)));
-        // A filter that is removed can come back with a gap.
-        let delivered = complete
+        // A removed filter no longer counts as delivered, because it will have missed messages if it is added again.
+        let still_subscribed = complete
             .chain(&self.delivered)
             .filter(|old| new.iter().any(|new| covers(new, old)));
-        let delivered = union(delivered.map(String::as_str));
+        let delivered = union(still_subscribed.map(String::as_str));
         let state = Self {
             filters,
             delivered,

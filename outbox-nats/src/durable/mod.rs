@@ -1,4 +1,7 @@
-//! Durables: their settings, and their position after a deletion, a loss of messages or a change of subjects.
+//! Manages durables. A durable is the server's record of one consumer in one stream, with its filters and its position.
+//!
+//! The modules create durables, correct their settings, and keep them from missing messages after a deletion, a loss of
+//! messages or a change of subjects.
 
 pub(crate) mod backfill;
 pub(crate) mod backfill_state;

@@ -1,6 +1,7 @@
-//! Subjects that have moved from one stream to another.
+//! Detects subjects that have moved from one stream to another.
 //!
-//! A durable stays in its stream. So the old stream is read to its end first, and then the new one.
+//! A durable cannot move with its subject. So the consumer reads the old stream to its end first, and then the new
+//! stream.
 
 use outbox_core::subject::overlaps;
 use time::OffsetDateTime;
@@ -13,7 +14,8 @@ use crate::{
     stream::ensure::subjects,
 };
 
-/// The filter of `subject` in a stream that no longer gets this subject, if the consumer's durable there has read it.
+/// Returns the filter of `subject` in a stream if the subject has left that stream: the durable still has a filter for
+/// the subject, but the stream no longer carries it.
 pub(crate) fn moved_filter(
     stream_info: &StreamInfo,
     info: &ConsumerInfo,
@@ -26,14 +28,15 @@ pub(crate) fn moved_filter(
     (was_read && !carries(stream_info, subject)).then_some(stored)
 }
 
-/// Whether a stream gets some subject that `filter` matches.
+/// Returns whether a stream carries some subject that `filter` matches.
 pub(crate) fn carries(stream_info: &StreamInfo, filter: &str) -> bool {
     subjects(&stream_info.config)
         .iter()
         .any(|subject| overlaps(subject, filter))
 }
 
-/// The earliest time at which `filter` can have left `stream`. Without a message, there is no telling.
+/// Returns the earliest time at which `filter` can have left `stream`, which is the time of its last message there.
+/// Without such a message, the result is the Unix epoch.
 pub(crate) async fn moved_at(
     api: &Api,
     stream: &str,
@@ -43,8 +46,8 @@ pub(crate) async fn moved_at(
     Ok(last.map_or(OffsetDateTime::UNIX_EPOCH, |message| message.stored_at))
 }
 
-/// Whether a stream holds messages for these `filters` that a durable has not settled. Its own count includes subjects
-/// that this consumer no longer handles.
+/// Returns whether a stream holds messages for `filters` that a durable has not settled. The durable's own counts are
+/// not enough, because they include its other filters.
 pub(crate) async fn has_unsettled(
     api: &Api,
     stream: &str,
@@ -61,7 +64,7 @@ pub(crate) async fn has_unsettled(
         match api.next_message(stream, filter, ack_floor(info) + 1).await {
             Ok(None) => {}
             Ok(Some(_)) => return Ok(true),
-            // Without the permission to look, the durable's count decides.
+            // Without the permission to read messages, only the durable's counts are known, and they are not zero.
             Err(error) if error.is_denied() => return Ok(true),
             Err(error) => return Err(error),
         }

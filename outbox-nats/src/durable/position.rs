@@ -1,9 +1,9 @@
-//! The positions of durables, so that one that is lost or wrong continues at the right message.
+//! Remembers the position of each durable in this process, so that a replacement continues at the right message.
 //!
-//! A durable can be deleted, and it can be ahead of its stream: a power cut takes the last messages of
-//! the stream, the durable's position survives, and new messages get the numbers of those that were
-//! lost. Servers before 2.15 never deliver them. In both cases the durable is made again. It then
-//! delivers too much rather than too little, since the inbox drops what was handled before.
+//! A durable needs a replacement if it was deleted, or if it is ahead of its stream. The latter happens when a power
+//! cut loses the stream's last messages, while the durable's position survives. New messages then get the sequences of
+//! the lost ones, and servers before 2.15 never deliver them. A replacement starts too early rather than too late,
+//! since the inbox drops messages that were handled before.
 
 use std::{
     collections::HashMap,
@@ -24,38 +24,54 @@ use crate::api::{Api, ConsumerInfo, JsonSettings, StreamInfo, code};
 /// The positions of all durables that this process reads.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DurablePositions {
-    durables: Arc<Mutex<HashMap<(String, String), DurablePosition>>>,
-    /// The permission to read messages from the streams is missing. It is not tried again, as each time the server logs an
-    /// error, and so do we.
+    durables: Arc<Mutex<HashMap<DurableKey, DurablePosition>>>,
+    /// The permission to read messages from the streams is missing. No further read is tried, because each one would
+    /// log an error on the server and in this process.
     pub(crate) denied: Arc<AtomicBool>,
 }
 
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct DurableKey {
+    stream: String,
+    name: String,
+}
+
+impl DurableKey {
+    fn new(stream: &str, name: &str) -> Self {
+        Self {
+            stream: stream.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+}
+
 impl DurablePositions {
+    /// Returns the shared position of a durable. The position is empty until a subscription opens the durable.
     pub(crate) fn of(&self, stream: &str, name: &str) -> DurablePosition {
         let mut positions = self.durables.lock();
-        let key = (stream.to_owned(), name.to_owned());
+        let key = DurableKey::new(stream, name);
         positions.entry(key).or_default().clone()
     }
 
     /// Forgets a durable that is not needed any more.
     pub(crate) fn forget(&self, stream: &str, name: &str) {
         let mut positions = self.durables.lock();
-        positions.remove(&(stream.to_owned(), name.to_owned()));
+        positions.remove(&DurableKey::new(stream, name));
     }
 
-    /// The streams from which a durable of this name is read.
+    /// Returns the streams in which this process has opened a durable of this name.
     pub(crate) fn streams_of(&self, name: &str) -> Vec<String> {
         let positions = self.durables.lock();
         positions
             .iter()
-            .filter(|((_, other), position)| other == name && position.lock().is_some())
-            .map(|((stream, _), _)| stream.clone())
+            .filter(|(key, position)| key.name == name && position.lock().is_some())
+            .map(|(key, _)| key.stream.clone())
             .collect()
     }
 }
 
-/// The age of the first message that a durable has not settled; `None` if there is none, or without the permission to read
-/// the stream.
+/// Returns the age of the first message that a durable has not settled. Returns `None` if there is no such message, or
+/// without the permission to read the stream.
 pub(crate) async fn oldest_unsettled(
     api: &Api,
     positions: &DurablePositions,
@@ -68,7 +84,7 @@ pub(crate) async fn oldest_unsettled(
     let info = match api.consumer(stream, name).await {
         Ok(info) if info.num_ack_pending + info.num_pending == 0 => return Ok(None),
         Ok(info) => info,
-        // A stream that is gone delivers nothing.
+        // A deleted stream has no messages that could be redelivered.
         Err(error) if error.is(code::STREAM_NOT_FOUND) => return Ok(None),
         Err(error) => {
             return Err(error.while_doing(format_args!(
@@ -77,7 +93,7 @@ pub(crate) async fn oldest_unsettled(
         }
     };
     let first = first_unsettled(api, positions, stream, name, &info).await?;
-    Ok(first.map(|it| it.age))
+    Ok(first.map(|message| message.age))
 }
 
 /// A message that a durable has not settled.
@@ -87,7 +103,8 @@ pub(crate) struct Unsettled {
     pub(crate) age: Duration,
 }
 
-/// The first message that was not settled at the time of `info`. `None` as with [`oldest_unsettled`].
+/// Finds the first message that was unsettled at the time of `info`. Returns `None` if there is no such message, or
+/// without the permission to read the stream.
 pub(crate) async fn first_unsettled(
     api: &Api,
     positions: &DurablePositions,
@@ -120,7 +137,7 @@ pub(crate) async fn first_unsettled(
             }
         }
     }
-    Ok(found.into_iter().min_by_key(|it| it.sequence))
+    Ok(found.into_iter().min_by_key(|message| message.sequence))
 }
 
 /// The position of one durable, as this process knows it.
@@ -129,22 +146,31 @@ pub(crate) struct DurablePosition(Arc<Mutex<Option<KnownPosition>>>);
 
 #[derive(Debug, Clone)]
 pub(super) struct KnownPosition {
-    /// When the stream was created: one that was made again has other numbers.
-    pub(super) stream: String,
-    /// When the durable was created.
-    pub(super) durable: OffsetDateTime,
-    /// Everything up to this sequence is settled.
+    /// The time at which the stream was created. A stream that was created again has another time, and reuses the
+    /// sequences.
+    pub(super) stream_created: String,
+    /// The time at which the durable was created.
+    pub(super) durable_created: OffsetDateTime,
+    /// The sequence up to which all messages are settled.
     pub(super) ack_floor: u64,
-    /// The server's time when stream and durable were last compared, and agreed.
-    pub(super) agreed: OffsetDateTime,
-    /// The latest message that was delivered here: its sequence, and when it was stored.
-    pub(super) seen: Option<(u64, OffsetDateTime)>,
-    /// The stream may have lost messages since then, so later deliveries are not kept in `seen`.
-    pub(super) doubted: bool,
+    /// The server's time at which the durable was last found not to be ahead of its stream.
+    pub(super) checked_at: OffsetDateTime,
+    /// The message with the highest sequence that this process has received.
+    pub(super) last_delivery: Option<LastDelivery>,
+    /// A check for lost messages is under way. Until it ends, `last_delivery` stays fixed, because a newer delivery
+    /// would hide the loss.
+    pub(super) awaits_check: bool,
     /// The latest settings, with the filters and a pending backfill.
     settings: Arc<JsonSettings>,
     /// The stream's settings when the durable was opened. Empty without the permission to read them.
     stream_settings: Arc<JsonSettings>,
+}
+
+/// A delivered message. If the stream later has another time at this sequence, the stream has lost the message.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LastDelivery {
+    pub(super) sequence: u64,
+    pub(super) stored_at: OffsetDateTime,
 }
 
 impl DurablePosition {
@@ -152,35 +178,36 @@ impl DurablePosition {
         self.0.lock()
     }
 
-    /// A subscription has made the durable.
+    /// Records a durable that was just created, and forgets the position of its predecessor.
     pub(crate) fn created(&self, stream: Option<&StreamInfo>, info: &ConsumerInfo) {
         *self.lock() = None;
         self.opened(stream, info);
     }
 
-    /// A subscription has found the durable.
+    /// Records the durable that a subscription has opened. The known progress is kept if the durable is still the same
+    /// one.
     pub(crate) fn opened(&self, stream: Option<&StreamInfo>, info: &ConsumerInfo) {
         let stream_settings = Arc::new(
             stream
                 .map(|stream| stream.config.clone())
                 .unwrap_or_default(),
         );
-        let stream = stream.map(|stream| stream.created.clone());
+        let stream_created = stream.map(|stream| stream.created.clone());
         let mut known = self.lock();
         let before = known.take().filter(|known| known.is_of(info));
         *known = Some(KnownPosition {
-            stream: stream.unwrap_or_default(),
-            durable: server_time(&info.created),
+            stream_created: stream_created.unwrap_or_default(),
+            durable_created: server_time(&info.created),
             ack_floor: ack_floor(info).max(before.as_ref().map_or(0, |known| known.ack_floor)),
-            agreed: server_time(&info.ts),
-            seen: before.and_then(|known| known.seen),
-            doubted: false,
+            checked_at: server_time(&info.ts),
+            last_delivery: before.and_then(|known| known.last_delivery),
+            awaits_check: false,
             stream_settings,
             settings: Arc::new(info.config.clone()),
         });
     }
 
-    /// The server was asked for the durable again.
+    /// Updates the ack floor and the settings from a new response of the server, unless the durable was replaced.
     pub(crate) fn update(&self, info: &ConsumerInfo) {
         if let Some(known) = self.lock().as_mut()
             && known.is_of(info)
@@ -190,68 +217,73 @@ impl DurablePosition {
         }
     }
 
-    /// The settings that the stream had when the durable was opened.
+    /// Returns the settings that the stream had when the durable was opened.
     pub(crate) fn stream_settings(&self) -> Option<Arc<JsonSettings>> {
         self.lock()
             .as_ref()
             .map(|known| known.stream_settings.clone())
     }
 
-    /// The settings that the durable had when it was last seen.
+    /// Returns the settings that the durable had when they were last read.
     pub(crate) fn settings(&self) -> Option<JsonSettings> {
         self.lock().as_ref().map(|known| (*known.settings).clone())
     }
 
-    /// The durable was compared with its stream, and they agree.
-    pub(crate) fn agreed(&self, info: &ConsumerInfo) {
+    /// Records that a check has found the durable consistent with its stream.
+    pub(crate) fn check_passed(&self, info: &ConsumerInfo) {
         self.update(info);
         if let Some(known) = self.lock().as_mut() {
-            known.agreed = server_time(&info.ts);
-            known.doubted = false;
+            known.checked_at = server_time(&info.ts);
+            known.awaits_check = false;
             let reached = info.delivered.stream_seq;
-            known.seen = known.seen.filter(|(sequence, _)| *sequence <= reached);
+            known.last_delivery = known.last_delivery.filter(|last| last.sequence <= reached);
         }
     }
 
-    /// The stream may have lost its last messages.
-    pub(crate) fn doubt(&self) {
+    /// Records that the stream may have lost its last messages, and that a check has begun.
+    pub(crate) fn begin_check(&self) {
         if let Some(known) = self.lock().as_mut() {
-            known.doubted = true;
+            known.awaits_check = true;
         }
     }
 
-    /// A message was delivered.
+    /// Records a delivery, as evidence for later checks for lost messages.
     pub(crate) fn delivered(&self, sequence: u64, stored_at: OffsetDateTime) {
         if let Some(known) = self.lock().as_mut()
-            && !known.doubted
-            && known.seen.is_none_or(|(latest, _)| latest < sequence)
+            && !known.awaits_check
+            && known
+                .last_delivery
+                .is_none_or(|last| last.sequence < sequence)
         {
-            known.seen = Some((sequence, stored_at));
+            known.last_delivery = Some(LastDelivery {
+                sequence,
+                stored_at,
+            });
         }
     }
 
-    /// The known position of this durable. It is empty if others have created the durable again.
+    /// Returns the known position, or `None` if `info` describes another durable, which has replaced the known one.
     pub(super) fn of(&self, info: &ConsumerInfo) -> Option<KnownPosition> {
         self.lock().clone().filter(|known| known.is_of(info))
     }
 }
 
 impl KnownPosition {
-    /// The latest time at which the stream is known to have been complete.
-    pub(super) fn sound(&self) -> OffsetDateTime {
-        let seen = self.seen.map(|(_, stored_at)| stored_at);
-        seen.map_or(self.agreed, |seen| seen.max(self.agreed))
+    /// Returns the latest time at which the stream is known to have been complete.
+    pub(super) fn complete_at(&self) -> OffsetDateTime {
+        self.last_delivery
+            .map_or(self.checked_at, |last| last.stored_at.max(self.checked_at))
     }
 
-    /// Whether this is about the same durable, and not about one that was made again. A restart of server
-    /// 2.10 changes the time of creation by less than a millisecond.
+    /// Returns whether `info` describes the known durable, and not a replacement. The comparison has a tolerance,
+    /// because a restart of server 2.10 changes the time of creation by less than a millisecond.
     fn is_of(&self, info: &ConsumerInfo) -> bool {
-        (self.durable - server_time(&info.created)).abs() < Duration::from_millis(500)
+        (self.durable_created - server_time(&info.created)).abs() < Duration::from_millis(500)
     }
 }
 
-/// The sequence up to which everything is settled. For a consumer that did not start with the first message, server
-/// 2.10 reports an `ack_floor` of 0 until a message is settled.
+/// Returns the sequence up to which all messages are settled. The server's `ack_floor` is not enough: for a durable
+/// that did not start with the first message, server 2.10 reports 0 until a message is settled.
 pub(crate) fn ack_floor(info: &ConsumerInfo) -> u64 {
     if info.num_ack_pending == 0 {
         info.delivered.stream_seq
@@ -260,7 +292,7 @@ pub(crate) fn ack_floor(info: &ConsumerInfo) -> u64 {
     }
 }
 
-/// A time that the server sent; this host's time if it cannot be parsed.
+/// Parses a time that the server has sent. Returns this host's current time if the text is invalid.
 pub(crate) fn server_time(text: &str) -> OffsetDateTime {
     OffsetDateTime::parse(text, &Rfc3339).unwrap_or_else(|_| OffsetDateTime::now_utc())
 }

@@ -1,4 +1,5 @@
-//! Where a durable starts that is created again, because it is gone or ahead of its stream.
+//! Chooses the message at which a durable starts when it is created: for the first time, after a deletion, or because
+//! it is ahead of its stream.
 
 use std::time::Duration;
 
@@ -10,20 +11,20 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use super::{
-    position::{DurablePosition, ack_floor, server_time},
+    position::{DurablePosition, KnownPosition, LastDelivery, ack_floor, server_time},
     spec::Durable,
     start::Start,
 };
 use crate::api::{Api, ApiError, ConsumerInfo, StreamInfo};
 
-/// How much earlier than the computed time a durable starts, since the clocks of servers and database differ.
-const MARGIN: Duration = Duration::from_secs(300);
-/// How many times a stream is looked at before its last messages count as lost: in a cluster, another server can know
-/// of a message before the stream's leader does.
-const LOOKS: u32 = 10;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(300);
+/// The time by which a durable starts earlier than computed, because the clocks of servers and database differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(300);
+/// The number of times that a stream's state is read before its last messages count as lost. In a cluster, another
+/// server can know of a message before the stream's leader does.
+const STREAM_READS: u32 = 10;
+const STREAM_READ_INTERVAL: Duration = Duration::from_millis(300);
 
-/// The state of a stream's last message.
+/// The result of checking whether a stream still has its last messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StreamEnd {
     Complete,
@@ -32,30 +33,25 @@ enum StreamEnd {
 }
 
 impl Durable {
-    /// Where the durable starts if it does not exist.
-    pub(crate) async fn first_start(
+    /// Chooses the start of a durable that does not exist on the server.
+    pub(crate) async fn start_of_missing(
         &self,
         api: &Api,
         stream: Option<&StreamInfo>,
         position: &DurablePosition,
         history: History,
     ) -> Result<Start, BrokerError> {
-        let Self {
-            name,
-            stream: on,
-            start,
-            ..
-        } = self;
-        if Self::keeps_only_unsettled(stream) {
+        let stream_name = &self.stream;
+        if Self::is_work_queue(stream) {
             if self.instance.is_some() {
                 let message = format!(
-                    "consumer `{}` runs on every instance, and stream `{on}` is a work queue, in which each message goes to \
-                     one consumer only; use a stream with limits retention",
+                    "consumer `{}` runs on every instance, and stream `{stream_name}` is a work queue, in which each message \
+                     goes to one consumer only; use a stream with limits retention",
                     self.consumer
                 );
                 return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
             }
-            return Ok(match start {
+            return Ok(match self.start {
                 StartAt::Now => Start::New,
                 _ => Start::All,
             });
@@ -68,37 +64,71 @@ impl Durable {
             });
         }
         let known = position.lock().clone();
-        if let Some(known) = known {
-            let ack_floor = known.ack_floor;
-            let created = stream.map_or("", |stream| &stream.created);
-            if !created.is_empty() && !known.stream.is_empty() && created != known.stream {
-                tracing::warn!(
-                    "consumer `{name}` of stream `{on}` is created again, because its stream was deleted and created again; \
-                     it starts with the first message"
-                );
-                return Ok(Start::Sequence(1));
-            }
-            if self.tail(api, ack_floor, known.seen).await? == StreamEnd::Lost {
-                let time = self
-                    .resume_at(api, ack_floor, known.sound() - MARGIN)
-                    .await?;
-                tracing::warn!(
-                    "consumer `{name}` of stream `{on}` is created again, because the stream has lost its last messages; it \
-                     starts with messages stored since {time}, and the inbox drops those that were handled"
-                );
-                return Ok(Start::Time(time));
-            }
-            tracing::warn!(
-                "consumer `{name}` of stream `{on}` was deleted while it was in use; it is created again and continues \
-                 after message {ack_floor}, since all messages up to it were acknowledged"
-            );
-            return Ok(Start::Sequence(ack_floor + 1));
+        match known {
+            Some(known) => self.start_from_position(api, stream, &known).await,
+            None => self.start_from_history(stream, history),
         }
+    }
+
+    /// Chooses the start of a durable that was deleted after this process had opened it.
+    async fn start_from_position(
+        &self,
+        api: &Api,
+        stream: Option<&StreamInfo>,
+        known: &KnownPosition,
+    ) -> Result<Start, BrokerError> {
+        let Self {
+            name,
+            stream: stream_name,
+            ..
+        } = self;
+        let ack_floor = known.ack_floor;
+        let created = stream.map_or("", |stream| &stream.created);
+        if !created.is_empty()
+            && !known.stream_created.is_empty()
+            && created != known.stream_created
+        {
+            tracing::warn!(
+                "consumer `{name}` of stream `{stream_name}` is created again, because its stream was deleted and \
+                 created again; it starts with the first message"
+            );
+            return Ok(Start::Sequence(1));
+        }
+        if self.stream_end(api, ack_floor, known.last_delivery).await? == StreamEnd::Lost {
+            let time = self
+                .resume_at(api, ack_floor, known.complete_at() - CLOCK_MARGIN)
+                .await?;
+            tracing::warn!(
+                "consumer `{name}` of stream `{stream_name}` is created again, because the stream has lost its last \
+                 messages; it starts with messages stored since {time}, and the inbox drops those that were handled"
+            );
+            return Ok(Start::Time(time));
+        }
+        tracing::warn!(
+            "consumer `{name}` of stream `{stream_name}` was deleted while it was in use; it is created again \
+             and continues after message {ack_floor}, since all messages up to it were acknowledged"
+        );
+        Ok(Start::Sequence(ack_floor + 1))
+    }
+
+    /// Chooses the start of a durable that this process has never opened, from the consumer's settings and the inbox.
+    fn start_from_history(
+        &self,
+        stream: Option<&StreamInfo>,
+        history: History,
+    ) -> Result<Start, BrokerError> {
+        let Self {
+            name,
+            stream: stream_name,
+            start,
+            ..
+        } = self;
         let now = stream.map_or_else(OffsetDateTime::now_utc, |stream| server_time(&stream.ts));
         if let Some(instance) = self.instance {
-            return Ok(match instance.is_late {
-                true => Start::Time(now - instance.started.elapsed()),
-                false => Start::New,
+            return Ok(if instance.is_late {
+                Start::Time(now - instance.started.elapsed())
+            } else {
+                Start::New
             });
         }
         match (start, history) {
@@ -107,7 +137,7 @@ impl Durable {
             (StartAt::Now, History::Handled { oldest, .. }) => {
                 let time = now - oldest - Periods::current().start_margin;
                 tracing::warn!(
-                    "consumer `{name}` of stream `{on}` has handled messages before, and its position is lost: it was \
+                    "consumer `{name}` of stream `{stream_name}` has handled messages before, and its position is lost: it was \
                      deleted, or the server has lost it; it starts with messages stored since {time}, and the inbox \
                      drops those that were handled"
                 );
@@ -117,9 +147,9 @@ impl Durable {
         }
     }
 
-    /// Where an existing durable has to start instead, because it would never deliver some messages; `None` if it is
-    /// not ahead of its stream.
-    pub(crate) async fn new_start(
+    /// Chooses the start for the replacement of a durable that is ahead of its stream. Returns `None` if the durable is
+    /// not ahead.
+    pub(crate) async fn start_if_ahead(
         &self,
         api: &Api,
         position: &DurablePosition,
@@ -130,23 +160,23 @@ impl Durable {
             return Ok(None);
         }
         let stream = api.stream(&self.stream).await.ok();
-        if Self::keeps_only_unsettled(stream.as_ref()) {
+        if Self::is_work_queue(stream.as_ref()) {
             return Ok(Some(Start::All));
         }
         let latest = match (position.of(info), history) {
-            (Some(known), _) => known.sound(),
+            (Some(known), _) => known.complete_at(),
             (None, History::Handled { latest, .. }) => server_time(&info.ts) - latest,
-            // It has handled nothing: what it is to deliver was stored after it was made.
+            // The consumer has handled nothing, so the replacement starts when the old durable was created.
             (None, History::Empty) => server_time(&info.created),
             (None, History::Unknown) => return Err(self.position_lost()),
         };
         let time = self
-            .resume_at(api, ack_floor(info), latest - MARGIN)
+            .resume_at(api, ack_floor(info), latest - CLOCK_MARGIN)
             .await?;
         Ok(Some(Start::Time(time)))
     }
 
-    /// Whether a durable is ahead of its stream.
+    /// Returns whether the durable's position includes messages that the stream has lost.
     pub(crate) async fn is_ahead(
         &self,
         api: &Api,
@@ -154,20 +184,22 @@ impl Durable {
         info: &ConsumerInfo,
     ) -> Result<bool, BrokerError> {
         let reached = info.delivered.stream_seq;
-        // If the position is lower than what was seen, the server has corrected it.
-        let seen = position.of(info).and_then(|known| known.seen);
-        let seen = seen.filter(|(sequence, _)| *sequence <= reached);
-        let tail = self.tail(api, reached, seen).await?;
-        Ok(tail == StreamEnd::Lost)
+        // A position below the last delivery means that the server has already moved the durable back.
+        let last_delivery = position
+            .of(info)
+            .and_then(|known| known.last_delivery)
+            .filter(|last| last.sequence <= reached);
+        let stream_end = self.stream_end(api, reached, last_delivery).await?;
+        Ok(stream_end == StreamEnd::Lost)
     }
 
-    /// Checks that the stream still has its last messages: that it goes up to `reached`, and that the message `seen`
-    /// has the time at which it was stored.
-    async fn tail(
+    /// Checks that the stream still has its last messages. The stream must reach the sequence `reached`, and must not
+    /// have another message at the sequence of `last_delivery`.
+    async fn stream_end(
         &self,
         api: &Api,
         reached: u64,
-        seen: Option<(u64, OffsetDateTime)>,
+        last_delivery: Option<LastDelivery>,
     ) -> Result<StreamEnd, BrokerError> {
         let failed = |error: &ApiError| {
             error.while_doing(format_args!(
@@ -175,29 +207,33 @@ impl Durable {
                 self.stream, self.name
             ))
         };
-        let reached = reached.max(seen.map_or(0, |(sequence, _)| sequence));
-        for look in 1.. {
+        let reached = reached.max(last_delivery.map_or(0, |last| last.sequence));
+        for attempt in 1.. {
             match api.stream(&self.stream).await {
                 Ok(stream) if stream.state.last_seq >= reached => break,
-                Ok(_) if look >= LOOKS => return Ok(StreamEnd::Lost),
-                Ok(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
-                // Without the permission to read the stream, it counts as complete.
+                Ok(_) if attempt >= STREAM_READS => return Ok(StreamEnd::Lost),
+                Ok(_) => tokio::time::sleep(STREAM_READ_INTERVAL).await,
+                // Without the permission to read the stream, the stream counts as complete.
                 Err(error) if error.is_denied() => return Ok(StreamEnd::Complete),
                 Err(error) => return Err(failed(&error)),
             }
         }
-        let Some((sequence, stored_at)) = seen else {
+        let Some(LastDelivery {
+            sequence,
+            stored_at,
+        }) = last_delivery
+        else {
             return Ok(StreamEnd::Complete);
         };
         match api.message_at(&self.stream, sequence).await {
-            // Another message has its number.
+            // A newer message has taken the sequence of the delivered one.
             Ok(Some(stored)) if stored.stored_at != stored_at => Ok(StreamEnd::Lost),
             Err(error) if !error.is_denied() => Err(failed(&error)),
             _ => Ok(StreamEnd::Complete),
         }
     }
 
-    /// `latest`, or when the first message after `floor` was stored, if that is earlier.
+    /// Returns the time of the first message after `ack_floor`, or `latest` if that is earlier.
     async fn resume_at(
         &self,
         api: &Api,
@@ -221,8 +257,9 @@ impl Durable {
         Ok(time)
     }
 
-    /// Whether the stream deletes messages when they are settled. A new durable then starts with all that it holds.
-    fn keeps_only_unsettled(stream: Option<&StreamInfo>) -> bool {
+    /// Returns whether the stream deletes each message when it is settled. All that such a stream holds is still to be
+    /// handled.
+    fn is_work_queue(stream: Option<&StreamInfo>) -> bool {
         let retention = stream.and_then(|stream| stream.config.get("retention"));
         retention.and_then(Value::as_str) == Some("workqueue")
     }

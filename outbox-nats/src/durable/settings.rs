@@ -1,4 +1,4 @@
-//! Reads and marks the settings of a consumer at the server.
+//! Reads and writes a durable's filters, and the metadata that outbox keeps in the durable's settings.
 
 use outbox_core::subject::union;
 use serde_json::{Value, json};
@@ -9,12 +9,12 @@ use crate::api::{JsonSettings, metadata};
 const SUBJECTS: &str = "outbox.subjects";
 const FILTERS: &str = "outbox.filters";
 
-/// Marks a consumer as a durable of the framework.
+/// Marks a durable as one that outbox manages.
 pub(crate) fn mark(settings: &mut JsonSettings) {
     metadata::set(settings, "outbox", Some("1"));
 }
 
-/// The subjects that a consumer handles in all streams, if its durable records them.
+/// Returns the subjects that a consumer handles in all streams, if its durable records them.
 pub(crate) fn recorded_subjects(settings: &JsonSettings) -> Option<Vec<&str>> {
     Some(metadata::get(settings, SUBJECTS)?.split(' ').collect())
 }
@@ -25,7 +25,7 @@ pub(crate) fn record_subjects(settings: &mut JsonSettings, subjects: &[String]) 
     }
 }
 
-/// The filters in a consumer's settings; none means everything.
+/// Returns the filters that the server applies. A durable without filters gets all subjects, so the result is then `>`.
 pub(crate) fn filters(settings: &JsonSettings) -> Vec<String> {
     let several = settings
         .get("filter_subjects")
@@ -45,19 +45,21 @@ pub(crate) fn filters(settings: &JsonSettings) -> Vec<String> {
     }
 }
 
-/// The filters that handlers have asked for. The server has a wider filter for two that it cannot have together. The messages that only the
-/// wider filter matches are acknowledged, so a handler that is added for them needs a backfill.
+/// Returns the filters that handlers have asked for. The server can have a wider filter in place of two that conflict.
+/// Messages that only the wider filter matches are acknowledged unhandled, so a handler that is added for them needs a
+/// backfill.
 pub(crate) fn subscribed(settings: &JsonSettings) -> Vec<String> {
     let present = filters(settings);
     let recorded = metadata::get(settings, FILTERS).map(|text| union(text.split(' ')));
-    // Another program can have changed the filters.
+    // The record is ignored if another program has changed the server's filters since it was written.
     let is_current = |recorded: &Vec<String>| {
         [disjoint(recorded), for_old_server(recorded)].contains(&disjoint(&present))
     };
     recorded.filter(is_current).unwrap_or(present)
 }
 
-/// Sets the `filters` that [`subscribed`] returns, and the `wide` ones of the server.
+/// Sets the server's filters to `wide`. If they differ from the handlers' `filters`, also records those for
+/// [`subscribed`].
 pub(crate) fn subscribe(settings: &mut JsonSettings, filters: &[String], wide: &[String]) {
     let exact = union(filters.iter().map(String::as_str));
     let text = (exact != wide).then(|| exact.join(" "));

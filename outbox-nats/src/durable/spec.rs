@@ -1,4 +1,4 @@
-//! Durables: what they are to be, and whether they are.
+//! Describes the durable that a consumer needs, and creates or corrects that durable on the server.
 
 use std::{fmt, time::Duration};
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::{
-    backfill_state::BackfillState,
+    backfill_state::{BackfillState, OlderMessages},
     disjoint::disjoint,
     old_filters::for_old_server,
     position::DurablePosition,
@@ -18,8 +18,8 @@ use super::{
     start::Start,
 };
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, JsonSettings, StreamInfo, code},
-    scope::{Ownership, ServiceScope},
+    api::{Api, ApiError, ConsumerAction, ConsumerInfo, JsonSettings, StreamInfo, code},
+    scope::{MissingOwner, Ownership, ServiceScope},
     stream::spec::nanos,
     topology::{
         Topology,
@@ -27,10 +27,10 @@ use crate::{
     },
 };
 
-/// After how long the server deletes the stand-in of a durable (see `remove`).
-const STAND_IN: Duration = Duration::from_secs(60);
+/// The time after which the server deletes the stand-in that [`Durable::delete_ahead`] creates.
+const STAND_IN_EXPIRY: Duration = Duration::from_secs(60);
 
-/// The durable that a subscription reads.
+/// The description of the durable that a subscription needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
     pub(crate) stream: String,
@@ -39,18 +39,36 @@ pub(crate) struct Durable {
     /// The name of the consumer in the application.
     pub(crate) consumer: String,
     pub(crate) scope: ServiceScope,
-    /// The consumer's subjects in all streams, if the durable is to record them.
+    /// The consumer's subjects in all streams, for the durable's metadata. The list is empty if they are not recorded.
     pub(crate) all_subjects: Vec<String>,
-    /// The subjects that its events are stored under.
+    /// The filters that match the consumer's events, as this stream stores them.
     pub(crate) filters: Vec<String>,
-    /// The server is an older one, and gets wider filters where it would skip messages.
+    /// The server is older than 2.13, so filters with which it would skip messages are widened.
     pub(crate) widens: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
-    /// Set if it belongs to one runtime. The server deletes it after an ack wait without a pull or a heartbeat.
+    /// The runtime that owns the durable, for a consumer on every instance. The server deletes such a durable after an
+    /// ack wait without a pull or a heartbeat.
     pub(crate) instance: Option<Instance>,
-    /// Since when its subjects have been in this stream, if they came from another.
+    /// The time from which a new durable has to deliver, for example because its subjects moved to this stream then.
     pub(crate) since: Option<OffsetDateTime>,
+}
+
+/// The result of [`Durable::remove_extra_filters`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FilterRemoval {
+    /// The durable has only needed filters now.
+    Done,
+    /// Nothing was changed, because no filter would be left, and a durable without filters receives all subjects.
+    NoFilterLeft,
+}
+
+/// The result of deleting a durable that is ahead of its stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DurableDeletion {
+    Deleted,
+    /// Nothing was deleted, because another process may have replaced the durable already.
+    Skipped,
 }
 
 impl fmt::Display for Durable {
@@ -60,8 +78,8 @@ impl fmt::Display for Durable {
 }
 
 impl Durable {
-    /// Without these a durable loses or strands messages, or does not work at all.
-    fn vital() -> JsonSettings {
+    /// Returns the settings without which a durable would lose messages, or would not work at all.
+    fn essential() -> JsonSettings {
         let mut settings = JsonSettings::new();
         settings.insert("ack_policy".to_owned(), json!("explicit"));
         settings.insert("max_deliver".to_owned(), json!(-1));
@@ -72,9 +90,9 @@ impl Durable {
         settings
     }
 
-    /// The settings that are compared with those on the server, except the filters.
+    /// Returns the settings that the durable on the server must have, except the filters.
     fn required(&self) -> JsonSettings {
-        let mut settings = Self::vital();
+        let mut settings = Self::essential();
         settings.insert("ack_wait".to_owned(), nanos(self.ack_wait));
         if self.instance.is_some() {
             settings.insert("inactive_threshold".to_owned(), nanos(self.ack_wait));
@@ -82,16 +100,16 @@ impl Durable {
         settings
     }
 
-    /// The settings of a new durable. The server replaces those that are missing or zero by the stream's
+    /// Returns the settings of a new durable. The server replaces missing or zero values by the stream's
     /// `consumer_limits`.
     fn for_creation(&self, start: Start) -> JsonSettings {
         let mut settings = self.required();
-        // Not every server accepts a null.
+        // Some server versions refuse a setting whose value is null.
         settings.retain(|_, value| !value.is_null());
         start.write(&mut settings);
         settings.insert("name".to_owned(), json!(self.name));
         settings.insert("durable_name".to_owned(), json!(self.name));
-        // Delayed retries count as pending: a limit would let them stop everybody else.
+        // Messages that wait for a retry count as pending. With a limit, they could block all other messages.
         settings.insert("max_ack_pending".to_owned(), json!(-1));
         settings.insert("replay_policy".to_owned(), json!("instant"));
         subscribe(&mut settings, &self.filters, &self.on_server(&self.filters));
@@ -99,16 +117,17 @@ impl Durable {
         settings
     }
 
-    /// The filters that the server needs to deliver all messages of `filters`.
+    /// Returns the filters that the server needs in order to deliver all messages of `filters`.
     fn on_server(&self, filters: &[String]) -> Vec<String> {
-        match self.widens {
-            true => for_old_server(filters),
-            false => disjoint(filters),
+        if self.widens {
+            for_old_server(filters)
+        } else {
+            disjoint(filters)
         }
     }
 
     fn stamp(&self, settings: &mut JsonSettings) {
-        // Operators' tools list only durables with the mark.
+        // Operators' tools list only marked durables, and should not list the temporary durable of an instance.
         if self.instance.is_none() {
             mark(settings);
         }
@@ -116,38 +135,41 @@ impl Durable {
         self.scope.stamp(settings, Some(&self.consumer));
     }
 
-    /// Refuses a durable that has another owner, or none although an owner is `required`.
+    /// Fails if the durable on the server belongs to another owner.
     pub(crate) fn check_owner(
         &self,
         info: &ConsumerInfo,
-        required: bool,
+        missing_owner: MissingOwner,
     ) -> Result<Ownership, BrokerError> {
         self.scope
-            .check(self, &info.config, Some(&self.consumer), required)
+            .check(self, &info.config, Some(&self.consumer), missing_owner)
     }
 
-    /// A filter that the code needs and the durable on the server does not have.
+    /// Returns a filter that the code needs and the durable on the server lacks.
     pub(crate) fn missing_filter(&self, info: &ConsumerInfo) -> Option<&String> {
         let actual = subscribed(&info.config);
         let mut desired = self.filters.iter();
         desired.find(|filter| !actual.iter().any(|other| covers(other, filter)))
     }
 
-    /// Whether a message of `subject` comes only because a filter begins with a wildcard, which also matches each namespace.
+    /// Returns whether `subject` matches only filters that begin with a wildcard. Such a filter also matches the
+    /// subjects of other namespaces.
     pub(crate) fn matches_any_namespace(&self, subject: &str) -> bool {
         let mut matching = self
             .filters
             .iter()
-            .filter(|it| matches(it, subject))
+            .filter(|filter| matches(filter, subject))
             .peekable();
-        matching.peek().is_some() && matching.all(|it| it.starts_with(['*', '>']))
+        matching.peek().is_some() && matching.all(|filter| filter.starts_with(['*', '>']))
     }
 
     /// Reads the durable from the server, and checks its owner.
     pub(crate) async fn info(&self, api: &Api) -> Result<ConsumerInfo, BrokerError> {
-        let info = api.consumer(&self.stream, &self.name).await;
-        let info = info.map_err(|error| self.refused(&error, "read the settings of"))?;
-        self.check_owner(&info, false)?;
+        let info = api
+            .consumer(&self.stream, &self.name)
+            .await
+            .map_err(|error| self.api_error(&error, "read the settings of"))?;
+        self.check_owner(&info, MissingOwner::Accept)?;
         Ok(info)
     }
 
@@ -157,29 +179,32 @@ impl Durable {
         settings: &JsonSettings,
     ) -> Result<ConsumerInfo, BrokerError> {
         let updated = api
-            .put_consumer(&self.stream, &self.name, settings, "update")
+            .put_consumer(&self.stream, &self.name, settings, ConsumerAction::Update)
             .await;
-        updated.map_err(|error| self.refused(&error, "change"))
+        updated.map_err(|error| self.api_error(&error, "change"))
     }
 
     /// Writes `new` filters into `settings`, with the backfill that they need. One update stores both, so a crash cannot
     /// separate them.
     fn set_filters(&self, settings: &mut JsonSettings, old: &JsonSettings, new: &[String]) {
-        // A subject that has moved here is not new to the consumer.
-        let backfills = self.start == StartAt::Beginning || self.since.is_some();
+        // A subject that has moved here is not new to the consumer, so it needs a backfill even with `StartAt::Now`.
+        let older = if self.start == StartAt::Beginning || self.since.is_some() {
+            OlderMessages::Backfill
+        } else {
+            OlderMessages::Skip
+        };
         BackfillState::read(old)
-            .with_filters(&subscribed(old), new, backfills)
+            .with_filters(&subscribed(old), new, older)
             .write(settings);
         subscribe(settings, new, &self.on_server(new));
     }
 
-    /// Removes the filters that the code does not need, and narrows those that are too wide. Returns `false`, and changes nothing,
-    /// if no filter would be left: a durable without filters receives all subjects.
+    /// Removes the filters that the code does not need, and narrows the filters that are too wide.
     pub(crate) async fn remove_extra_filters(
         &self,
         api: &Api,
         info: &ConsumerInfo,
-    ) -> Result<bool, BrokerError> {
+    ) -> Result<FilterRemoval, BrokerError> {
         let actual = subscribed(&info.config);
         let shared = self.filters.iter().flat_map(|own| {
             if actual.iter().any(|filter| covers(filter, own)) {
@@ -192,17 +217,20 @@ impl Durable {
         });
         let needed = union(shared.map(String::as_str));
         if needed.is_empty() {
-            return Ok(false);
+            return Ok(FilterRemoval::NoFilterLeft);
         }
-        let removed = actual.iter().filter(|filter| !needed.contains(filter));
-        let removed: Vec<&str> = removed.map(String::as_str).collect();
+        let removed: Vec<&str> = actual
+            .iter()
+            .filter(|filter| !needed.contains(filter))
+            .map(String::as_str)
+            .collect();
         if !removed.is_empty() {
             let mut settings = info.config.clone();
             self.set_filters(&mut settings, &info.config, &needed);
             self.update(api, &settings).await?;
             tracing::info!("{self} is unsubscribed from `{}`", removed.join("`, `"));
         }
-        Ok(true)
+        Ok(FilterRemoval::Done)
     }
 
     /// Gives the durable the filters of the code, and no others.
@@ -216,7 +244,7 @@ impl Durable {
         self.update(api, &settings).await.map(drop)
     }
 
-    /// Creates, compares or changes the durable.
+    /// Makes sure that the durable exists with the right settings. Replaces a durable that is ahead of its stream.
     pub(crate) async fn ensure(
         &self,
         api: &Api,
@@ -227,44 +255,29 @@ impl Durable {
         let Self { stream, name, .. } = self;
         let stream_info = self.stream_info(api).await?;
         let stream_info = stream_info.as_ref();
-        // Tries again if another process creates it in between.
+        // Another process can create or replace the durable between two requests, so there are several attempts.
         for _ in 0..3 {
-            let (start, old) = match api.consumer(stream, name).await {
+            let settings = match api.consumer(stream, name).await {
                 Ok(info) => {
-                    self.check_owner(&info, topology == Topology::Verify)?;
-                    let Some(start) = self.new_start(api, position, history, &info).await? else {
-                        if limit_of_inactivity(stream_info).is_some() {
-                            self.check_limits(stream_info, &info)?;
-                        }
-                        let info = self.compare(api, topology, info).await?;
-                        self.check_limits(stream_info, &info)?;
-                        let info = self.skip_empty_backfill(api, topology, info).await;
-                        position.opened(stream_info, &info);
-                        return Ok(info);
+                    self.check_owner(&info, MissingOwner::under(topology))?;
+                    let Some(start) = self.start_if_ahead(api, position, history, &info).await?
+                    else {
+                        return self.reuse(api, topology, stream_info, position, info).await;
                     };
-                    if !self
-                        .remove(api, topology, stream_info, &info, start)
+                    match self
+                        .delete_ahead(api, topology, stream_info, &info, start)
                         .await?
                     {
-                        continue;
+                        DurableDeletion::Deleted => self.for_replacement(start, Some(info.config)),
+                        DurableDeletion::Skipped => continue,
                     }
-                    (start, Some(info.config))
                 }
                 Err(error) if error.is(code::CONSUMER_NOT_FOUND) => {
-                    if topology == Topology::Verify {
-                        return Err(configuration(format!(
-                            "consumer `{name}` of stream `{stream}` does not exist; create it, or let the application do \
-                             so with `Topology::Ensure`"
-                        )));
-                    }
-                    if limit_of_inactivity(stream_info).is_some() && self.instance.is_none() {
-                        return Err(self.expires(stream_info, None));
-                    }
-                    (
-                        self.first_start(api, stream_info, position, history)
-                            .await?,
-                        position.settings(),
-                    )
+                    self.check_creatable(topology, stream_info)?;
+                    let start = self
+                        .start_of_missing(api, stream_info, position, history)
+                        .await?;
+                    self.for_replacement(start, position.settings())
                 }
                 Err(error) => {
                     return Err(error.while_doing(format_args!(
@@ -272,26 +285,22 @@ impl Durable {
                     )));
                 }
             };
-            let mut settings = self.for_creation(start);
-            // The durable replaces another one, and starts after messages that still need a backfill.
-            if let Some(mut old) = old.filter(|_| start != Start::All) {
-                BackfillState::read(&old).restarted().write(&mut old);
-                let new = subscribed(&settings);
-                self.set_filters(&mut settings, &old, &new);
-            }
-            match api.put_consumer(stream, name, &settings, "create").await {
+            match api
+                .put_consumer(stream, name, &settings, ConsumerAction::Create)
+                .await
+            {
                 Ok(info) => {
                     tracing::info!(
                         "created consumer `{name}` of stream `{stream}` for {}",
                         self.filters.join(", ")
                     );
-                    self.check_limits(stream_info, &info)?;
+                    self.check_never_expires(stream_info, &info)?;
                     position.created(stream_info, &info);
                     return Ok(info);
                 }
                 Err(error)
                     if error.is(code::CONSUMER_EXISTS) || error.is(code::CONSUMER_NAME_EXISTS) => {}
-                Err(error) => return Err(self.refused(&error, "create")),
+                Err(error) => return Err(self.api_error(&error, "create")),
             }
         }
         Err(BrokerError::new(
@@ -302,7 +311,60 @@ impl Durable {
         ))
     }
 
-    /// Its stream's settings and state; `None` without the permission to read them.
+    /// Keeps an existing durable, and corrects its settings if the topology allows that.
+    async fn reuse(
+        &self,
+        api: &Api,
+        topology: Topology,
+        stream_info: Option<&StreamInfo>,
+        position: &DurablePosition,
+        found: ConsumerInfo,
+    ) -> Result<ConsumerInfo, BrokerError> {
+        // An update cannot remove a threshold that the stream imposes, so that case is reported before the update.
+        if inactivity_limit(stream_info).is_some() {
+            self.check_never_expires(stream_info, &found)?;
+        }
+        let corrected = self.reconcile(api, topology, found).await?;
+        self.check_never_expires(stream_info, &corrected)?;
+        let info = self.skip_empty_backfill(api, topology, corrected).await;
+        position.opened(stream_info, &info);
+        Ok(info)
+    }
+
+    /// Fails if the topology forbids creating the durable, or if the stream would make the durable expire.
+    fn check_creatable(
+        &self,
+        topology: Topology,
+        stream_info: Option<&StreamInfo>,
+    ) -> Result<(), BrokerError> {
+        let Self { stream, name, .. } = self;
+        if topology == Topology::Verify {
+            return Err(configuration(format!(
+                "consumer `{name}` of stream `{stream}` does not exist; create it, or let the application do \
+                 so with `Topology::Ensure`"
+            )));
+        }
+        if inactivity_limit(stream_info).is_some() && self.instance.is_none() {
+            return Err(self.expiry_error(stream_info, None));
+        }
+        Ok(())
+    }
+
+    /// Returns the settings of a new durable. `old` has the settings of the durable that it replaces, if there is one.
+    fn for_replacement(&self, start: Start, old: Option<JsonSettings>) -> JsonSettings {
+        let mut settings = self.for_creation(start);
+        // The new durable starts after messages that the old one's backfill has not read, so it inherits the backfill.
+        if let Some(mut old) = old
+            && start != Start::All
+        {
+            BackfillState::read(&old).restarted().write(&mut old);
+            let new = subscribed(&settings);
+            self.set_filters(&mut settings, &old, &new);
+        }
+        settings
+    }
+
+    /// Reads the settings and the state of the durable's stream. Returns `None` without the permission to read them.
     async fn stream_info(&self, api: &Api) -> Result<Option<StreamInfo>, BrokerError> {
         match api.stream(&self.stream).await {
             Ok(info) => Ok(Some(info)),
@@ -314,20 +376,19 @@ impl Durable {
         }
     }
 
-    /// Removes a durable that is ahead of its stream, so that it can be made again; `false` if another process
-    /// has done so.
-    async fn remove(
+    /// Deletes a durable that is ahead of its stream, so that the caller can create it again at `start`.
+    async fn delete_ahead(
         &self,
         api: &Api,
         topology: Topology,
         stream_info: Option<&StreamInfo>,
         info: &ConsumerInfo,
         start: Start,
-    ) -> Result<bool, BrokerError> {
+    ) -> Result<DurableDeletion, BrokerError> {
         let Self { stream, name, .. } = self;
         let present = api.consumer(stream, name).await;
         if !present.is_ok_and(|present| present.created == info.created) {
-            return Ok(false);
+            return Ok(DurableDeletion::Skipped);
         }
         let what = format!(
             "stream `{stream}` has lost its last messages, and consumer `{name}` of stream `{stream}` is at \
@@ -352,19 +413,19 @@ impl Durable {
             settings.remove("durable_name");
             settings.remove("metadata");
             settings.insert("name".to_owned(), json!(stand_in));
-            settings.insert("inactive_threshold".to_owned(), nanos(STAND_IN));
-            api.put_consumer(stream, &stand_in, &settings, "")
+            settings.insert("inactive_threshold".to_owned(), nanos(STAND_IN_EXPIRY));
+            api.put_consumer(stream, &stand_in, &settings, ConsumerAction::CreateOrUpdate)
                 .await
-                .map_err(|error| self.refused(&error, "create a stand-in for"))?;
+                .map_err(|error| self.api_error(&error, "create a stand-in for"))?;
         }
         api.delete_consumer(stream, name)
             .await
-            .map_err(|error| self.refused(&error, "delete"))?;
-        Ok(true)
+            .map_err(|error| self.api_error(&error, "delete"))?;
+        Ok(DurableDeletion::Deleted)
     }
 
     /// Refuses a durable that the server deletes when no process pulls from it for a while.
-    fn check_limits(
+    fn check_never_expires(
         &self,
         stream_info: Option<&StreamInfo>,
         info: &ConsumerInfo,
@@ -373,15 +434,19 @@ impl Durable {
             Some(threshold)
                 if threshold.as_i64().unwrap_or_default() > 0 && self.instance.is_none() =>
             {
-                Err(self.expires(stream_info, Some(threshold)))
+                Err(self.expiry_error(stream_info, Some(threshold)))
             }
             _ => Ok(()),
         }
     }
 
-    fn expires(&self, stream_info: Option<&StreamInfo>, threshold: Option<&Value>) -> BrokerError {
+    fn expiry_error(
+        &self,
+        stream_info: Option<&StreamInfo>,
+        threshold: Option<&Value>,
+    ) -> BrokerError {
         let Self { stream, name, .. } = self;
-        let limit = limit_of_inactivity(stream_info);
+        let limit = inactivity_limit(stream_info);
         let why = if limit.is_some() {
             format!(
                 "the `consumer_limits` of stream `{stream}` say so; remove `inactive_threshold` from them"
@@ -393,11 +458,15 @@ impl Durable {
         configuration(format!(
             "consumer `{name}` of stream `{stream}` would be deleted, and its position lost, whenever no process reads \
              it for {}: {why}",
-            diff::DisplayedSetting("inactive_threshold", threshold)
+            diff::DisplayedSetting {
+                field: "inactive_threshold",
+                value: threshold
+            }
         ))
     }
 
-    async fn compare(
+    /// Compares an existing durable with the code. Corrects the differences, or reports them with [`Topology::Verify`].
+    async fn reconcile(
         &self,
         api: &Api,
         topology: Topology,
@@ -405,8 +474,8 @@ impl Durable {
     ) -> Result<ConsumerInfo, BrokerError> {
         let Self { stream, name, .. } = self;
         let mut actual = info.config.clone();
-        self.check_kind(&actual)?;
-        // One filter and several are different fields.
+        self.check_immutable_settings(&actual)?;
+        // The server can report a single filter in `filter_subject`. The comparison uses only `filter_subjects`.
         let present = filters(&actual);
         actual.insert("filter_subjects".to_owned(), json!(present));
         let subscribed = subscribed(&info.config);
@@ -414,17 +483,8 @@ impl Durable {
         let mut desired = self.required();
         desired.insert("filter_subjects".to_owned(), json!(self.on_server(&wanted)));
         let found = differences(&actual, &desired);
-        let limit = actual
-            .get("max_ack_pending")
-            .and_then(Value::as_i64)
-            .unwrap_or(-1);
-        if limit > 0 {
-            tracing::warn!(
-                "consumer `{name}` of stream `{stream}` has `max_ack_pending` {limit}: messages that wait for a retry \
-                 count against it and may stop the others"
-            );
-        }
-        let unrecorded = self.check_owner(&info, false)? == Ownership::Unrecorded;
+        self.warn_of_ack_limit(&actual);
+        let unrecorded = self.check_owner(&info, MissingOwner::Accept)? == Ownership::Unrecorded;
         let has_other_subjects = !self.all_subjects.is_empty()
             && recorded_subjects(&actual).is_none_or(|recorded| recorded != self.all_subjects);
         let is_outdated = topology != Topology::Verify
@@ -461,7 +521,22 @@ impl Durable {
         self.update(api, &settings).await
     }
 
-    /// The filters that the durable is to have. It keeps existing ones, because another build may handle them.
+    fn warn_of_ack_limit(&self, settings: &JsonSettings) {
+        let Self { stream, name, .. } = self;
+        let limit = settings
+            .get("max_ack_pending")
+            .and_then(Value::as_i64)
+            .unwrap_or(-1);
+        if limit > 0 {
+            tracing::warn!(
+                "consumer `{name}` of stream `{stream}` has `max_ack_pending` {limit}: messages that wait for a retry \
+                 count against it and may stop the others"
+            );
+        }
+    }
+
+    /// Returns the filters that the durable should have. Existing filters are kept, because another build may handle
+    /// them.
     fn wanted_filters(&self, topology: Topology, actual: &[String]) -> Vec<String> {
         let desired = union(self.filters.iter().map(String::as_str));
         if topology == Topology::Verify {
@@ -469,8 +544,9 @@ impl Durable {
         }
         let extra = actual
             .iter()
-            .filter(|filter| !desired.iter().any(|own| covers(own, filter)));
-        let extra: Vec<&str> = extra.map(String::as_str).collect();
+            .filter(|filter| !desired.iter().any(|own| covers(own, filter)))
+            .map(String::as_str)
+            .collect::<Vec<_>>();
         if !extra.is_empty() {
             tracing::info!(
                 "{self} also receives `{}`, for which this build has no handler. That is normal during a deploy",
@@ -480,8 +556,8 @@ impl Durable {
         union(desired.iter().chain(actual).map(String::as_str))
     }
 
-    /// A setting that cannot be changed.
-    fn check_kind(&self, actual: &JsonSettings) -> Result<(), BrokerError> {
+    /// Fails if the durable differs from the code in a setting that the server cannot change.
+    fn check_immutable_settings(&self, actual: &JsonSettings) -> Result<(), BrokerError> {
         let Self { stream, name, .. } = self;
         let text = |field| {
             actual
@@ -517,7 +593,8 @@ impl Durable {
         }
     }
 
-    pub(crate) fn refused(&self, error: &ApiError, what: &str) -> BrokerError {
+    /// Returns the error for a failed request about this durable. If a work queue is the cause, the text explains that.
+    pub(crate) fn api_error(&self, error: &ApiError, what: &str) -> BrokerError {
         let Self { stream, name, .. } = self;
         let hint = match error {
             ApiError::Refused(refusal) => match refusal.err_code {
@@ -536,8 +613,8 @@ impl Durable {
     }
 }
 
-/// After how much inactivity the server deletes the stream's consumers, if the stream limits that.
-fn limit_of_inactivity(stream_info: Option<&StreamInfo>) -> Option<&Value> {
+/// Returns the time of inactivity after which the server deletes the stream's consumers, if the stream sets one.
+fn inactivity_limit(stream_info: Option<&StreamInfo>) -> Option<&Value> {
     stream_info?
         .config
         .get("consumer_limits")?

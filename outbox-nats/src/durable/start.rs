@@ -1,4 +1,4 @@
-//! Where a durable starts.
+//! Expresses the position at which a new durable starts, in settings and in logs.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::api::JsonSettings;
 
-/// Where a durable starts.
+/// The first message that a new durable delivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
     All,
@@ -17,21 +17,29 @@ pub(crate) enum Start {
 }
 
 impl Start {
+    /// Writes the start into the settings of a new durable.
     pub(crate) fn write(self, settings: &mut JsonSettings) {
-        let (policy, option) = match self {
-            Self::All => ("all", None),
-            Self::New => ("new", None),
-            Self::Sequence(sequence) => (
-                "by_start_sequence",
-                Some(("opt_start_seq", json!(sequence))),
-            ),
+        let mut set = |field: &str, value| settings.insert(field.to_owned(), value);
+        match self {
+            Self::All => {
+                set("deliver_policy", json!("all"));
+            }
+            Self::New => {
+                set("deliver_policy", json!("new"));
+            }
+            Self::Sequence(sequence) => {
+                set("deliver_policy", json!("by_start_sequence"));
+                set("opt_start_seq", json!(sequence));
+            }
             Self::Time(time) => match time.format(&Rfc3339) {
-                Ok(time) => ("by_start_time", Some(("opt_start_time", json!(time)))),
-                Err(_) => ("by_start_sequence", Some(("opt_start_seq", json!(1)))),
+                Ok(time) => {
+                    set("deliver_policy", json!("by_start_time"));
+                    set("opt_start_time", json!(time));
+                }
+                // A start at the first message misses nothing.
+                Err(_) => Self::Sequence(1).write(settings),
             },
-        };
-        settings.insert("deliver_policy".to_owned(), json!(policy));
-        settings.extend(option.map(|(field, value)| (field.to_owned(), value)));
+        }
     }
 }
 

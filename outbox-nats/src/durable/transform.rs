@@ -1,4 +1,5 @@
-//! Streams that store messages under other subjects than those they were published to.
+//! Translates filters for a stream with a `subject_transform`, which stores messages under other subjects than the
+//! published ones.
 
 use outbox_core::subject::{covers, overlaps};
 
@@ -6,11 +7,11 @@ use serde_json::Value;
 
 use crate::api::JsonSettings;
 
-/// The filter that matches, in a stream with these settings, what was published to `filter`.
+/// Returns the filter that matches the messages published to `filter`, in a stream with these settings.
 ///
 /// # Errors
 ///
-/// Why there is none.
+/// No such filter can be derived from the transform. The text says why.
 pub(crate) fn stored_filter(settings: &JsonSettings, filter: &str) -> Result<String, String> {
     let Some(transform) = settings.get("subject_transform") else {
         return Ok(filter.to_owned());
@@ -19,7 +20,8 @@ pub(crate) fn stored_filter(settings: &JsonSettings, filter: &str) -> Result<Str
         let text = transform.get(field).and_then(Value::as_str);
         text.filter(|text| !text.is_empty()).unwrap_or(">")
     };
-    let (source, destination) = (text("src"), text("dest"));
+    let source = text("src");
+    let destination = text("dest");
     if !overlaps(source, filter) {
         return Ok(filter.to_owned());
     }
@@ -32,17 +34,18 @@ pub(crate) fn stored_filter(settings: &JsonSettings, filter: &str) -> Result<Str
     if !covers(source, filter) {
         return Err(refused());
     }
-    map(source, destination, filter).ok_or_else(refused)
+    apply_transform(source, destination, filter).ok_or_else(refused)
 }
 
-fn map(source: &str, destination: &str, filter: &str) -> Option<String> {
+/// Maps `filter` from the pattern `source` to the pattern `destination`. Returns `None` for an unsupported pattern.
+fn apply_transform(source: &str, destination: &str, filter: &str) -> Option<String> {
     let tokens: Vec<&str> = filter.split('.').collect();
     let mut wildcards = Vec::new();
     let mut rest = None;
-    for (place, token) in source.split('.').enumerate() {
+    for (index, token) in source.split('.').enumerate() {
         match token {
-            "*" => wildcards.push(*tokens.get(place)?),
-            ">" => rest = tokens.get(place..),
+            "*" => wildcards.push(*tokens.get(index)?),
+            ">" => rest = tokens.get(index..),
             _ => {}
         }
     }
@@ -60,7 +63,7 @@ fn map(source: &str, destination: &str, filter: &str) -> Option<String> {
             let (name, arguments) = function.strip_suffix("}}")?.split_once('(')?;
             match name.trim().to_ascii_lowercase().as_str() {
                 "wildcard" => stored.push(wildcard(arguments.trim().strip_suffix(')')?)?),
-                // Each of these makes one token, which is not known.
+                // Each of these functions yields exactly one token, whose value depends on the message.
                 "partition" | "random" | "left" | "right" => stored.push("*"),
                 _ => return None,
             }

@@ -10,33 +10,43 @@ use crate::{api::Api, text::chain};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The task that compares a durable with its stream. It returns `true` if the durable is ahead.
+/// The background task that compares a durable with its stream.
 #[derive(Debug, Default)]
-pub(crate) struct TruncationCheck(JoinSet<bool>);
+pub(crate) struct TruncationCheck(JoinSet<CheckOutcome>);
+
+#[derive(Debug, Clone, Copy)]
+enum CheckOutcome {
+    Consistent,
+    DurableAhead,
+    /// The durable is deleted, or the permission to read it is missing.
+    Unknown,
+}
 
 impl TruncationCheck {
-    /// Compares the durable with its stream, which may have lost messages when the connection or the leader was lost.
-    /// Runs in a task: if the connection breaks often, deliveries must not wait for it.
+    /// Starts comparing the durable with its stream, which may have lost messages together with the connection or the
+    /// leader. The check runs in a task, so that deliveries do not wait for it if the connection breaks often.
     pub(crate) fn start(&mut self, api: &Api, durable: &Durable, position: &DurablePosition) {
-        position.doubt();
-        let (api, durable) = (api.clone(), durable.clone());
+        position.begin_check();
+        let api = api.clone();
+        let durable = durable.clone();
         let position = position.clone();
-        // Ends an earlier comparison that still runs.
+        // Replacing the set aborts an earlier check that still runs.
         self.0 = JoinSet::new();
         self.0.spawn(async move {
             loop {
                 match api.consumer(&durable.stream, &durable.name).await {
                     Ok(info) => match durable.is_ahead(&api, &position, &info).await {
-                        Ok(ahead) => {
-                            if !ahead {
-                                position.agreed(&info);
-                            }
-                            return ahead;
+                        Ok(true) => return CheckOutcome::DurableAhead,
+                        Ok(false) => {
+                            position.check_passed(&info);
+                            return CheckOutcome::Consistent;
                         }
                         Err(error) => tracing::debug!("{}", chain(&error)),
                     },
-                    // The next pull returns the error.
-                    Err(error) if error.is_missing() || error.is_denied() => return false,
+                    // Repeating the request would not help. The next pull reports a deleted durable.
+                    Err(error) if error.is_missing() || error.is_denied() => {
+                        return CheckOutcome::Unknown;
+                    }
                     Err(_) => {}
                 }
                 sleep(PAUSE).await;
@@ -44,12 +54,10 @@ impl TruncationCheck {
         });
     }
 
-    /// # Errors
-    ///
-    /// The durable is ahead of its stream.
+    /// Fails if the check has finished and found the durable ahead of its stream. Does not wait for a running check.
     pub(crate) fn check(&mut self, durable: &Durable) -> Result<(), BrokerError> {
         match self.0.try_join_next() {
-            Some(Ok(true)) => Err(BrokerError::new(
+            Some(Ok(CheckOutcome::DurableAhead)) => Err(BrokerError::new(
                 BrokerErrorKind::Other,
                 format!("{durable} is ahead of its stream, which has lost its last messages"),
             )),

@@ -1,4 +1,4 @@
-//! Read-only questions of operators: progress, messages, permissions and dangerous settings.
+//! Answers the read-only queries of operators, about progress, messages, permissions and risky settings.
 
 pub(crate) mod permissions;
 pub(crate) mod progress;

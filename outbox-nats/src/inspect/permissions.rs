@@ -9,25 +9,78 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use crate::{
     api::Api,
-    connection::{NatsRequestError, violated_subject},
+    connection::{NatsRequestError, Reply, violated_subject},
     dlq::Dlq,
     scope::ServiceScope,
 };
 
-/// Acknowledgements are not answered. A refusal comes at once.
+/// The wait for a probe's reply. The server does not answer an accepted acknowledgement, but reports a denial at once.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The message that finds out whether the server accepts a subject. Nothing that is sent has an effect.
+/// The kind of message that tests whether the server accepts a subject. No probe has an effect.
 #[derive(Debug, Clone, Copy)]
-enum Question {
+enum PermissionProbe {
     /// The message expects a stream that does not exist, so no stream stores it.
     Message,
-    /// The server cannot read this request.
+    /// The API request has invalid JSON, so the server does not execute it.
     Request,
+    /// A heartbeat for a delivery that does not exist.
     Acknowledgement,
 }
 
-/// Describes each permission that is missing to publish to these subjects, and to read others: each with the name of its consumer.
+impl PermissionProbe {
+    async fn send(self, api: &Api, subject: &str) -> Result<Reply, NatsRequestError> {
+        let headers = match self {
+            Self::Message => Some(HeaderMap::from_iter([(
+                NATS_EXPECTED_STREAM,
+                "outbox-check".into(),
+            )])),
+            Self::Request | Self::Acknowledgement => None,
+        };
+        let payload = match self {
+            Self::Message => "",
+            Self::Request => "{",
+            Self::Acknowledgement => "+WPI",
+        };
+        api.client
+            .request(
+                &Subject::from(subject),
+                headers.as_ref(),
+                &Bytes::from(payload),
+                TIMEOUT,
+            )
+            .await
+    }
+
+    /// Describes what the answer to this probe shows to be missing. Fails if the answer proves nothing.
+    fn interpret(
+        self,
+        subject: &str,
+        answer: Result<Reply, NatsRequestError>,
+    ) -> Result<Option<String>, BrokerError> {
+        match (self, answer) {
+            (_, Err(NatsRequestError::Denied(text)))
+                if violated_subject(&text) == Some(subject) =>
+            {
+                Ok(Some(format!(
+                    "the user has no permission to publish to `{subject}`"
+                )))
+            }
+            (Self::Message, Err(NatsRequestError::NoResponders)) => Ok(Some(format!(
+                "no stream stores messages for subject `{subject}`"
+            ))),
+            (_, Err(NatsRequestError::Disconnected))
+            | (Self::Message, Err(NatsRequestError::TimedOut)) => {
+                let message = format!("NATS has not answered for subject `{subject}`");
+                Err(BrokerError::new(BrokerErrorKind::Unavailable, message))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// Describes each permission that the user lacks to publish to `publishes` and to consume `reads`. An entry of `reads`
+/// is a consumer's name and a subject.
 pub(crate) async fn missing(
     api: &Api,
     scope: &ServiceScope,
@@ -38,73 +91,43 @@ pub(crate) async fn missing(
     let published = publishes
         .iter()
         .map(|subject| scope.namespace.subject(subject));
-    let mut questions: BTreeMap<_, _> = published
-        .map(|subject| (subject, Question::Message))
+    let mut probes: BTreeMap<_, _> = published
+        .map(|subject| (subject, PermissionProbe::Message))
         .collect();
     let mut missing = Vec::new();
     for (consumer, subject) in reads {
-        let (subject, durable) = (&scope.namespace.subject(subject), &scope.durable(consumer));
-        let streams = api.streams_of(subject).await;
-        let streams = streams.map_err(|error| {
+        let subject = &scope.namespace.subject(subject);
+        let durable = scope.durable(consumer);
+        let streams = api.streams_of(subject).await.map_err(|error| {
             error.while_doing(format_args!("find the stream of subject `{subject}`"))
         })?;
         if streams.is_empty() {
             missing.push(format!("no stream stores messages for subject `{subject}`"));
         }
         for request in ["GET", "DELETE"] {
-            questions.insert(
+            probes.insert(
                 api.subject(&format!("STREAM.MSG.{request}.{}", dlq.stream)),
-                Question::Request,
+                PermissionProbe::Request,
             );
         }
         for stream in &streams {
             for request in ["INFO", "MSG.NEXT"] {
                 let subject = api.subject(&format!("CONSUMER.{request}.{stream}.{durable}"));
-                questions.insert(subject, Question::Request);
+                probes.insert(subject, PermissionProbe::Request);
             }
             let acknowledgement = format!("$JS.ACK.{stream}.{durable}.outbox-check");
-            questions.insert(acknowledgement, Question::Acknowledgement);
-            questions.insert(dlq.example(consumer, stream), Question::Message);
+            probes.insert(acknowledgement, PermissionProbe::Acknowledgement);
+            probes.insert(
+                dlq.example_subject(consumer, stream),
+                PermissionProbe::Message,
+            );
         }
     }
-    let asked = questions.iter().map(|(subject, question)| async move {
-        let (headers, payload) = match question {
-            Question::Message => (
-                Some(HeaderMap::from_iter([(
-                    NATS_EXPECTED_STREAM,
-                    "outbox-check".into(),
-                )])),
-                "",
-            ),
-            Question::Request => (None, "{"),
-            Question::Acknowledgement => (None, "+WPI"),
-        };
-        let to = Subject::from(subject.as_str());
-        let answer = api
-            .client
-            .request(&to, headers.as_ref(), &Bytes::from(payload), TIMEOUT)
-            .await;
-        (subject, question, answer)
-    });
-    for (subject, question, answer) in join_all(asked).await {
-        match (question, answer) {
-            (_, Err(NatsRequestError::Denied(text)))
-                if violated_subject(&text) == Some(subject) =>
-            {
-                missing.push(format!(
-                    "the user has no permission to publish to `{subject}`"
-                ));
-            }
-            (Question::Message, Err(NatsRequestError::NoResponders)) => {
-                missing.push(format!("no stream stores messages for subject `{subject}`"));
-            }
-            (_, Err(NatsRequestError::Disconnected))
-            | (Question::Message, Err(NatsRequestError::TimedOut)) => {
-                let message = format!("NATS has not answered for subject `{subject}`");
-                return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
-            }
-            _ => {}
-        }
+    let sent = probes
+        .iter()
+        .map(|(subject, probe)| async move { (subject, probe, probe.send(api, subject).await) });
+    for (subject, probe, answer) in join_all(sent).await {
+        missing.extend(probe.interpret(subject, answer)?);
     }
     Ok(missing)
 }

@@ -1,4 +1,4 @@
-//! The progress of a service's consumers.
+//! Reports the progress of a service's consumers.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::stream_change::{created, micros};
 use crate::{
-    api::{Api, ConsumerInfo, JsonSettings},
+    api::{Api, ConsumerInfo, JsonSettings, ListedConsumer},
     dlq::Dlq,
     durable::{
         position::{DurablePositions, first_unsettled},
@@ -21,15 +21,17 @@ use crate::{
     stream::ensure::subjects,
 };
 
-/// The progress of the scope's consumers in all streams.
+/// Returns the progress of each consumer of the scope, summed over its streams.
 pub(crate) async fn progress(
     api: &Api,
     scope: &ServiceScope,
     positions: &DurablePositions,
     dlq: &Dlq,
 ) -> Result<Vec<ConsumerProgress>, BrokerError> {
-    let streams = scope.streams(api).await;
-    let streams = streams.map_err(|error| error.while_doing("list the streams"))?;
+    let streams = scope
+        .streams(api)
+        .await
+        .map_err(|error| error.while_doing("list the streams"))?;
     let mut all: Vec<ConsumerProgress> = Vec::new();
     for stream in streams.into_iter().filter(|stream| *stream != dlq.stream) {
         let durables = match api.consumers(&stream).await {
@@ -41,12 +43,12 @@ pub(crate) async fn progress(
                 );
             }
         };
-        for (name, info) in durables {
+        for ListedConsumer { name, info } in durables {
             let Some(consumer) = scope.consumer(&name, &info.config) else {
                 continue;
             };
             let progress = of_durable(api, scope, positions, &stream, consumer, &info).await?;
-            if let Some(first) = all.iter_mut().find(|it| it.name == consumer) {
+            if let Some(first) = all.iter_mut().find(|other| other.name == consumer) {
                 *first = merge(std::mem::take(first), progress);
                 continue;
             }
@@ -57,7 +59,7 @@ pub(crate) async fn progress(
     Ok(all)
 }
 
-/// The progress of a consumer in two of its streams.
+/// Adds up the progress that a consumer has in two streams.
 pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerProgress {
     let subjects = one.subjects.iter().chain(&other.subjects);
     let mut progress = ConsumerProgress::default();
@@ -77,7 +79,7 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
     progress
 }
 
-/// The progress of one durable. This needs only the permissions of its consumer.
+/// Returns the progress of one durable. This needs only the permissions of its consumer.
 pub(crate) async fn of_durable(
     api: &Api,
     scope: &ServiceScope,
@@ -87,7 +89,7 @@ pub(crate) async fn of_durable(
     info: &ConsumerInfo,
 ) -> Result<ConsumerProgress, BrokerError> {
     let first = first_unsettled(api, positions, stream, &scope.durable(consumer), info).await?;
-    let oldest = first.map(|it| it.age);
+    let oldest = first.map(|message| message.age);
     let mut is_transformed = false;
     let filters = subscribed(&info.config);
     let name = stream;
@@ -104,7 +106,7 @@ pub(crate) async fn of_durable(
                 max_per_subject: per_subject.filter(|limit| *limit > 0),
                 is_unfiltered: is_unfiltered(&stream.config, &filters),
                 delivered_sequence: info.delivered.stream_seq,
-                oldest_sequence: first.map(|it| it.sequence),
+                oldest_sequence: first.map(|message| message.sequence),
                 stream: name.to_owned(),
                 created: created(&stream),
                 last_stored: micros(&stream.state.last_ts),
@@ -114,7 +116,7 @@ pub(crate) async fn of_durable(
                 deletes_handled: stream
                     .config
                     .get("retention")
-                    .is_some_and(|it| it != "limits"),
+                    .is_some_and(|retention| retention != "limits"),
                 first_sequence: stream.state.first_seq,
                 last_sequence: stream.state.last_seq,
                 deliveries: info.delivered.consumer_seq,
@@ -142,22 +144,23 @@ pub(crate) async fn of_durable(
     Ok(progress)
 }
 
-/// Whether the filters match each message that a stream with these settings stores.
+/// Returns whether the filters match each message that a stream with these settings stores.
 fn is_unfiltered(stream: &JsonSettings, filters: &[String]) -> bool {
     let is_matched = |subject: &String| filters.iter().any(|filter| covers(filter, subject));
     let has_other_subjects = ["mirror", "sources", "subject_transform"]
         .iter()
-        .any(|it| has(stream, it));
+        .any(|field| has(stream, field));
     !has_other_subjects && subjects(stream).iter().all(is_matched)
 }
 
 fn has(settings: &JsonSettings, name: &str) -> bool {
-    settings.get(name).is_some_and(|it| !it.is_null())
+    settings.get(name).is_some_and(|value| !value.is_null())
 }
 
-/// Whether a process reads a durable; `None` if that is unknown.
+/// Returns whether some process reads a durable, or `None` if that is unknown.
 ///
-/// A process whose handlers are all busy has no open request. It has unacknowledged messages, or had some a moment ago.
+/// An open pull request proves a reader. But a process whose handlers are all busy has no open request. So
+/// unacknowledged messages or recent activity make the answer unknown.
 fn is_read(info: &ConsumerInfo) -> Option<bool> {
     const RECENTLY: Duration = Duration::from_secs(50);
     if info.num_waiting > 0 {

@@ -1,9 +1,10 @@
-//! Looking for messages in the streams.
+//! Searches the streams for a message, by its id or its key.
 //!
-//! JetStream has no index on ids or keys. An id contains the time of its creation, so the messages are read that were stored soon
-//! after it. They are read one by one, because headers that async-nats cannot parse would end the connection.
+//! JetStream has no index on ids or keys. An id contains the time of its creation, so the search reads the messages
+//! that were stored soon after that time. The messages are read one by one through the API, because a delivery with
+//! headers that async-nats cannot parse would end the connection.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use outbox_core::{
@@ -13,7 +14,7 @@ use outbox_core::{
 use time::OffsetDateTime;
 use uuid::Uuid;
 
-use super::streams::event_streams;
+use super::streams::{EventStream, event_streams};
 use crate::{
     api::{Api, ApiError, ConsumerInfo, RawStreamMessage, origin},
     durable::{position::ack_floor, settings::filters},
@@ -21,13 +22,21 @@ use crate::{
     scope::ServiceScope,
 };
 
-/// How many messages of a stream are read at least and at most, and how many of them at once.
-const MESSAGES: u64 = 2000;
-const MOST: u64 = 20_000;
-const AT_ONCE: usize = 32;
-/// How much the clocks of hosts may differ, and how long an event usually takes to the stream.
-const CLOCKS: Duration = Duration::from_secs(1);
-const IN_FLIGHT: Duration = Duration::from_secs(3);
+/// The least and the largest number of messages that a search covers per stream.
+const MIN_SEARCHED: u64 = 2000;
+const MAX_SEARCHED: u64 = 20_000;
+const CONCURRENT_READS: usize = 32;
+/// The assumed difference between the clocks of hosts.
+const CLOCK_SKEW: Duration = Duration::from_secs(1);
+/// The time that an event usually takes from its creation to the stream.
+const USUAL_RELAY_DELAY: Duration = Duration::from_secs(3);
+
+/// A message that matches the query.
+struct SearchHit {
+    /// The subject on the server, which the durables' filters are compared with.
+    subject: String,
+    message: FoundMessage,
+}
 
 /// Searches the streams of the namespace, except those of dead letters.
 pub(crate) async fn find(
@@ -37,7 +46,7 @@ pub(crate) async fn find(
     wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, BrokerError> {
     let mut found = Vec::new();
-    for (stream, info) in event_streams(api, scope, dlq).await? {
+    for EventStream { name: stream, info } in event_streams(api, scope, dlq).await? {
         let messages = search(api, scope, &stream, info.state.last_seq, wanted).await;
         found.extend(messages.map_err(|error| {
             error.while_doing(format_args!("look for a message in stream `{stream}`"))
@@ -53,22 +62,10 @@ async fn search(
     last: u64,
     wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, ApiError> {
-    let created = match wanted {
-        MessageQuery::Id(id) => created(*id),
-        MessageQuery::Key(_) => None,
-    };
-    let (first, end) = match created {
-        Some(created) => {
-            let first = first_since(api, stream, created - CLOCKS, last).await?;
-            let end = first_since(api, stream, created + IN_FLIGHT, last).await?;
-            (first, end.clamp(first + MESSAGES, first + MOST))
-        }
-        None => (last.saturating_sub(MESSAGES) + 1, last),
-    };
-    let end = end.min(last);
-    let mut messages = stream::iter(first..=end)
+    let sequences = search_range(api, stream, last, wanted).await?;
+    let mut messages = stream::iter(sequences)
         .map(|sequence| api.message_at(stream, sequence))
-        .buffered(AT_ONCE);
+        .buffered(CONCURRENT_READS);
     let mut found = Vec::new();
     while let Some(stored) = messages.next().await {
         if let Some(message) =
@@ -84,11 +81,11 @@ async fn search(
         return Ok(Vec::new());
     }
     let consumers = api.consumers(stream).await?;
-    let found = found.into_iter().map(|(subject, message)| {
+    let found = found.into_iter().map(|SearchHit { subject, message }| {
         let waiting = consumers
             .iter()
-            .filter(|(_, info)| may_lack(info, &subject, message.origin.sequence))
-            .filter_map(|(name, info)| scope.consumer(name, &info.config));
+            .filter(|consumer| may_be_unsettled(&consumer.info, &subject, message.origin.sequence))
+            .filter_map(|consumer| scope.consumer(&consumer.name, &consumer.info.config));
         FoundMessage {
             waits_for: waiting.map(str::to_owned).collect(),
             ..message
@@ -97,21 +94,42 @@ async fn search(
     Ok(found.collect())
 }
 
-/// When an id was created, if it says so.
+/// Chooses the sequences to read: those around the creation of the wanted id, or else the stream's last messages.
+async fn search_range(
+    api: &Api,
+    stream: &str,
+    last: u64,
+    wanted: &MessageQuery,
+) -> Result<RangeInclusive<u64>, ApiError> {
+    let created = match wanted {
+        MessageQuery::Id(id) => created(*id),
+        MessageQuery::Key(_) => None,
+    };
+    let Some(created) = created else {
+        return Ok(last.saturating_sub(MIN_SEARCHED) + 1..=last);
+    };
+    let first = first_since(api, stream, created - CLOCK_SKEW, last).await?;
+    let expected_end = first_since(api, stream, created + USUAL_RELAY_DELAY, last).await?;
+    let end = expected_end.clamp(first + MIN_SEARCHED, first + MAX_SEARCHED);
+    Ok(first..=end.min(last))
+}
+
+/// Returns the time at which an id was created, if the id's version contains a time.
 fn created(id: Uuid) -> Option<OffsetDateTime> {
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
     let since = Duration::new(seconds, nanos);
     OffsetDateTime::UNIX_EPOCH.checked_add(since.try_into().ok()?)
 }
 
-/// The first message that was stored at `since` or later.
+/// Finds the sequence of the first message that was stored at `since` or later, by a binary search.
 async fn first_since(
     api: &Api,
     stream: &str,
     since: OffsetDateTime,
     last: u64,
 ) -> Result<u64, ApiError> {
-    let (mut low, mut high) = (1, last + 1);
+    let mut low = 1;
+    let mut high = last + 1;
     while low < high {
         let middle = low + (high - low) / 2;
         match api.next_message(stream, ">", middle).await? {
@@ -127,23 +145,23 @@ fn matching(
     stream: &str,
     stored: RawStreamMessage,
     wanted: &MessageQuery,
-) -> Option<(String, FoundMessage)> {
+) -> Option<SearchHit> {
     let mut message = WireMessage {
         id: None,
         headers: stored.headers(),
         subject: stored.subject,
         payload: stored.payload,
     };
-    // Other programs publish without the header.
+    // Other programs publish without the namespace header, so the subject decides for their messages.
     let is_inside = match message.headers.get(namespace::HEADER) {
-        Some(theirs) => Some(theirs) == namespace.get(),
+        Some(recorded) => Some(recorded) == namespace.get(),
         None => namespace.strip(&message.subject).is_some(),
     };
     if !is_inside {
         return None;
     }
     let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
-    // As its consumer sees it.
+    // The message is normalised as for a consumer, so that a foreign message has the id that its consumer sees.
     let subject = message.subject;
     message.subject = namespace.plain(&subject);
     outbox_core::foreign::normalize(&mut message, &origin);
@@ -152,21 +170,26 @@ fn matching(
         MessageQuery::Id(id) => envelope.id == *id,
         MessageQuery::Key(key) => envelope.key.as_deref() == Some(key),
     };
-    matches.then(|| {
-        let found = FoundMessage {
-            id: envelope.id,
-            source: envelope.source.clone(),
-            event_type: envelope.event_type.clone(),
-            key: envelope.key.clone(),
-            origin,
-            waits_for: Vec::new(),
-        };
-        (subject, found)
+    if !matches {
+        return None;
+    }
+    let found = FoundMessage {
+        id: envelope.id,
+        source: envelope.source,
+        event_type: envelope.event_type,
+        key: envelope.key,
+        origin,
+        waits_for: Vec::new(),
+    };
+    Some(SearchHit {
+        subject,
+        message: found,
     })
 }
 
-/// Whether a consumer has not settled a message, or perhaps not.
-fn may_lack(info: &ConsumerInfo, subject: &str, sequence: u64) -> bool {
+/// Returns whether a durable may still have to settle a message. Above the ack floor, the server does not tell which
+/// messages are settled.
+fn may_be_unsettled(info: &ConsumerInfo, subject: &str, sequence: u64) -> bool {
     let mut filters = filters(&info.config).into_iter();
     sequence > ack_floor(info) && filters.any(|filter| subject::matches(&filter, subject))
 }

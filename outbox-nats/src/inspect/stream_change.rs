@@ -10,12 +10,12 @@ use crate::{
     durable::position::DurablePositions,
 };
 
-/// A restart of the server can move the time of creation a little. In microseconds.
-const DRIFT: i64 = 100_000;
-/// A new leader of a stream can need a moment to apply the last messages.
+/// The amount by which a restart of the server can move a stream's time of creation.
+const MAX_DRIFT_MICROS: i64 = 100_000;
+/// The wait before a short stream is read again. A new leader can need a moment to apply the last messages.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// A time of the server in microseconds since 1970. 0 if it is missing.
+/// Converts a time of the server to microseconds since 1970. Returns 0 if the time is missing.
 pub(super) fn micros(text: &str) -> i64 {
     OffsetDateTime::parse(text, &Rfc3339).map_or(0, unix_micros)
 }
@@ -26,30 +26,44 @@ fn unix_micros(time: OffsetDateTime) -> i64 {
         .max(0)
 }
 
-/// A stream that was restored from a backup has a new time of creation, and older messages.
+/// Returns the time of a stream's creation, or of its first message if that is earlier. A stream that was restored from
+/// a backup has a new time of creation, and must not count as a new stream.
 pub(super) fn created(stream: &StreamInfo) -> i64 {
     let first = Some(micros(&stream.state.first_ts))
         .filter(|first| stream.state.messages > 0 && *first > 0);
     micros(&stream.created).min(first.unwrap_or(i64::MAX))
 }
 
+fn lacks_leader(stream: &StreamInfo) -> bool {
+    stream
+        .cluster
+        .as_ref()
+        .is_some_and(|cluster| cluster.get("leader").is_none())
+}
+
+/// Compares a stream with the earlier observation `earlier`, to find out whether it was created again or truncated.
 pub(crate) async fn stream_change(
     api: &Api,
     positions: &DurablePositions,
-    then: &StreamWindow,
+    earlier: &StreamWindow,
 ) -> Result<StreamChange, BrokerError> {
-    let name = &then.stream;
+    let name = &earlier.stream;
     let failed = |error: ApiError| {
         error.while_doing(format_args!(
             "look whether stream `{name}` has lost messages"
         ))
     };
     let mut stream = api.stream(name).await;
-    let is_recreated =
-        |it: &StreamInfo| created(it) > then.created.saturating_add(DRIFT).max(then.last_stored);
+    let is_recreated = |info: &StreamInfo| {
+        created(info)
+            > earlier
+                .created
+                .saturating_add(MAX_DRIFT_MICROS)
+                .max(earlier.last_stored)
+    };
     if stream
         .as_ref()
-        .is_ok_and(|it| !is_recreated(it) && it.state.last_seq < then.last_sequence)
+        .is_ok_and(|info| !is_recreated(info) && info.state.last_seq < earlier.last_sequence)
     {
         tokio::time::sleep(CATCH_UP).await;
         stream = api.stream(name).await;
@@ -58,28 +72,21 @@ pub(crate) async fn stream_change(
         Err(error) if error.is_missing() => Ok(StreamChange::Missing),
         Err(error) if error.is_denied() => Ok(StreamChange::Continued),
         Err(error) => Err(failed(error)),
-        Ok(it)
-            if it
-                .cluster
-                .as_ref()
-                .is_some_and(|cluster| cluster.get("leader").is_none()) =>
-        {
-            Err(BrokerError::unavailable(format!(
-                "stream `{name}` has no leader"
-            )))
-        }
-        Ok(it) if is_recreated(&it) => Ok(StreamChange::Recreated),
-        Ok(it) if it.state.last_seq < then.last_sequence => Ok(StreamChange::Truncated),
+        Ok(info) if lacks_leader(&info) => Err(BrokerError::unavailable(format!(
+            "stream `{name}` has no leader"
+        ))),
+        Ok(info) if is_recreated(&info) => Ok(StreamChange::Recreated),
+        Ok(info) if info.state.last_seq < earlier.last_sequence => Ok(StreamChange::Truncated),
         Ok(_)
-            if then.last_sequence == 0
-                || then.last_stored == 0
+            if earlier.last_sequence == 0
+                || earlier.last_stored == 0
                 || positions.denied.load(Ordering::Relaxed) =>
         {
             Ok(StreamChange::Continued)
         }
-        // New messages can have taken the numbers of the lost ones.
-        Ok(_) => match api.message_at(name, then.last_sequence).await {
-            Ok(Some(message)) if unix_micros(message.stored_at) > then.last_stored => {
+        // The stream is long enough, but new messages can have taken the sequences of lost ones.
+        Ok(_) => match api.message_at(name, earlier.last_sequence).await {
+            Ok(Some(message)) if unix_micros(message.stored_at) > earlier.last_stored => {
                 Ok(StreamChange::Truncated)
             }
             Err(error) if !error.is_denied() => Err(failed(error)),

@@ -2,7 +2,7 @@
 
 use time::OffsetDateTime;
 
-/// Where a delivery comes from.
+/// The data that the server encodes in the reply subject of a delivery, to which acknowledgements are sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AckSubject {
     pub(crate) stream: String,
@@ -16,10 +16,10 @@ impl AckSubject {
     /// or the newer form with `<domain>.<account hash>` before the stream.
     pub(crate) fn parse(reply: &str) -> Option<Self> {
         let rest = reply.strip_prefix("$JS.ACK.")?;
-        let tokens: Vec<&str> = rest.split('.').collect();
-        let tokens = match tokens.len() {
-            7 => tokens.as_slice(),
-            9.. => tokens.get(2..)?,
+        let all_tokens: Vec<&str> = rest.split('.').collect();
+        let tokens = match all_tokens.len() {
+            7 => all_tokens.as_slice(),
+            9.. => all_tokens.get(2..)?,
             _ => return None,
         };
         let [stream, _consumer, deliveries, sequence, _, nanos, ..] = tokens else {

@@ -1,4 +1,4 @@
-//! Settles deliveries.
+//! Settles deliveries: it acknowledges them, asks for a redelivery, sends heartbeats, or ends their redelivery.
 
 use std::{fmt, time::Duration};
 
@@ -6,16 +6,12 @@ use async_nats::Subject;
 use bytes::Bytes;
 use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle, async_trait};
 
-use crate::{
-    api::Api,
-    connection::{NatsConnection, NatsRequestError},
-    text::one_line,
-};
+use crate::{api::Api, connection::NatsRequestError, text::one_line};
 
-/// The longest reason that the server is told, in bytes.
+/// The maximum length in bytes of the reason that is sent with `+TERM`.
 const MAX_REASON: usize = 256;
 
-/// Settles one delivery. Each answer is a request, so that it is known to have arrived.
+/// The handle that settles one delivery. It waits for the server's confirmation of everything except heartbeats.
 pub(crate) struct JetStreamDelivery {
     api: Api,
     reply: Subject,
@@ -52,7 +48,7 @@ impl JetStreamDelivery {
 
 #[async_trait]
 impl DeliveryHandle for JetStreamDelivery {
-    /// The subject for acknowledgements, which any connection can use.
+    /// Returns the subject for acknowledgements, with which any connection can settle the delivery.
     fn receipt(&self) -> Option<String> {
         Some(self.reply.to_string())
     }
@@ -79,8 +75,7 @@ impl DeliveryHandle for JetStreamDelivery {
             .client
             .current()
             .ok_or_else(|| failed(&NatsRequestError::Disconnected))?;
-        let refused = |connection: &NatsConnection| connection.denial(&self.reply);
-        if let Some(text) = refused(&connection) {
+        if let Some(text) = connection.denial(&self.reply) {
             return Err(failed(&NatsRequestError::Denied(text)));
         }
         let sent = connection.publish(

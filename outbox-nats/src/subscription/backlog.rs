@@ -1,21 +1,17 @@
-//! Asks for the backlog of a durable, and notices meanwhile that the durable was changed.
+//! Reads the backlog of a durable. The same response shows whether another process has changed the durable.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::time::Duration;
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerBacklog};
 
+use super::resubscribe::ResubscribeSignal;
 use crate::{
     api::Api,
     durable::{backfill_state::BackfillState, position::DurablePosition, spec::Durable},
+    scope::MissingOwner,
 };
 
-/// Set when a consumer has to subscribe again. Its next pull returns this error.
-pub(crate) type ResubscribeSignal = Arc<OnceLock<(BrokerErrorKind, String)>>;
-
-/// Does not borrow the subscription, so that pulling goes on meanwhile.
+/// A query for a durable's backlog. It does not borrow the subscription, so pulls can continue while it runs.
 #[derive(Debug, Clone)]
 pub(crate) struct BacklogQuery {
     pub(super) api: Api,
@@ -25,23 +21,26 @@ pub(crate) struct BacklogQuery {
 }
 
 impl BacklogQuery {
-    pub(crate) async fn ask(self) -> Result<ConsumerBacklog, BrokerError> {
+    /// Reads the backlog from the server, and updates the known position. Raises the signal to subscribe again if
+    /// the durable has lost its owner or a filter.
+    pub(crate) async fn run(self) -> Result<ConsumerBacklog, BrokerError> {
         let Self {
             api,
             durable,
             position,
             resubscribe,
         } = &self;
-        let info = api.consumer(&durable.stream, &durable.name).await;
-        let info = info
+        let info = api
+            .consumer(&durable.stream, &durable.name)
+            .await
             .map_err(|error| error.while_doing(format_args!("ask for the backlog of {durable}")))?;
-        if let Err(error) = durable.check_owner(&info, true) {
-            resubscribe.get_or_init(|| (error.kind(), error.to_string()));
+        if let Err(error) = durable.check_owner(&info, MissingOwner::Refuse) {
+            resubscribe.raise(error.kind(), error.to_string());
             return Err(error);
         }
         if let Some(filter) = durable.missing_filter(&info) {
             let message = format!("{durable} no longer has the filter `{filter}`");
-            resubscribe.get_or_init(|| (BrokerErrorKind::Other, message));
+            resubscribe.raise(BrokerErrorKind::Other, message);
         }
         position.update(&info);
         let mut backlog = ConsumerBacklog::default();
@@ -54,7 +53,7 @@ impl BacklogQuery {
         Ok(backlog)
     }
 
-    /// Whether the durable had a pending backfill at its last answer.
+    /// Returns whether the durable had a pending backfill when its settings were last read.
     pub(crate) fn needed_backfill(&self) -> bool {
         let settings = self.position.settings();
         settings.is_some_and(|settings| BackfillState::read(&settings).is_pending())

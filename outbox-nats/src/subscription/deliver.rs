@@ -1,4 +1,4 @@
-//! Makes deliveries of messages.
+//! Converts received messages into deliveries for the consumer, and acknowledges those that no handler should get.
 
 use async_nats::Message;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl StreamSubscription {
-    /// Makes deliveries of what arrived.
+    /// Converts arrived messages, and returns at most `demand` deliveries.
     pub(super) async fn deliver(&mut self, demand: usize) -> Vec<Delivered> {
         // This future may be dropped at any `await`, so deliveries are kept in `self.ready`.
         while self.ready.len() < demand {
@@ -33,9 +33,10 @@ impl StreamSubscription {
                 self.arrived.pop_front();
                 continue;
             }
-            let delivered = delivered(&self.api, &self.durable.scope.namespace, message);
-            if let Some(place) = message.reply.as_deref().and_then(AckSubject::parse) {
-                self.position.delivered(place.sequence, place.stored_at);
+            let delivered = to_delivery(&self.api, &self.durable.scope.namespace, message);
+            if let Some(ack_subject) = message.reply.as_deref().and_then(AckSubject::parse) {
+                self.position
+                    .delivered(ack_subject.sequence, ack_subject.stored_at);
             }
             self.arrived.pop_front();
             self.ready.extend(delivered);
@@ -44,25 +45,31 @@ impl StreamSubscription {
         self.ready.drain(..count).collect()
     }
 
-    /// Whether the message is for no handler: the server stored it in place of the last message of a subject, or it belongs to another
-    /// namespace, or only a widened filter matches it. The last is certain only for an instance, since no other build shares its durable.
+    /// Returns whether no handler should get the message. That is so in three cases:
+    ///
+    /// - The message is a delete marker of the server.
+    /// - The message belongs to another namespace.
+    /// - Only a widened filter of an instance's durable matches the message. No other build shares such a durable.
     fn is_skipped(&self, message: &Message) -> bool {
         let mut filters = self.durable.filters.iter();
-        if self.durable.instance.is_some() && !filters.any(|it| matches(it, &message.subject)) {
+        if self.durable.instance.is_some()
+            && !filters.any(|filter| matches(filter, &message.subject))
+        {
             return true;
         }
         message.headers.as_ref().is_some_and(|headers| {
-            headers.get(wire::MARKER).is_some()
-                || headers.get(namespace::HEADER).is_some()
-                    && self.durable.matches_any_namespace(&message.subject)
+            let is_delete_marker = headers.get(wire::MARKER).is_some();
+            let has_namespace = headers.get(namespace::HEADER).is_some();
+            is_delete_marker
+                || (has_namespace && self.durable.matches_any_namespace(&message.subject))
         })
     }
 }
 
-/// Makes a delivery of a message; `None` if it is none.
-fn delivered(api: &Api, namespace: &Namespace, message: &Message) -> Option<Delivered> {
+/// Converts a message into a delivery. Returns `None` if its reply subject shows that no stream has delivered it.
+fn to_delivery(api: &Api, namespace: &Namespace, message: &Message) -> Option<Delivered> {
     let reply = message.reply.clone()?;
-    let Some(delivery) = AckSubject::parse(&reply) else {
+    let Some(ack_subject) = AckSubject::parse(&reply) else {
         tracing::warn!(
             "a message on `{}` that no stream delivered is ignored",
             one_line(&message.subject, 200)
@@ -81,18 +88,23 @@ fn delivered(api: &Api, namespace: &Namespace, message: &Message) -> Option<Deli
             message.payload.clone(),
             namespace,
         ),
-        origin: origin(delivery.stream, delivery.sequence, delivery.stored_at),
-        deliveries: delivery.deliveries,
+        origin: origin(
+            ack_subject.stream,
+            ack_subject.sequence,
+            ack_subject.stored_at,
+        ),
+        deliveries: ack_subject.deliveries,
         replay: None,
         handle: Box::new(JetStreamDelivery::new(api.clone(), reply)),
     })
 }
 
-/// Whether only a widened filter matches the subject, so that no build of the consumer has asked for the message.
+/// Returns whether only a widened filter matches the subject, so that no build of the consumer has a handler for it.
 ///
-/// The server is asked after the delivery. So a build that adds the subject later gets the message by its backfill.
+/// The durable's filters are read after the delivery. So if a build adds the subject later, its backfill includes this
+/// message.
 async fn is_unsubscribed(api: &Api, durable: &Durable, subject: &str) -> bool {
-    let any_matches = |filters: &[String]| filters.iter().any(|it| matches(it, subject));
+    let any_matches = |filters: &[String]| filters.iter().any(|filter| matches(filter, subject));
     if any_matches(&durable.filters) {
         return false;
     }

@@ -1,45 +1,45 @@
-//! How many messages have been asked for and have not arrived.
+//! Counts the messages that were requested from the server and have not arrived.
 
 use std::collections::BTreeMap;
 
-/// Counts what the server may still send for the pull requests of one inbox.
+/// The number of messages that the server may still send for the pull requests of one inbox.
 ///
-/// The server shares messages out among open requests, so which request a message answers is not
-/// known; only the total is. It is exact: a message takes one off, and the status that ends a
-/// request says how many of it were still open.
+/// A message does not show which request it answers, so only the total is known. The total is exact: each message
+/// lowers it by one, and the status that ends a request has the number of its undelivered messages.
 #[derive(Debug, Default)]
 pub(super) struct PullDemand {
     outstanding: usize,
     /// The batch size of each request that has not been ended by a status.
     requests: BTreeMap<u64, usize>,
-    next: u64,
+    last_number: u64,
 }
 
 impl PullDemand {
-    /// How many more to ask for, if it is worth a request: `wanted` counts those asked for before.
+    /// Returns how many messages to request so that `wanted` messages are outstanding. While some are outstanding, it
+    /// returns `None` for less than a quarter of `wanted`, which avoids one request per message.
     pub(super) fn shortfall(&self, wanted: usize) -> Option<usize> {
         let missing = wanted.saturating_sub(self.outstanding);
-        let worth = if self.outstanding == 0 {
+        let min_batch = if self.outstanding == 0 {
             1
         } else {
             (wanted / 4).max(1)
         };
-        (missing >= worth).then_some(missing)
+        (missing >= min_batch).then_some(missing)
     }
 
-    /// A number for the next request.
+    /// Returns a new number, which identifies a request in its reply subject.
     pub(super) fn next_number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
+        self.last_number += 1;
+        self.last_number
     }
 
-    /// A request was sent.
+    /// Records that a request for `batch` messages was sent.
     pub(super) fn requested(&mut self, number: u64, batch: usize) {
         self.outstanding += batch;
         self.requests.insert(number, batch);
     }
 
-    /// A message arrived.
+    /// Records that a message has arrived.
     pub(super) fn arrived(&mut self) {
         self.outstanding = self.outstanding.saturating_sub(1);
         if self.outstanding == 0 {
@@ -47,7 +47,7 @@ impl PullDemand {
         }
     }
 
-    /// A status ended a request; `left` is how many messages of it were still to come.
+    /// Records that the server has ended a request, with `left` of its messages undelivered.
     pub(super) fn ended(&mut self, number: u64, left: Option<usize>) {
         let Some(batch) = self.requests.remove(&number) else {
             return;
@@ -55,11 +55,11 @@ impl PullDemand {
         self.outstanding = self
             .outstanding
             .saturating_sub(left.unwrap_or(0).min(batch));
-        // No more can be open than the open requests asked for.
+        // A status can lack the number of undelivered messages. This bound keeps the count from staying too high.
         self.outstanding = self.outstanding.min(self.requests.values().sum());
     }
 
-    /// Nothing that was asked for before is to be expected.
+    /// Forgets all open requests, because the server will not answer them.
     pub(super) fn reset(&mut self) {
         self.outstanding = 0;
         self.requests.clear();
@@ -69,8 +69,8 @@ impl PullDemand {
         self.outstanding
     }
 
-    /// The most messages that may be in flight: those asked for, and of each request a heartbeat
-    /// and its end.
+    /// Returns an upper bound for what the server may still send: the outstanding messages, and one heartbeat and one
+    /// final status per request.
     pub(super) fn most_in_flight(&self) -> u64 {
         let most = self.outstanding + 2 * self.requests.len() + 1;
         u64::try_from(most).unwrap_or(u64::MAX)
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(demand.shortfall(16), Some(4));
         demand.requested(2, 4);
         assert_eq!(demand.outstanding(), 16);
-        // The first request expires with ten of its sixteen unanswered, the second got two.
+        // The first request expires with twelve of its sixteen messages undelivered.
         demand.arrived();
         demand.arrived();
         demand.ended(1, Some(12));

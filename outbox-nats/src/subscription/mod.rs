@@ -1,19 +1,33 @@
-//! Delivering: messages are pulled, a few at a time, as many as there is demand for.
+//! Pulls the messages of one durable, and never requests more messages than the caller can take.
 //!
-//! async-nats' own pull streams prefetch, never end when their consumer is gone, and lose a wake-up
-//! in some versions; so the pull protocol is spoken here, over an inbox that lives as long as a
-//! connection. What can go wrong, and what happens:
+//! This module implements the pull protocol itself. The pull streams of async-nats fetch ahead, do not end when their
+//! consumer is deleted, and lose a wake-up in some versions. Here, "inbox" means the NATS subscription on which the
+//! server answers pull requests. An inbox lives as long as its connection.
 //!
-//! | what | then |
-//! |---|---|
-//! | the connection breaks | a new inbox on the next connection asks at once |
-//! | the server falls silent about a request (a lost leader) | after two missed heartbeats the durable is looked up and asked again |
-//! | no responders | the durable is looked up: if it is there, a pause and another request |
-//! | the stream has lost its last messages, and the durable is ahead of it | both are compared after each new connection or leader; [`pull`](Subscription::pull) returns an error, and subscribing again creates the durable again |
-//! | the durable or its stream is gone | [`pull`](Subscription::pull) returns an error; subscribing again creates it, unless the topology is only verified |
-//! | the durable has another owner, or lacks a filter | [`pending`](Subscription::pending) notices it, and [`pull`](Subscription::pull) returns an error; subscribing again is refused, or adds the filter |
-//! | messages waited unread here for half of the ack wait | they are dropped: others have them by now |
-//! | a stored message has headers that end our connection | see the source of `unreadable` |
+//! # States
+//!
+//! The state follows from three fields of [`StreamSubscription`]. The first row that applies is the current state.
+//!
+//! | state | condition | action | entered when |
+//! |---|---|---|---|
+//! | disconnected | `inbox` is `None` | opens an inbox on the next connection | the connection ends; also at the start |
+//! | paused | `paused_until` is in the future | only receives | the server ends a request early, or a request fails |
+//! | unverified | `needs_lookup` is set | looks up the durable | a request has no responders, or misses two heartbeats |
+//! | pulling | otherwise | keeps requests open for the demand | an inbox is open, a pause ends, or a lookup succeeds |
+//!
+//! # Failures
+//!
+//! In these cases [`pull`](Subscription::pull) returns an error, and the caller subscribes again:
+//!
+//! | failure | noticed by | the new subscription |
+//! |---|---|---|
+//! | The durable or its stream is deleted | a status, or the lookup | creates it, unless the topology is only verified |
+//! | The stream has lost its last messages | a check after each new connection or leader | creates the durable again |
+//! | The durable has another owner | [`pending`](Subscription::pending) | is refused |
+//! | The durable lacks a filter | [`pending`](Subscription::pending) | adds the filter |
+//!
+//! Messages that have waited here for half of the ack wait are dropped, and the server redelivers them. The module
+//! `unreadable` deals with messages whose headers break the connection.
 
 mod ack_subject;
 mod acknowledge;
@@ -21,6 +35,7 @@ mod backlog;
 mod deliver;
 mod demand;
 mod pull_inbox;
+mod resubscribe;
 mod status;
 mod steps;
 mod unreadable;
@@ -39,33 +54,36 @@ use outbox_core::broker::{
 use serde_json::Value;
 
 use self::{
-    pull_inbox::{Arrival, PullInbox, PullTiming},
+    pull_inbox::{Arrival, PullInbox, PullKind, PullTiming},
     unreadable::ConnectionLosses,
 };
 use crate::{
     api::{Api, ConsumerInfo},
     durable::{
-        backfill::BackfillReader, position::DurablePosition, spec::Durable,
+        backfill::{BackfillReader, PageContent},
+        position::DurablePosition,
+        spec::Durable,
         truncation::TruncationCheck,
     },
 };
 
-pub(crate) use self::acknowledge::JetStreamDelivery;
 pub(crate) use self::{
-    ack_subject::AckSubject,
-    backlog::{BacklogQuery, ResubscribeSignal},
+    ack_subject::AckSubject, acknowledge::JetStreamDelivery, backlog::BacklogQuery,
+    resubscribe::ResubscribeSignal,
 };
 
-/// Short, since a request that outlives its silent network swallows a message until the ack wait.
+/// The time after which the server ends a pull request. It is short, because a request can outlive a broken network. A
+/// message that the server sends for such a request returns only after the ack wait.
 const REQUEST_EXPIRY: Duration = Duration::from_secs(8);
+/// The interval at which the server confirms that an idle pull request is still open.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// How long the end of a subscription, or of a request that has expired, may take.
+/// The longest wait for the server to confirm the end of a subscription or of its pull requests.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The deliveries of one durable.
+/// A subscription to one durable, in one stream.
 ///
-/// Dropping it without [`close`](Subscription::close) leaves what has already been sent to wait for
-/// the ack wait.
+/// If it is dropped without [`close`](Subscription::close), the messages that the server has already sent are
+/// redelivered only after the ack wait.
 pub(crate) struct StreamSubscription {
     api: Api,
     durable: Durable,
@@ -73,22 +91,24 @@ pub(crate) struct StreamSubscription {
     timing: PullTiming,
     pull_subject: Subject,
     inbox: Option<PullInbox>,
+    /// The messages that were read from the inbox, and are not yet converted to deliveries.
     arrived: VecDeque<Message>,
-    /// Deliveries for the next pull: those that a dropped pull had prepared, and messages that were read from the
-    /// stream because the server cannot deliver them.
+    /// The deliveries for the next pull. A cancelled pull has prepared them, or the search for unreadable messages has
+    /// found them.
     ready: VecDeque<Delivered>,
     losses: ConnectionLosses,
-    /// When new pull requests are to expire; `None` for their usual life.
-    expires_at: Option<Instant>,
-    /// When arrivals were last looked at.
+
+    /// The time at which a pull last checked for arrivals. It shows how long messages can have waited here.
     last_polled: Instant,
+    /// The time before which no pull request is sent.
     paused_until: Option<Instant>,
-    /// There was a connection before.
+    /// An inbox has been open before, so the next inbox follows a lost connection.
     has_connected: bool,
     truncation_check: TruncationCheck,
     backfill: BackfillReader,
     resubscribe: ResubscribeSignal,
-    /// The durable is to be looked up before it is asked again.
+    /// The server has not answered a pull request. The durable may be deleted, so it is looked up before the next
+    /// request.
     needs_lookup: bool,
 }
 
@@ -122,7 +142,6 @@ impl StreamSubscription {
             max_batch: limit("max_batch")
                 .and_then(|batch| usize::try_from(batch).ok())
                 .unwrap_or(usize::MAX),
-            no_wait: false,
         };
         Self {
             api,
@@ -134,7 +153,7 @@ impl StreamSubscription {
             arrived: VecDeque::new(),
             ready: VecDeque::new(),
             losses: ConnectionLosses::default(),
-            expires_at: None,
+
             last_polled: Instant::now(),
             paused_until: None,
             has_connected: false,
@@ -144,9 +163,7 @@ impl StreamSubscription {
             needs_lookup: false,
         }
     }
-}
 
-impl StreamSubscription {
     pub(crate) fn backlog_query(&self) -> BacklogQuery {
         BacklogQuery {
             api: self.api.clone(),
@@ -156,28 +173,33 @@ impl StreamSubscription {
         }
     }
 
-    /// Waits for messages.
-    async fn next(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
+    /// Repeats the steps of a pull until there is at least one delivery. Returns at most `demand` deliveries.
+    async fn next_deliveries(
+        &mut self,
+        demand: usize,
+        kind: PullKind,
+    ) -> Result<Vec<Delivered>, BrokerError> {
         loop {
-            self.check_unchanged()?;
+            self.resubscribe.check()?;
             self.truncation_check.check(&self.durable)?;
             self.drop_stale()?;
-            self.listen().await?;
-            self.gather()?;
+            self.ensure_inbox().await?;
+            self.drain_inbox()?;
             if !(self.arrived.is_empty() && self.ready.is_empty()) {
-                let ready = self.deliver(demand).await;
-                if !ready.is_empty() {
-                    return Ok(ready);
+                let deliveries = self.deliver(demand).await;
+                if !deliveries.is_empty() {
+                    return Ok(deliveries);
                 }
             }
-            self.ask(demand).await?;
-            self.wait().await?;
+            self.request_messages(demand, kind).await?;
+            self.wait_for_arrival().await?;
         }
     }
 
-    /// Waits until no pull request is open, so that nothing is sent any more.
-    async fn end_requests(&mut self) -> Result<(), BrokerError> {
-        match tokio::time::timeout(END_TIMEOUT, self.expired()).await {
+    /// Waits until no pull request is open, so that no message arrives while the caller is not pulling. If the server
+    /// does not confirm that in time, the inbox is dropped.
+    async fn finish_requests(&mut self) -> Result<(), BrokerError> {
+        match tokio::time::timeout(END_TIMEOUT, self.receive_outstanding()).await {
             Ok(expired) => expired,
             Err(_) => {
                 tracing::debug!("{self}: the end of a pull request was not confirmed");
@@ -187,13 +209,13 @@ impl StreamSubscription {
         }
     }
 
-    /// Waits until the server has reported each pull request as expired.
-    async fn expired(&mut self) -> Result<(), BrokerError> {
+    /// Handles arrivals until each open pull request is fulfilled or has expired.
+    async fn receive_outstanding(&mut self) -> Result<(), BrokerError> {
         while let Some(inbox) = &mut self.inbox
             && inbox.demand.outstanding() > 0
         {
             let arrival = inbox.next().await;
-            self.take(arrival)?;
+            self.handle_arrival(arrival)?;
         }
         Ok(())
     }
@@ -202,9 +224,7 @@ impl StreamSubscription {
 #[async_trait]
 impl Subscription for StreamSubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        self.expires_at = None;
-        self.timing.no_wait = false;
-        self.next(demand.max(1)).await
+        self.next_deliveries(demand.max(1), PullKind::Normal).await
     }
 
     async fn pull_within(
@@ -213,31 +233,28 @@ impl Subscription for StreamSubscription {
         within: Duration,
     ) -> Result<Vec<Delivered>, BrokerError> {
         if !within.is_zero() {
-            self.expires_at = Some(Instant::now() + within);
-            self.timing.no_wait = false;
-            let next = tokio::time::timeout(within, self.next(demand.max(1))).await;
-            if let Ok(pulled) = next {
+            let kind = PullKind::Until(Instant::now() + within);
+            let pull = self.next_deliveries(demand.max(1), kind);
+            if let Ok(pulled) = tokio::time::timeout(within, pull).await {
                 return pulled;
             }
         }
-        self.end_requests().await?;
+        self.finish_requests().await?;
         Ok(self.deliver(demand.max(1)).await)
     }
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        self.check_unchanged()?;
-        // An ordered consumer that misses messages makes only this call, also after a lost connection.
+        self.resubscribe.check()?;
+        // An ordered consumer may call only this method, so this method must also replace the inbox of a lost
+        // connection.
         if self.api.client.current().is_some() {
-            self.listen().await?;
+            self.ensure_inbox().await?;
         }
         let missing = demand.saturating_sub(self.arrived.len() + self.ready.len());
         if missing > 0 {
-            self.timing.no_wait = true;
-            let asked = self.ask(missing).await;
-            self.timing.no_wait = false;
-            asked?;
+            self.request_messages(missing, PullKind::NoWait).await?;
         }
-        self.end_requests().await?;
+        self.finish_requests().await?;
         Ok(self.deliver(demand).await)
     }
 
@@ -246,7 +263,7 @@ impl Subscription for StreamSubscription {
         let mut inbox = self.inbox.take();
         let rest = async {
             let inbox = inbox.as_mut()?;
-            inbox.end(&self.pull_subject).await.ok()?;
+            inbox.unsubscribe(&self.pull_subject).await.ok()?;
             loop {
                 match inbox.next().await {
                     Arrival::Message(message) => self.arrived.push_back(*message),
@@ -271,13 +288,18 @@ impl Subscription for StreamSubscription {
         max: usize,
         in_order: bool,
     ) -> Result<Vec<(WireMessage, StreamPosition)>, BrokerError> {
+        let content = if in_order {
+            PageContent::AllSubjects
+        } else {
+            PageContent::AddedSubjects
+        };
         self.backfill
-            .next_page(&self.api, &self.durable, max, in_order)
+            .next_page(&self.api, &self.durable, max, content)
             .await
     }
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
-        Box::pin(self.backlog_query().ask())
+        Box::pin(self.backlog_query().run())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where the messages of a subscription arrive, on one connection.
+//! Sends pull requests on one connection, and receives the messages and statuses that answer them.
 
 use std::{
     sync::Arc,
@@ -8,40 +8,69 @@ use std::{
 use async_nats::{Message, Subject, Subscriber};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{ack_subject::AckSubject, demand::PullDemand, status::PullStatus};
 use crate::connection::{NatsConnection, NatsRequestError};
 
-/// The shortest life of a pull request: with a life of zero, the server would never end it.
-const SHORTEST: Duration = Duration::from_millis(5);
+/// The shortest expiry of a pull request. The server would never end a request with an expiry of zero.
+const MIN_EXPIRY: Duration = Duration::from_millis(5);
 
-/// How long a pull request lives, and how often the server says that it still does.
+/// The expiry, heartbeat interval and size limit of a durable's pull requests.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PullTiming {
     pub(super) expires: Duration,
     pub(super) heartbeat: Duration,
-    /// The most messages that the durable lets a request ask for.
+    /// The largest batch that the durable's settings allow per request.
     pub(super) max_batch: usize,
-    /// The request is for what waits in the stream now.
-    pub(super) no_wait: bool,
+}
+
+/// How long a pull request may wait at the server for messages.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum PullKind {
+    /// The request waits for [`PullTiming::expires`].
+    Normal,
+    /// The request expires at this time at the latest.
+    Until(Instant),
+    /// The request gets only the messages that are in the stream now.
+    NoWait,
+}
+
+/// The decision whether to send a pull request.
+#[derive(Debug)]
+pub(super) enum PullDecision {
+    /// Request this number of messages.
+    Request(usize),
+    /// The open requests cover enough of the demand.
+    Covered,
+    /// The server has stopped sending heartbeats for the open requests.
+    ServerSilent,
+    /// The server has denied a permission that pulling needs, with this text.
+    Denied(Arc<str>),
 }
 
 impl PullTiming {
-    /// The same for a request that is to expire at `end`.
-    pub(super) fn until(mut self, end: Option<Instant>) -> Self {
-        if let Some(end) = end {
-            let left = end.saturating_duration_since(Instant::now());
-            self.expires = self.expires.min(left.max(SHORTEST));
-            // The server refuses a heartbeat of more than half the life, and a short request needs none.
-            if self.expires < self.heartbeat * 2 {
-                self.heartbeat = Duration::ZERO;
-            }
+    /// Shortens the expiry for a request that has to end at `deadline`.
+    fn until(mut self, deadline: Instant) -> Self {
+        let left = deadline.saturating_duration_since(Instant::now());
+        self.expires = self.expires.min(left.max(MIN_EXPIRY));
+        // The server refuses a heartbeat interval of more than half the expiry, and a short request needs no heartbeat.
+        if self.expires < self.heartbeat * 2 {
+            self.heartbeat = Duration::ZERO;
         }
         self
     }
 
-    /// Silence for so long means that nobody works on the requests any more.
+    /// Returns the body of a request for `batch` messages that waits at the server.
+    fn waiting_request(&self, batch: usize) -> Value {
+        json!({
+            "batch": batch,
+            "expires": nanos(self.expires),
+            "idle_heartbeat": nanos(self.heartbeat),
+        })
+    }
+
+    /// Returns the time without any arrival after which the open requests count as lost: two heartbeats and a margin.
     fn silence_timeout(&self) -> Duration {
         self.heartbeat * 2 + Duration::from_secs(1)
     }
@@ -52,10 +81,11 @@ impl PullTiming {
 pub(super) enum Arrival {
     Message(Box<Message>),
     Status(PullStatus),
-    /// The connection is over.
+    /// The inbox's subscription has ended, because the connection was lost or after [`PullInbox::unsubscribe`].
     Closed,
 }
 
+/// The NATS subscription on which the server answers the pull requests of one durable.
 #[derive(Debug)]
 pub(super) struct PullInbox {
     pub(super) connection: Arc<NatsConnection>,
@@ -63,9 +93,10 @@ pub(super) struct PullInbox {
     /// The prefix of the reply subjects of requests, with its dot.
     prefix: String,
     pub(super) demand: PullDemand,
+    /// The time of the last message or status, or of the request that ended an idle period.
     last_arrival: Instant,
-    /// How many messages were read, statuses included.
-    read: u64,
+    /// The number of messages and statuses that were read from the subscription.
+    received_count: u64,
 }
 
 impl PullInbox {
@@ -83,26 +114,42 @@ impl PullInbox {
             prefix,
             demand: PullDemand::default(),
             last_arrival: Instant::now(),
-            read: 0,
+            received_count: 0,
         })
     }
 
-    /// Asks for `batch` more messages.
-    pub(super) async fn ask(
+    /// Decides whether to send a pull request to `subject`, for a caller that wants `demand` messages.
+    pub(super) fn decide(
+        &self,
+        subject: &Subject,
+        demand: usize,
+        timing: &PullTiming,
+    ) -> PullDecision {
+        if let Some(text) = self.denial().or_else(|| self.connection.denial(subject)) {
+            return PullDecision::Denied(text);
+        }
+        if self.is_silent(timing) {
+            return PullDecision::ServerSilent;
+        }
+        match self.demand.shortfall(demand) {
+            Some(batch) => PullDecision::Request(batch),
+            None => PullDecision::Covered,
+        }
+    }
+
+    /// Sends a pull request for `batch` more messages, or for as many as the durable allows.
+    pub(super) async fn request(
         &mut self,
         subject: &Subject,
         batch: usize,
         timing: &PullTiming,
+        kind: PullKind,
     ) -> Result<(), NatsRequestError> {
         let batch = batch.min(timing.max_batch);
-        let request = if timing.no_wait {
-            json!({ "batch": batch, "no_wait": true })
-        } else {
-            json!({
-                "batch": batch,
-                "expires": nanos(timing.expires),
-                "idle_heartbeat": nanos(timing.heartbeat),
-            })
+        let request = match kind {
+            PullKind::Normal => timing.waiting_request(batch),
+            PullKind::Until(deadline) => timing.until(deadline).waiting_request(batch),
+            PullKind::NoWait => json!({ "batch": batch, "no_wait": true }),
         };
         let number = self.demand.next_number();
         let reply = format!("{}{number}", self.prefix);
@@ -118,34 +165,36 @@ impl PullInbox {
                 Duration::from_secs(5),
             )
             .await?;
-        // Counted only now: nothing is lost if this future is dropped before.
+        // The request is counted after it is sent. Otherwise a cancelled call would leave a demand that no request
+        // covers.
         self.demand.requested(number, batch);
         Ok(())
     }
 
-    /// The arrivals that are not read yet.
-    pub(super) fn ready(&mut self) -> Option<Arrival> {
+    /// Returns the next arrival if one has been received, without waiting.
+    pub(super) fn try_next(&mut self) -> Option<Arrival> {
         self.subscriber
             .next()
             .now_or_never()
-            .map(|message| self.sort(message))
+            .map(|message| self.classify(message))
     }
 
     /// Waits for the next arrival.
     pub(super) async fn next(&mut self) -> Arrival {
         let message = self.subscriber.next().await;
-        self.sort(message)
+        self.classify(message)
     }
 
-    fn sort(&mut self, message: Option<Message>) -> Arrival {
+    /// Tells a delivery from a status, and updates the count of outstanding messages.
+    fn classify(&mut self, message: Option<Message>) -> Arrival {
         let Some(message) = message else {
             return Arrival::Closed;
         };
         self.last_arrival = Instant::now();
-        self.read += 1;
-        // A stored message may carry any status line that its publisher liked; only its reply
-        // subject tells that it is a delivery.
-        let delivered = message
+        self.received_count += 1;
+        // A publisher can store a message with any status line. So only the reply subject tells a delivery from a
+        // status.
+        let is_delivery = message
             .reply
             .as_ref()
             .is_some_and(|reply| AckSubject::parse(reply).is_some());
@@ -153,7 +202,7 @@ impl PullInbox {
             .subject
             .strip_prefix(self.prefix.as_str())
             .and_then(|number| number.parse().ok());
-        match (delivered, number, PullStatus::of(&message)) {
+        match (is_delivery, number, PullStatus::of(&message)) {
             (false, Some(number), Some(status)) => {
                 match &status {
                     PullStatus::Ended { left } | PullStatus::Paused { left, .. } => {
@@ -173,33 +222,36 @@ impl PullInbox {
         }
     }
 
-    /// Whether requests are open and the server has been silent about them for too long.
-    pub(super) fn is_silent(&self, timing: &PullTiming) -> bool {
+    /// Returns whether requests are open and the server has sent nothing for too long.
+    fn is_silent(&self, timing: &PullTiming) -> bool {
         self.demand.outstanding() > 0 && self.last_arrival.elapsed() > timing.silence_timeout()
     }
 
-    /// Why the server refuses this inbox, if it does.
-    pub(super) fn refused(&self) -> Option<Arc<str>> {
+    /// Returns the server's error text if the server has denied the subscription of this inbox.
+    fn denial(&self) -> Option<Arc<str>> {
         self.connection.denial(&format!("{}*", self.prefix))
     }
 
-    /// Ends the subscription. Messages in flight still arrive, and then [`Arrival::Over`].
+    /// Ends the subscription. Messages in flight still arrive, followed by [`Arrival::Closed`].
     ///
-    /// async-nats' own drain forgets a subscription with the next thing that it does after telling the
-    /// server, and drops what the server had sent by then. So both are told to end it after a number
-    /// of messages that is beyond all that may be in flight, and what is missing to that number is
-    /// filled up with refusals: a pull request that cannot be read is answered with a status. Server
-    /// and client count the same messages, so nothing is sent that is not received.
-    pub(super) async fn end(&mut self, subject: &Subject) -> Result<(), NatsRequestError> {
+    /// The `drain` of async-nats forgets a subscription too early, and drops messages that the server has already sent.
+    /// So server and client are both told to end the subscription after a number of messages that exceeds all that can
+    /// be in flight. Invalid pull requests then fill up that number, since the server answers each one with a status.
+    /// Server and client count the same messages, so the client receives everything that the server sends.
+    pub(super) async fn unsubscribe(&mut self, subject: &Subject) -> Result<(), NatsRequestError> {
         if self.demand.outstanding() == 0 {
             let ended = self.subscriber.unsubscribe().await;
             return ended.map_err(|_| NatsRequestError::Disconnected);
         }
         let more = self.demand.most_in_flight();
-        let ended = self.subscriber.unsubscribe_after(self.read + more).await;
+        let ended = self
+            .subscriber
+            .unsubscribe_after(self.received_count + more)
+            .await;
         ended.map_err(|_| NatsRequestError::Disconnected)?;
         for _ in 0..more {
-            let (reply, unreadable) = (format!("{}0", self.prefix), Bytes::from_static(b"{"));
+            let reply = format!("{}0", self.prefix);
+            let unreadable = Bytes::from_static(b"{");
             self.connection
                 .publish(
                     subject.clone(),

@@ -1,41 +1,41 @@
-//! The status messages of a pull request.
+//! Interprets the status messages with which the server reports on a pull request.
 
 use async_nats::{HeaderMap, Message};
 
 use crate::text::one_line;
 
-/// A status message, reduced to what follows from it.
+/// The meaning of a status message for the subscription.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PullStatus {
-    /// The request is alive.
+    /// The request is still open, and the server has no message for it.
     Heartbeat,
-    /// The request is over; `left` of its messages were still to come.
+    /// The request has ended normally, with `left` of its messages undelivered.
     Ended { left: Option<usize> },
-    /// The request is over, and the next one should wait a moment.
+    /// The server has ended the request early, and the next request should follow after a pause.
     Paused { left: Option<usize>, why: String },
-    /// Nobody answers: no leader, or no consumer.
+    /// No server has taken the request, because the durable has no leader or does not exist.
     NoResponders,
-    /// The consumer is gone.
+    /// The durable was deleted.
     Deleted,
-    /// The consumer cannot be pulled from.
+    /// The server refuses the pull requests, for example because the durable is a push consumer.
     Unusable { why: String },
 }
 
 impl PullStatus {
     pub(super) fn of(message: &Message) -> Option<Self> {
         let code = message.status?.as_u16();
-        // Any client that knows the inbox can write it.
+        // Any client that knows the inbox can send a description, so it is escaped and shortened for the logs.
         let why = one_line(message.description.as_deref().unwrap_or_default(), 200);
         let left = message.headers.as_ref().and_then(pending);
         let lower = why.to_ascii_lowercase();
         Some(match code {
             100 => Self::Heartbeat,
-            // No messages, expired, batch completed, message larger than asked for.
+            // 404 means that there are no messages, and 408 that the request has expired.
             404 | 408 => Self::Ended { left },
             409 if lower.contains("consumer deleted") => Self::Deleted,
             409 if lower.contains("push based") => Self::Unusable { why },
             409 if lower.contains("batch completed") => Self::Ended { left },
-            // Leadership change, server shutdown, a limit of the consumer, and what is new to us.
+            // The other causes include a new leader, the server's shutdown, and a limit of the durable.
             409 | 423 => Self::Paused { left, why },
             503 => Self::NoResponders,
             400 => Self::Unusable { why },

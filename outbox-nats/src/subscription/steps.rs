@@ -1,4 +1,4 @@
-//! The steps of a pull.
+//! Implements the steps that a pull repeats. The parent module describes the states that these steps change.
 
 use std::{
     fmt,
@@ -9,7 +9,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
 use super::{
     StreamSubscription,
-    pull_inbox::{Arrival, PullInbox},
+    pull_inbox::{Arrival, PullDecision, PullInbox, PullKind},
     status::PullStatus,
 };
 
@@ -17,13 +17,15 @@ const SHORT_PAUSE: Duration = Duration::from_millis(250);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 impl StreamSubscription {
-    /// Puts an arrival where it belongs.
-    pub(super) fn take(&mut self, arrival: Arrival) -> Result<(), BrokerError> {
+    /// Buffers a message, or changes the subscription's state after a status or the end of the connection.
+    pub(super) fn handle_arrival(&mut self, arrival: Arrival) -> Result<(), BrokerError> {
         match arrival {
             Arrival::Message(message) => self.arrived.push_back(*message),
             Arrival::Closed => {
-                if let Some(inbox) = self.inbox.take() {
-                    self.losses.connection_lost(inbox.demand.outstanding() > 0);
+                if let Some(inbox) = self.inbox.take()
+                    && inbox.demand.outstanding() > 0
+                {
+                    self.losses.record();
                 }
             }
             Arrival::Status(PullStatus::Heartbeat | PullStatus::Ended { .. }) => {}
@@ -31,7 +33,7 @@ impl StreamSubscription {
                 tracing::info!("{self}: the server ended a pull request: {why}");
                 // A new leader may have fewer messages than the last one.
                 if why.to_ascii_lowercase().contains("leader") {
-                    self.compare();
+                    self.start_truncation_check();
                 }
                 self.paused_until = Some(Instant::now() + SHORT_PAUSE);
             }
@@ -52,32 +54,26 @@ impl StreamSubscription {
         Ok(())
     }
 
-    fn compare(&mut self) {
+    fn start_truncation_check(&mut self) {
         self.truncation_check
             .start(&self.api, &self.durable, &self.position);
     }
 
-    /// Fails if the durable was changed, so that the caller subscribes again.
-    pub(super) fn check_unchanged(&self) -> Result<(), BrokerError> {
-        match self.resubscribe.get() {
-            Some((kind, message)) => Err(BrokerError::new(*kind, message.as_str())),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn gather(&mut self) -> Result<(), BrokerError> {
-        while let Some(arrival) = self.inbox.as_mut().and_then(PullInbox::ready) {
-            self.take(arrival)?;
+    /// Handles all arrivals that the inbox has already received, without waiting.
+    pub(super) fn drain_inbox(&mut self) -> Result<(), BrokerError> {
+        while let Some(arrival) = self.inbox.as_mut().and_then(PullInbox::try_next) {
+            self.handle_arrival(arrival)?;
         }
         Ok(())
     }
 
-    /// Drops what may have waited here for longer than its ack wait: nobody looked for a while.
+    /// Drops the buffered messages if no pull has run for half of the ack wait. The server may redeliver them to
+    /// another process before a handler here could finish them.
     pub(super) fn drop_stale(&mut self) -> Result<(), BrokerError> {
-        let gap = self.last_polled.elapsed();
+        let idle_time = self.last_polled.elapsed();
         self.last_polled = Instant::now();
-        if gap > self.durable.ack_wait / 2 {
-            self.gather()?;
+        if idle_time > self.durable.ack_wait / 2 {
+            self.drain_inbox()?;
             if !self.arrived.is_empty() {
                 tracing::warn!(
                     "{self}: {} messages waited too long here and will be delivered again",
@@ -89,35 +85,36 @@ impl StreamSubscription {
         Ok(())
     }
 
-    /// Opens an inbox on the present connection, if there is none.
-    pub(super) async fn listen(&mut self) -> Result<(), BrokerError> {
+    /// Opens an inbox if there is none, and waits for a connection if necessary.
+    pub(super) async fn ensure_inbox(&mut self) -> Result<(), BrokerError> {
         if self.inbox.is_some() {
             return Ok(());
         }
         let connection = self.api.client.connected().await?;
-        if self.losses.are_suspicious() {
-            let found = self.losses.look_into(&self.api, &self.durable).await;
+        if self.losses.is_search_due() {
+            let found = self.losses.search(&self.api, &self.durable).await;
             self.ready.extend(found);
         }
         match PullInbox::open(connection).await {
             Ok(inbox) => {
                 self.inbox = Some(inbox);
-                if std::mem::replace(&mut self.has_connected, true) {
-                    self.compare();
+                // The connection may have ended because the server crashed and lost messages.
+                if self.has_connected {
+                    self.start_truncation_check();
                 }
+                self.has_connected = true;
             }
-            // The connection has just ended; wait for the next.
+            // The connection has just ended. The pause gives the client time to replace it.
             Err(_) => tokio::time::sleep(SHORT_PAUSE).await,
         }
         Ok(())
     }
 
-    /// Looks the durable up after something strange; `false` if it does not answer. It is not asked
-    /// for messages until it does: they might be sent to where nobody hears them.
-    async fn look_up(&mut self) -> Result<bool, BrokerError> {
-        if !self.needs_lookup {
-            return Ok(true);
-        }
+    /// Checks that the durable still exists, and clears `needs_lookup` unless the server fails to answer.
+    ///
+    /// No pull request is sent before that. The server might send its messages over a dead route, and they would
+    /// return only after the ack wait.
+    async fn look_up_durable(&mut self) -> Result<(), BrokerError> {
         match self
             .api
             .consumer(&self.durable.stream, &self.durable.name)
@@ -130,15 +127,21 @@ impl StreamSubscription {
                 tracing::warn!("{self} cannot be looked up: {error}");
                 self.paused_until = Some(Instant::now() + LONG_PAUSE);
             }
+            // Without the permission for the lookup, only the next pull request can tell.
             Ok(_) | Err(_) => {
                 self.needs_lookup = false;
-                self.compare();
+                self.start_truncation_check();
             }
         }
-        Ok(!self.needs_lookup)
+        Ok(())
     }
 
-    pub(super) async fn ask(&mut self, demand: usize) -> Result<(), BrokerError> {
+    /// Sends a pull request if the subscription's state allows one, and the open requests do not cover `demand`.
+    pub(super) async fn request_messages(
+        &mut self,
+        demand: usize,
+        kind: PullKind,
+    ) -> Result<(), BrokerError> {
         if self
             .paused_until
             .is_some_and(|until| until > Instant::now())
@@ -146,57 +149,64 @@ impl StreamSubscription {
             return Ok(());
         }
         self.paused_until = None;
-        if !self.look_up().await? {
-            return Ok(());
+        if self.needs_lookup {
+            self.look_up_durable().await?;
+            if self.needs_lookup {
+                return Ok(());
+            }
         }
         let Some(inbox) = &mut self.inbox else {
             return Ok(());
         };
-        if let Some(text) = inbox
-            .refused()
-            .or_else(|| inbox.connection.denial(&self.pull_subject))
-        {
-            return Err(self.error(
-                BrokerErrorKind::Configuration,
-                format_args!("cannot be pulled from: {text}"),
-            ));
-        }
-        if inbox.is_silent(&self.timing) {
-            tracing::warn!(
-                "consumer `{}` of stream `{}`: the server does not answer a pull request; sending a new one",
-                self.durable.name,
-                self.durable.stream
-            );
-            inbox.demand.reset();
-            self.needs_lookup = true;
-            return Ok(());
-        }
-        let timing = self.timing.until(self.expires_at);
-        // If it is not sent, the connection has ended, and the next call reports that.
-        if let Some(batch) = inbox.demand.shortfall(demand)
-            && inbox.ask(&self.pull_subject, batch, &timing).await.is_err()
-        {
-            self.paused_until = Some(Instant::now() + SHORT_PAUSE);
+        match inbox.decide(&self.pull_subject, demand, &self.timing) {
+            PullDecision::Request(batch) => {
+                let sent = inbox
+                    .request(&self.pull_subject, batch, &self.timing, kind)
+                    .await;
+                // If the connection has ended, the inbox reports that as its next arrival.
+                if sent.is_err() {
+                    self.paused_until = Some(Instant::now() + SHORT_PAUSE);
+                }
+            }
+            PullDecision::Covered => {}
+            PullDecision::ServerSilent => {
+                tracing::warn!(
+                    "consumer `{}` of stream `{}`: the server does not answer a pull request; sending a new one",
+                    self.durable.name,
+                    self.durable.stream
+                );
+                inbox.demand.reset();
+                self.needs_lookup = true;
+            }
+            PullDecision::Denied(text) => {
+                return Err(self.error(
+                    BrokerErrorKind::Configuration,
+                    format_args!("cannot be pulled from: {text}"),
+                ));
+            }
         }
         Ok(())
     }
 
-    /// Waits for an arrival, or until something else may be due.
-    pub(super) async fn wait(&mut self) -> Result<(), BrokerError> {
+    /// Waits for one arrival and handles it. The wait is limited, so that the caller's loop notices the end of a pause,
+    /// missed heartbeats and the signal to subscribe again.
+    pub(super) async fn wait_for_arrival(&mut self) -> Result<(), BrokerError> {
         if self.needs_lookup && self.paused_until.is_none() {
             return Ok(());
         }
-        let mut rest = Duration::from_secs(1).min(self.durable.ack_wait / 4);
+        // The limit stays below half of the ack wait, so that `drop_stale` does not take this wait for an absent
+        // caller.
+        let mut max_wait = Duration::from_secs(1).min(self.durable.ack_wait / 4);
         if let Some(until) = self.paused_until {
-            rest = rest.min(until.saturating_duration_since(Instant::now()));
+            max_wait = max_wait.min(until.saturating_duration_since(Instant::now()));
         }
         let Some(inbox) = &mut self.inbox else {
             return Ok(());
         };
         if let Ok(arrival) =
-            tokio::time::timeout(rest.max(Duration::from_millis(1)), inbox.next()).await
+            tokio::time::timeout(max_wait.max(Duration::from_millis(1)), inbox.next()).await
         {
-            self.take(arrival)?;
+            self.handle_arrival(arrival)?;
         }
         Ok(())
     }

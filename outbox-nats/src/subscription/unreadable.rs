@@ -1,14 +1,13 @@
-//! Stored messages whose headers end the connection that they are delivered over.
+//! Finds stored messages whose headers break the connection on which they are delivered.
 //!
-//! Any client with the permission to publish can store a header block that async-nats does not read:
-//! bytes that are no UTF-8, a line without a colon, a carriage return inside a value. The server
-//! delivers it, the client's parser gives up, and the connection is gone; after the ack wait the
-//! same happens again, for ever, and takes what was delivered together with it along.
+//! Any client that may publish can store a header block that async-nats cannot parse: bytes that are not UTF-8, a line
+//! without a colon, or a carriage return inside a value. When the server delivers such a message, async-nats ends the
+//! connection, and the other messages in flight are lost with it. Each redelivery repeats that.
 //!
-//! So when a connection breaks while messages are expected, the end of what was delivered is searched
-//! for such messages, by requests whose answers carry headers in base64, and all of it if connections
-//! break again. What is found is handed out as a delivery that has only [`outbox_core::wire::RAW_HEADERS`], so that it
-//! ends up in the dead-letter queue before it is delivered a second time.
+//! So when a connection breaks while messages are expected, the latest unsettled deliveries are read through the API,
+//! which encodes headers in base64. If connections break repeatedly, all unsettled deliveries are read. An unreadable
+//! message becomes a delivery whose only header is [`outbox_core::wire::RAW_HEADERS`]. The consumer turns that delivery
+//! into a dead letter before the server delivers the message again.
 
 use std::time::{Duration, Instant};
 
@@ -22,85 +21,99 @@ use crate::{
     wire,
 };
 
-/// At most so many sequences are looked at in one search.
+/// The largest number of sequences that one search covers.
 const MAX_SEARCHED: u64 = 1_000;
-/// So many after a single loss, whose cause is most often a network or a server: it must not hold up
-/// the next connection.
-const RECENT: u64 = 200;
-const HASTE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_secs(10);
-const MEMORY: Duration = Duration::from_secs(600);
+/// The number of sequences that are searched after a single lost connection. The usual cause is the network or the
+/// server, so the search must not delay the next pull for long.
+const MAX_SEARCHED_RECENT: u64 = 200;
+const RECENT_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time without searches after a search that has found nothing.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+/// The time within which a second lost connection counts as a repetition, and causes a full search.
+const REPEAT_WINDOW: Duration = Duration::from_secs(600);
 
-/// How often connections broke while messages were expected.
+/// The history of connections that broke while messages were expected, which decides when to search.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionLosses {
-    last: Option<Instant>,
-    /// Where the next search goes on, if the last did not reach the end.
-    from: u64,
-    suspicion: Option<SearchRange>,
-    searched: Option<Instant>,
-    /// The permission to search is missing, which each try would put into the server's log and ours.
+    last_loss: Option<Instant>,
+    /// The sequence at which the next full search continues, if the last one did not reach the end.
+    resume_at: u64,
+    due_search: Option<SearchRange>,
+    last_futile_search: Option<Instant>,
+    /// The permission to search is missing. A single loss then causes no search, since each attempt logs errors.
     denied: bool,
 }
 
 /// The range to search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SearchRange {
-    /// The last delivery.
+    /// The latest unsettled deliveries.
     Recent,
-    /// All that is delivered and not settled.
+    /// All unsettled deliveries.
     All,
 }
 
+/// The result of one search.
+struct UnreadableMessages {
+    deliveries: Vec<Delivered>,
+    /// The sequence at which the next full search continues, or 0 if it starts from the beginning.
+    resume_at: u64,
+}
+
 impl ConnectionLosses {
-    pub(super) fn connection_lost(&mut self, expecting: bool) {
-        if !expecting {
-            return;
-        }
-        let again = self.last.is_some_and(|last| last.elapsed() < MEMORY);
-        let rested = self
-            .searched
-            .is_none_or(|searched| searched.elapsed() > PAUSE);
-        if rested && (again || !self.denied) {
-            self.suspicion = Some(if again {
+    /// Records that a connection broke while messages were expected, and decides whether a search is due.
+    pub(super) fn record(&mut self) {
+        let is_repeated = self
+            .last_loss
+            .is_some_and(|last| last.elapsed() < REPEAT_WINDOW);
+        let may_search = self
+            .last_futile_search
+            .is_none_or(|at| at.elapsed() > SEARCH_INTERVAL);
+        if may_search && (is_repeated || !self.denied) {
+            self.due_search = Some(if is_repeated {
                 SearchRange::All
             } else {
                 SearchRange::Recent
             });
         }
-        self.last = Some(Instant::now());
+        self.last_loss = Some(Instant::now());
     }
 
-    pub(super) fn are_suspicious(&self) -> bool {
-        self.suspicion.is_some()
+    pub(super) fn is_search_due(&self) -> bool {
+        self.due_search.is_some()
     }
 
-    /// Searches what is delivered and not settled.
+    /// Runs the search that is due, and returns the unreadable messages as deliveries.
     ///
-    /// If it is cancelled half-way, it is done again.
-    pub(super) async fn look_into(&mut self, api: &Api, durable: &Durable) -> Vec<Delivered> {
-        let found = match self.suspicion {
+    /// If the future is cancelled, the search stays due.
+    pub(super) async fn search(&mut self, api: &Api, durable: &Durable) -> Vec<Delivered> {
+        let found = match self.due_search {
             None => return Vec::new(),
             Some(SearchRange::Recent) => {
-                let searching = tokio::time::timeout(HASTE, search_recent(api, durable)).await;
+                let searching =
+                    tokio::time::timeout(RECENT_SEARCH_TIMEOUT, search_recent(api, durable)).await;
                 self.denied = matches!(&searching, Ok(Err(error)) if error.is_denied());
-                // If it failed and there is one, the next loss tells.
-                let found = searching.ok().and_then(Result::ok).unwrap_or_default();
-                Ok((found, self.from))
+                // A failure is ignored. An unreadable message would break the next connection too, and cause a full
+                // search.
+                let deliveries = searching.ok().and_then(Result::ok).unwrap_or_default();
+                Ok(UnreadableMessages {
+                    deliveries,
+                    resume_at: self.resume_at,
+                })
             }
-            Some(SearchRange::All) => search(api, durable, self.from).await,
+            Some(SearchRange::All) => search_all(api, durable, self.resume_at).await,
         };
-        self.suspicion = None;
-        // A search that was worth it may be repeated at once: where one is, others may follow.
-        self.searched = match &found {
-            Ok((found, _)) if !found.is_empty() => None,
+        self.due_search = None;
+        // After a search with a result, the next one may run at once, because more unreadable messages are likely.
+        self.last_futile_search = match &found {
+            Ok(found) if !found.deliveries.is_empty() => None,
             _ => Some(Instant::now()),
         };
         let Durable { stream, name, .. } = durable;
         match found {
-            Ok((found, from)) => {
-                self.from = from;
-                return found;
+            Ok(found) => {
+                self.resume_at = found.resume_at;
+                return found.deliveries;
             }
             Err(error) if error.is_denied() => tracing::debug!("{error}"),
             Err(error) => tracing::warn!(
@@ -112,39 +125,42 @@ impl ConnectionLosses {
     }
 }
 
-/// Searches the end of what is delivered and not settled.
+/// Searches the latest unsettled deliveries.
 async fn search_recent(api: &Api, durable: &Durable) -> Result<Vec<Delivered>, ApiError> {
     let info = api.consumer(&durable.stream, &durable.name).await?;
     let last = info.delivered.stream_seq;
-    let first = (info.ack_floor.stream_seq + 1).max(last.saturating_sub(RECENT));
-    between(api, durable, &info, first, last).await
+    let first = (info.ack_floor.stream_seq + 1).max(last.saturating_sub(MAX_SEARCHED_RECENT));
+    search_range(api, durable, &info, first, last).await
 }
 
-/// Also returns where the next search is to go on.
-async fn search(
+/// Searches the unsettled deliveries, beginning at `resume_at` if an earlier search has stopped there.
+async fn search_all(
     api: &Api,
     durable: &Durable,
-    from: u64,
-) -> Result<(Vec<Delivered>, u64), ApiError> {
+    resume_at: u64,
+) -> Result<UnreadableMessages, ApiError> {
     let info = api.consumer(&durable.stream, &durable.name).await?;
-    let first = info.ack_floor.stream_seq + 1;
-    let first = if from <= info.delivered.stream_seq {
-        first.max(from)
+    let first_unsettled = info.ack_floor.stream_seq + 1;
+    let first = if resume_at <= info.delivered.stream_seq {
+        first_unsettled.max(resume_at)
     } else {
-        first
+        first_unsettled
     };
     let last = info.delivered.stream_seq.min(first + MAX_SEARCHED);
-    let found = between(api, durable, &info, first, last).await?;
-    let next = if last < info.delivered.stream_seq {
+    let deliveries = search_range(api, durable, &info, first, last).await?;
+    let resume_at = if last < info.delivered.stream_seq {
         last + 1
     } else {
         0
     };
-    Ok((found, next))
+    Ok(UnreadableMessages {
+        deliveries,
+        resume_at,
+    })
 }
 
-/// The unreadable messages from `first` to `last`.
-async fn between(
+/// Returns the unreadable messages with the sequences `first..=last`.
+async fn search_range(
     api: &Api,
     durable: &Durable,
     info: &ConsumerInfo,
@@ -181,8 +197,8 @@ fn delivery(
     stored: RawStreamMessage,
     last_delivery: u64,
 ) -> Delivered {
-    // The server finds the delivery by the message's sequence; of the delivery's own it only wants
-    // to know that it is not an old one.
+    // The real reply subject never arrived, so it is rebuilt. The server identifies the delivery by the stream
+    // sequence. The consumer sequence only has to be recent.
     let reply = format!(
         "$JS.ACK.{}.{}.2.{}.{last_delivery}.{}.0",
         durable.stream,

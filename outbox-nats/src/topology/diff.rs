@@ -1,4 +1,4 @@
-//! Differences between what the server has and what the code says.
+//! Compares the actual settings on the server with the settings that the code desires.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub(crate) struct Difference {
     pub(crate) desired: Value,
 }
 
-/// The settings of `ours` that differ in `theirs`; an absent one counts as its zero value.
+/// Returns the `desired` settings that have another value in `actual`. An absent setting counts as its zero value.
 pub(crate) fn differences(actual: &JsonSettings, desired: &JsonSettings) -> Vec<Difference> {
     desired
         .iter()
@@ -49,7 +49,7 @@ fn same(actual: &Value, desired: &Value) -> bool {
     }
 }
 
-/// Whether this is one of the entries that outbox, or a server from 2.11 on, adds to the metadata.
+/// Returns whether `name` is a metadata key that outbox, or a server from 2.11 on, adds. Such keys are not compared.
 fn is_added(name: &str) -> bool {
     name.starts_with("_nats.") || name.starts_with(metadata::PREFIX)
 }
@@ -65,7 +65,7 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// All differences in one line.
+/// Describes all differences in one line.
 pub(crate) fn list(differences: &[Difference]) -> String {
     differences
         .iter()
@@ -84,14 +84,23 @@ impl fmt::Display for Difference {
         write!(
             f,
             "`{field}` is {} on the server and {} in the code",
-            DisplayedSetting(field, actual),
-            DisplayedSetting(field, desired)
+            DisplayedSetting {
+                field,
+                value: actual
+            },
+            DisplayedSetting {
+                field,
+                value: desired
+            }
         )
     }
 }
 
-/// A value as a person reads it: JetStream counts durations in nanoseconds.
-pub(crate) struct DisplayedSetting<'a>(pub(crate) &'a str, pub(crate) &'a Value);
+/// The readable form of a setting's value. JetStream has durations in nanoseconds, and they are shown with a unit.
+pub(crate) struct DisplayedSetting<'a> {
+    pub(crate) field: &'a str,
+    pub(crate) value: &'a Value,
+}
 
 impl fmt::Display for DisplayedSetting<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,9 +110,9 @@ impl fmt::Display for DisplayedSetting<'_> {
             "duplicate_window",
             "inactive_threshold",
         ];
-        match (self.1, self.1.as_u64()) {
+        match (self.value, self.value.as_u64()) {
             (_, Some(0)) | (Value::Null, _) => f.write_str("not set"),
-            (_, Some(nanos)) if DURATIONS.contains(&self.0) => {
+            (_, Some(nanos)) if DURATIONS.contains(&self.field) => {
                 write!(f, "{:?}", std::time::Duration::from_nanos(nanos))
             }
             (Value::String(text), _) => f.write_str(text),
@@ -140,7 +149,8 @@ mod tests {
     #[test]
     fn what_the_server_adds_is_no_difference() {
         let differ = |actual: Value, desired: Value| {
-            let (actual, desired) = (json!({ "x": actual }), json!({ "x": desired }));
+            let actual = json!({ "x": actual });
+            let desired = json!({ "x": desired });
             !differences(&settings(&actual), &settings(&desired)).is_empty()
         };
         let actual = json!({ "team": "shop", "_nats.level": "1", "_nats.ver": "2.12.0" });

@@ -1,4 +1,4 @@
-//! Whether streams and durables are created, changed, or only verified, and how they are compared.
+//! Defines [`Topology`], which decides whether outbox creates and changes streams and durables, or only verifies them.
 
 pub(crate) mod diff;
 
