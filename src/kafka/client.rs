@@ -1,4 +1,5 @@
-//! The callbacks of all clients, and threads for the calls of librdkafka that block.
+//! This module creates the clients of librdkafka, receives their errors and logs, and runs their blocking calls on
+//! threads.
 
 use std::{
     ops::Deref,
@@ -19,37 +20,45 @@ use rdkafka::{
 };
 use tokio::sync::{oneshot, watch};
 
-use super::settings::Settings;
+use super::settings::KafkaSettings;
 
-impl Settings {
+impl KafkaSettings {
     /// Creates a client. It connects in the background.
     pub(super) fn create<T>(
         &self,
         overrides: &[(&str, &str)],
-        context: &Context,
+        context: &ClientCallbacks,
     ) -> Result<Detached<T>, BrokerError>
     where
-        T: FromClientConfigAndContext<Context> + Send + Sync + 'static,
+        T: FromClientConfigAndContext<ClientCallbacks> + Send + Sync + 'static,
     {
-        // If librdkafka initialises OpenSSL, OpenSSL is freed when the program ends. A client's thread that still runs then crashes it.
+        // OpenSSL is initialised here, before librdkafka can do so. After librdkafka's initialisation, OpenSSL is freed
+        // when the program ends, and a client's thread that still runs then crashes the program.
         openssl_sys::init();
         let mut config = self.config.clone();
         for (name, value) in overrides {
             config.set(*name, *value);
         }
         let created = config.create_with_context(context.clone());
-        created.map(Detached::new).map_err(|error| {
-            BrokerError::configuration(match error {
-                // The error and its description have the value.
-                KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
-                    format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")
-                }
-                KafkaError::ClientConfig(_, _, name, _) => {
-                    format!("this build of librdkafka does not accept the Kafka setting `{name}` with its value")
-                }
-                other => self.redact(&format!("the settings of Kafka are wrong: {other}")),
-            })
-        })
+        created
+            .map(Detached::new)
+            .map_err(|error| BrokerError::configuration(self.describe_error(error)))
+    }
+
+    /// Describes why a client could not be created. The text omits the value of a setting, because the value can be a
+    /// secret.
+    fn describe_error(&self, error: KafkaError) -> String {
+        match error {
+            KafkaError::ClientConfig(RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
+                format!("the Kafka setting `{name}` is unknown; use the names of librdkafka")
+            }
+            KafkaError::ClientConfig(_, _, name, _) => {
+                format!(
+                    "this build of librdkafka does not accept the Kafka setting `{name}` with its value"
+                )
+            }
+            other => self.redact(&format!("the settings of Kafka are wrong: {other}")),
+        }
     }
 }
 
@@ -57,23 +66,23 @@ impl Settings {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outage {
     pub(super) reason: String,
-    /// No broker is reachable.
+    /// Whether all brokers are unreachable.
     pub(super) is_total: bool,
-    /// The login or the TLS handshake has failed.
+    /// Whether the login or the TLS handshake has failed.
     pub(super) is_refusal: bool,
 }
 
 /// Receives the errors and logs of a client.
 #[derive(Clone)]
-pub(super) struct Context {
-    settings: Arc<Settings>,
+pub(super) struct ClientCallbacks {
+    settings: Arc<KafkaSettings>,
     pub(super) outage: watch::Sender<Outage>,
-    /// A consumer has found that its offset no longer exists, and the store has not looked for a loss since.
+    /// Whether a consumer has found that its offset no longer exists, and the store has not checked for a loss since.
     pub(super) has_reset: Arc<AtomicBool>,
 }
 
-impl Context {
-    pub(super) fn new(settings: &Arc<Settings>) -> Self {
+impl ClientCallbacks {
+    pub(super) fn new(settings: &Arc<KafkaSettings>) -> Self {
         Self {
             settings: Arc::clone(settings),
             outage: watch::Sender::default(),
@@ -82,7 +91,8 @@ impl Context {
     }
 
     /// Forgets the outage, because a broker has answered.
-    pub(super) fn answered(&self) {
+    pub(super) fn clear_outage(&self) {
+        // The closure reports no change, because a change would make the session probe the brokers again.
         self.outage.send_if_modified(|outage| {
             *outage = Outage::default();
             false
@@ -95,18 +105,19 @@ impl Context {
             KafkaError::AdminOp(code) => Some(*code),
             other => other.rdkafka_error_code(),
         };
-        let error = code.map_or_else(|| error.to_string(), |code| code.to_string());
+        let text = code.map_or_else(|| error.to_string(), |code| code.to_string());
         match self.outage.borrow().reason.as_str() {
-            reason if reason.is_empty() || error.contains("Broker: ") => error,
-            reason => format!("{error}, after {reason}"),
+            // The prefix marks an answer of a broker, which needs no further cause.
+            reason if reason.is_empty() || text.contains("Broker: ") => text,
+            reason => format!("{text}, after {reason}"),
         }
     }
 }
 
-impl ClientContext for Context {
+impl ClientContext for ClientCallbacks {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         let message = self.settings.redact(message);
-        // librdkafka reports in no other way that it has continued at another offset.
+        // Only this log line shows that librdkafka has continued at another offset, which means that records were lost.
         if facility == "OFFSET" && message.contains("offset reset") && message.contains("Broker:") {
             tracing::error!(
                 detail = message,
@@ -119,17 +130,20 @@ impl ClientContext for Context {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        let (code, reason) = (error.rdkafka_error_code(), self.settings.redact(reason));
+        let code = error.rdkafka_error_code();
+        let reason = self.settings.redact(reason);
         tracing::debug!(?code, "librdkafka: {reason}");
-        // A broker that stops during the login has not refused it.
+        // A broker that goes down during the login also causes an authentication error, although the credentials can be
+        // right.
         let is_cut_off = ["Local: Broker transport failure", "Local: Timed out"]
             .iter()
             .any(|text| reason.contains(text));
         self.outage.send_modify(|outage| match code {
-            // Its text only counts the brokers.
+            // The text of this error only counts the brokers, so the earlier reason stays.
             Some(Code::AllBrokersDown) => outage.is_total = true,
             Some(Code::Authentication | Code::SSL) if !is_cut_off => {
-                (outage.reason, outage.is_refusal) = (reason, true);
+                outage.reason = reason;
+                outage.is_refusal = true;
             }
             _ if outage.is_refusal => {}
             _ => outage.reason = reason,
@@ -137,15 +151,15 @@ impl ClientContext for Context {
     }
 }
 
-impl ConsumerContext for Context {}
+impl ConsumerContext for ClientCallbacks {}
 
-/// Runs a call on a new thread. Tokio's pool would make the end of the program wait for the call.
+/// Runs a blocking call on a new thread. With tokio's `spawn_blocking`, the end of the program would wait for the call.
 pub(super) fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, BrokerError>> {
     let (sender, receiver) = oneshot::channel();
     let thread = thread::Builder::new().name("outbox-kafka".to_owned());
-    // If the thread cannot start, the sender is dropped.
+    // If the thread cannot start, the sender is dropped, and the future returns an error.
     drop(thread.spawn(move || drop(sender.send(call()))));
     async {
         let failed = |_| BrokerError::unavailable("a thread for a call to Kafka has failed");
@@ -156,7 +170,8 @@ pub(super) fn blocking<T: Send + 'static>(
 /// A client that is dropped on another thread, because closing it waits for the brokers.
 pub(super) struct Detached<T: Send + Sync + 'static> {
     client: Arc<T>,
-    /// Dropped after `client`, and so the last reference.
+    /// This field is dropped after `client`, so it holds the last reference, and moves that reference to another
+    /// thread.
     last: LastReference<T>,
 }
 

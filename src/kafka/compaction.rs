@@ -1,8 +1,9 @@
-//! Refuses to publish to a compacted topic, which deletes events that a consumer has not read.
+//! This module keeps the relay from publishing to a compacted topic. Compaction deletes events that a consumer has not
+//! read.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use outbox_core::broker::{BrokerError, FailureKind};
+use outbox_core::broker::BrokerError;
 use rdkafka::{
     admin::{AdminClient, AdminOptions, ResourceSpecifier},
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
@@ -10,93 +11,111 @@ use rdkafka::{
 use tokio::time::Instant;
 
 use super::{
-    client::{Context, Detached, blocking},
-    settings::Settings,
+    client::{ClientCallbacks, Detached, blocking},
+    settings::KafkaSettings,
 };
 
-/// How long the answer for an accepted topic is valid, and that for any other topic.
-const VALID_FOR: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(1));
+/// How long the policy of a topic without compaction is cached.
+const ACCEPTED_VALID_FOR: Duration = Duration::from_secs(30);
+/// How long an error, or the policy of a compacted topic, is cached. The time is short, so that a correction applies soon.
+const REFUSED_VALID_FOR: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The topic's `cleanup.policy`. `None` if the server does not tell it.
-type Policy = KafkaResult<Option<String>>;
-/// The last answer for a topic, and until when it is valid. The events of the topic share a request.
-type Known = Arc<tokio::sync::Mutex<Option<(Policy, Instant)>>>;
+/// A topic's `cleanup.policy`. `None` if the server does not report the policy.
+type CleanupPolicy = KafkaResult<Option<String>>;
 
+/// The cache of one topic. Its lock is held during the request, so that concurrent events of the topic share one request.
+type PolicyCache = Arc<tokio::sync::Mutex<Option<CachedPolicy>>>;
+
+#[derive(Clone)]
+struct CachedPolicy {
+    policy: CleanupPolicy,
+    valid_until: Instant,
+}
+
+/// Finds out whether topics are compacted, and caches the answers.
 pub(super) struct CompactionCheck {
-    settings: Arc<Settings>,
-    admin: Arc<Detached<AdminClient<Context>>>,
-    topics: parking_lot::Mutex<HashMap<String, Known>>,
+    settings: Arc<KafkaSettings>,
+    admin: Arc<Detached<AdminClient<ClientCallbacks>>>,
+    topics: parking_lot::Mutex<HashMap<String, PolicyCache>>,
 }
 
 impl CompactionCheck {
-    pub(super) fn new(settings: Arc<Settings>) -> Result<Self, BrokerError> {
+    pub(super) fn new(settings: Arc<KafkaSettings>) -> Result<Self, BrokerError> {
         Ok(Self {
-            admin: Arc::new(settings.create(&[], &Context::new(&settings))?),
+            admin: Arc::new(settings.create(&[], &ClientCallbacks::new(&settings))?),
             settings,
             topics: Default::default(),
         })
     }
 
-    /// Returns why the topic must get no events.
-    pub(super) async fn refusal(&self, topic: &str) -> KafkaResult<Option<(FailureKind, String)>> {
+    /// Returns the reason why the topic must get no events, or `None` if the relay may publish to the topic.
+    pub(super) async fn refusal(&self, topic: &str) -> KafkaResult<Option<String>> {
         if self.settings.compacted.contains(topic) {
             return Ok(None);
         }
-        let known = Arc::clone(self.topics.lock().entry(topic.to_owned()).or_default());
-        let mut known = known.lock().await;
-        let compacts =
-            |policy: &Option<String>| policy.as_ref().is_some_and(|it| it.contains("compact"));
-        let policy = match known.clone() {
-            Some((policy, until)) if Instant::now() < until => policy,
-            last => {
-                let (last, new) = (
-                    last.and_then(|(policy, _)| policy.ok()),
-                    self.policy(topic).await,
-                );
-                if new == Ok(None) && last != Some(None) {
-                    tracing::warn!(
-                        topic,
-                        "Kafka does not tell whether the topic is compacted; that needs the right DescribeConfigs"
-                    );
-                }
-                // A broker that is down must not stop a topic that was accepted.
-                let policy = new.or_else(|error| last.ok_or(error));
-                let valid_for = if policy.as_ref().is_ok_and(|it| !compacts(it)) {
-                    VALID_FOR.0
-                } else {
-                    VALID_FOR.1
-                };
-                known.insert((policy, Instant::now() + valid_for)).0.clone()
-            }
-        };
-        Ok(compacts(&policy?).then(|| (FailureKind::Unroutable, format!(
-            "the Kafka topic `{topic}` is compacted, which deletes events that a consumer has not read; set `cleanup.policy=delete`, \
-             or accept that with `Kafka::builder().allow_compaction(\"{topic}\")`"))))
+        let policy = self.cached_policy(topic).await?;
+        if !is_compacting(policy.as_deref()) {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "the Kafka topic `{topic}` is compacted, which deletes events that a consumer has not read; set \
+             `cleanup.policy=delete`, or accept that with `Kafka::builder().allow_compaction(\"{topic}\")`"
+        )))
     }
 
-    /// A topic that has been missing can come back with other settings.
+    /// Returns the topic's policy from the cache, or asks the server if the cached policy has expired.
+    async fn cached_policy(&self, topic: &str) -> CleanupPolicy {
+        let cache = Arc::clone(self.topics.lock().entry(topic.to_owned()).or_default());
+        let mut cached = cache.lock().await;
+        let previous = match cached.clone() {
+            Some(entry) if Instant::now() < entry.valid_until => return entry.policy,
+            expired => expired.and_then(|entry| entry.policy.ok()),
+        };
+        let fetched = self.fetch_policy(topic).await;
+        if fetched == Ok(None) && previous != Some(None) {
+            tracing::warn!(
+                topic,
+                "Kafka does not tell whether the topic is compacted; that needs the right DescribeConfigs"
+            );
+        }
+        // After an error, the previous policy stays. Otherwise one broker that is down would stop a topic that was accepted.
+        let policy = fetched.or_else(|error| previous.ok_or(error));
+        let valid_for = match &policy {
+            Ok(policy) if !is_compacting(policy.as_deref()) => ACCEPTED_VALID_FOR,
+            _ => REFUSED_VALID_FOR,
+        };
+        *cached = Some(CachedPolicy {
+            policy: policy.clone(),
+            valid_until: Instant::now() + valid_for,
+        });
+        policy
+    }
+
+    /// Removes a topic from the cache. A topic that has been missing can come back with other settings.
     pub(super) fn forget(&self, topic: &str) {
         self.topics.lock().remove(topic);
     }
 
-    async fn policy(&self, topic: &str) -> Policy {
-        // The description has no error for a missing topic. The metadata also names a broker that answers.
-        let (admin, name) = (Arc::clone(&self.admin), topic.to_owned());
+    async fn fetch_policy(&self, topic: &str) -> CleanupPolicy {
+        // The metadata is read first, because the description of the settings reports no error for a missing topic. The
+        // metadata also names a broker that answers, to which the second request goes.
+        let admin = Arc::clone(&self.admin);
+        let name = topic.to_owned();
         let broker = blocking(move || {
             let metadata = admin.inner().fetch_metadata(Some(&name), TIMEOUT)?;
-            if let Some(code) = metadata.topics().iter().find_map(|it| it.error()) {
+            if let Some(code) = metadata.topics().iter().find_map(|topic| topic.error()) {
                 return Err(KafkaError::MetadataFetch(code.into()));
             }
             let leaders = metadata
                 .topics()
                 .iter()
-                .flat_map(|it| it.partitions())
-                .map(|it| it.leader());
+                .flat_map(|topic| topic.partitions())
+                .map(|partition| partition.leader());
             Ok([metadata.orig_broker_id()]
                 .into_iter()
                 .chain(leaders)
-                .chain(metadata.brokers().iter().map(|it| it.id()))
+                .chain(metadata.brokers().iter().map(|broker| broker.id()))
                 .find(|id| *id >= 0))
         });
         let options = AdminOptions::new()
@@ -111,7 +130,11 @@ impl CompactionCheck {
             described => Ok(described?
                 .iter()
                 .flatten()
-                .find_map(|it| it.get("cleanup.policy")?.value.clone())),
+                .find_map(|resource| resource.get("cleanup.policy")?.value.clone())),
         }
     }
+}
+
+fn is_compacting(policy: Option<&str>) -> bool {
+    policy.is_some_and(|policy| policy.contains("compact"))
 }

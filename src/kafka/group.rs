@@ -1,4 +1,5 @@
-//! Reads and sets the offsets of a consumer group, without being a member. The calls block.
+//! This module reads and sets the offsets of a consumer group, without joining the group. Most calls block their
+//! thread.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -21,24 +22,25 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    client::{Context, Detached},
-    offsets::{Offsets, Partition},
-    settings::Settings,
+    client::{ClientCallbacks, Detached},
+    offsets::{OffsetComparison, Offsets, PartitionOffsets, UnreadRecord},
+    settings::KafkaSettings,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Counting the members asks each broker for its groups, so the count is kept for this time.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
-/// A broker that is down makes the count wait for this time.
+/// The time-out of the count. It is short, because each count takes this long while one broker is down.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The start of an offset's metadata. The installation id follows.
+/// The prefix of the metadata that outbox commits with each offset. The installation id follows the prefix.
 const OWNER: &str = "outbox-installation=";
 
-type Client = BaseConsumer<Context>;
+type OffsetClient = BaseConsumer<ClientCallbacks>;
 
+/// What is known about the members of a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Members {
+enum GroupMembers {
     Counted(u32),
     /// A member has `group.protocol=consumer`, so it is not outbox.
     Foreign,
@@ -46,31 +48,52 @@ enum Members {
     Unknown,
 }
 
-pub(super) struct Group {
+#[derive(Clone, Copy)]
+struct CachedMembers {
+    members: GroupMembers,
+    counted_at: Instant,
+}
+
+/// The partitions of a consumer's topics. A missing topic or leader does not stop the other partitions.
+struct TopicPartitions {
+    readable: TopicPartitionList,
+    unreadable: Vec<UnreadableTopic>,
+}
+
+/// A topic that cannot be read, or that has a partition without a leader.
+struct UnreadableTopic {
+    topic: String,
+    code: Code,
+}
+
+/// The Kafka consumer group of one consumer.
+pub(super) struct ConsumerGroup {
     name: String,
-    settings: Arc<Settings>,
-    /// The group's sources use it, too.
-    pub(super) context: Context,
-    client: Mutex<Option<Arc<Detached<Client>>>>,
-    /// Since when each offset has been the next unread one.
-    waiting_since: Mutex<HashMap<(String, i32, u64), Instant>>,
-    /// A client with `read_committed`, while an offset does not move.
-    stable: Mutex<Option<Detached<Client>>>,
-    members: Mutex<Option<(Instant, Members)>>,
+    settings: Arc<KafkaSettings>,
+    /// The callbacks of the group's clients. The group's sources share them, so that an offset reset of a source is
+    /// seen here.
+    pub(super) context: ClientCallbacks,
+    client: Mutex<Option<Arc<Detached<OffsetClient>>>>,
+    /// The time since which each record has been the first unread record of its partition.
+    waiting_since: Mutex<HashMap<UnreadRecord, Instant>>,
+    /// A client with `read_committed`, which finds the last stable offset. It exists only while a partition makes no
+    /// progress.
+    committed_reader: Mutex<Option<Detached<OffsetClient>>>,
+    members: Mutex<Option<CachedMembers>>,
     /// The metadata of each committed offset. It names the installation that has the records.
     pub(super) owner: Mutex<String>,
 }
 
-impl Group {
-    pub(super) fn new(name: &str, settings: Arc<Settings>) -> Self {
+impl ConsumerGroup {
+    pub(super) fn new(name: &str, settings: Arc<KafkaSettings>) -> Self {
         Self {
             name: name.to_owned(),
-            context: Context::new(&settings),
+            context: ClientCallbacks::new(&settings),
             settings,
             client: Mutex::default(),
             members: Mutex::default(),
             waiting_since: Mutex::default(),
-            stable: Mutex::default(),
+            committed_reader: Mutex::default(),
             owner: Mutex::default(),
         }
     }
@@ -82,36 +105,41 @@ impl Group {
         installation: Uuid,
     ) -> Result<(), BrokerError> {
         let own = format!("{OWNER}{installation}");
-        let is_foreign = self.call("read the offsets", |client| {
-            let committed = committed(client, &partitions(client, topics)?.0)?;
+        let has_foreign_offset = self.call("read the offsets", |client| {
+            let committed = committed(client, &partitions(client, topics)?.readable)?;
             let is_foreign = |metadata: &str| metadata.starts_with(OWNER) && metadata != own;
             Ok(committed
                 .elements()
                 .iter()
-                .any(|it| is_foreign(it.metadata())))
-        });
-        if is_foreign? {
+                .any(|offset| is_foreign(offset.metadata())))
+        })?;
+        if has_foreign_offset {
             return Err(BrokerError::configuration(format!(
-                "the Kafka consumer group `{}` belongs to another database, and each database would get only a part of the records. \
-                 Use another service name or cluster. If this database replaces the other one, reset the group's offsets, for example \
-                 with `{}`",
+                "the Kafka consumer group `{}` belongs to another database, and each database would get only a part \
+                 of the records. Use another service name or cluster. If this database replaces the other one, reset \
+                 the group's offsets, for example with `{}`",
                 self.name,
                 self.reset_command("--all-topics --shift-by 0")
             )));
         }
         *self.owner.lock() = own;
         let members = self.call("find the members", |client| {
-            Ok(self.members(client, &partitions(client, topics)?.0))
+            Ok(self.members(client, &partitions(client, topics)?.readable))
         })?;
-        self.intruder(members)
+        self.foreign_member_error(members)
             .map_or(Ok(()), |text| Err(BrokerError::configuration(text)))
     }
 
     /// Commits the end of each partition, if the group has no offset.
     pub(super) fn start_at_end(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         self.call("set the first offsets", |client| {
-            let (partitions, unreadable) = partitions(client, topics)?;
-            let mut codes = unreadable.into_iter().map(|(_, code)| code);
+            let TopicPartitions {
+                readable: partitions,
+                unreadable,
+            } = partitions(client, topics)?;
+            // A partition without an offset would later be read from its beginning. That is right only for a topic that does not
+            // exist yet.
+            let mut codes = unreadable.into_iter().map(|unreadable| unreadable.code);
             if let Some(code) = codes.find(|code| *code != Code::UnknownTopicOrPartition) {
                 return Err(KafkaError::MetadataFetch(code));
             }
@@ -120,78 +148,90 @@ impl Group {
             }
             let ends = offsets_at(client, &partitions, Offset::End)?;
             numbers(&ends)?;
-            ends.elements()
-                .iter_mut()
-                .for_each(|it| it.set_metadata(&*self.owner.lock()));
+            for mut end in ends.elements() {
+                end.set_metadata(&*self.owner.lock());
+            }
             client.commit(&ends, CommitMode::Sync)
         })
     }
 
-    /// Refuses to read from the beginning after Kafka has forgotten the offsets. The inbox can have forgotten the oldest records, too.
+    /// Refuses to read from the beginning after Kafka has forgotten the offsets. The inbox can have forgotten the
+    /// oldest records, too.
     pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         let has_expired = self.call("read the offsets", |client| {
-            let (partitions, _) = partitions(client, topics)?;
-            offsets(client, &partitions).map(|it| !it.has_committed() && it.pending() > 0)
-        });
-        match has_expired? {
-            false => Ok(()),
-            true => Err(BrokerError::configuration(format!(
-                "Kafka has forgotten the offsets of the consumer group `{0}`, and old records could have their effects again. Set the offsets \
-                 to a time shortly before the first unhandled record: `{1}`. TIME is in UTC, such as 2030-01-31T12:00:00.000",
-                self.name,
-                self.reset_command(&format!(
-                    "--topic {} --to-datetime TIME",
-                    Vec::from_iter(topics.iter().map(String::as_str)).join(" --topic ")
-                ))
-            ))),
+            let offsets = offsets(client, &partitions(client, topics)?.readable)?;
+            Ok(!offsets.has_committed() && offsets.pending() > 0)
+        })?;
+        if !has_expired {
+            return Ok(());
         }
+        let names = Vec::from_iter(topics.iter().map(String::as_str)).join(" --topic ");
+        Err(BrokerError::configuration(format!(
+            "Kafka has forgotten the offsets of the consumer group `{}`, and old records could have their effects again. Set \
+             the offsets to a time shortly before the first unhandled record: `{}`. TIME is in UTC, such as \
+             2030-01-31T12:00:00.000",
+            self.name,
+            self.reset_command(&format!("--topic {names} --to-datetime TIME"))
+        )))
     }
 
+    /// Returns the command with which an operator resets the group's offsets.
     fn reset_command(&self, arguments: &str) -> String {
-        let (servers, name) = (self.settings.servers.join(","), &self.name);
+        let servers = self.settings.servers.join(",");
+        let name = &self.name;
         format!(
             "kafka-consumer-groups.sh --bootstrap-server {servers} --group {name} --reset-offsets {arguments} --execute"
         )
     }
 
+    /// Counts the group's unread records and members, and finds the loss since `checkpoint`.
     pub(super) fn backlog(
         &self,
         topics: &BTreeSet<String>,
         checkpoint: Option<&str>,
     ) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
-            let (partitions, unreadable) = partitions(client, topics)?;
-            let unreadable = unreadable.first().map(|(topic, code)| {
-                let why = match code {
-                    Code::UnknownTopicOrPartition => "it does not exist; create it".to_owned(),
-                    other => other.to_string(),
-                };
-                format!(
-                    "`{}` cannot read the Kafka topic `{topic}`: {why}",
-                    self.name
-                )
-            });
-            let (offsets, members) = (
-                offsets(client, &partitions)?,
-                self.members(client, &partitions),
-            );
-            let unreadable = unreadable.or(self.open_transaction(&offsets));
-            let (pending, (checkpoint, loss)) = (offsets.pending(), offsets.compare(checkpoint));
+            let partitions = partitions(client, topics)?;
+            let unreadable =
+                partitions
+                    .unreadable
+                    .first()
+                    .map(|UnreadableTopic { topic, code }| {
+                        let why = match code {
+                            Code::UnknownTopicOrPartition => {
+                                "it does not exist; create it".to_owned()
+                            }
+                            other => other.to_string(),
+                        };
+                        format!(
+                            "`{}` cannot read the Kafka topic `{topic}`: {why}",
+                            self.name
+                        )
+                    });
+            let offsets = offsets(client, &partitions.readable)?;
+            let members = self.members(client, &partitions.readable);
+            let open_transaction = self.open_transaction(&offsets);
+            let pending = offsets.pending();
+            let OffsetComparison { checkpoint, loss } = offsets.compare(checkpoint);
             let readers = match members {
-                Members::Counted(count) => Some(count),
+                GroupMembers::Counted(count) => Some(count),
                 _ => None,
             };
             let mut backlog = SourceBacklog::default();
             backlog.pending = pending;
             backlog.readers = readers;
-            backlog.problem = self.intruder(members).or(unreadable);
+            backlog.problem = self
+                .foreign_member_error(members)
+                .or(unreadable)
+                .or(open_transaction);
             backlog.loss = loss;
             backlog.checkpoint = checkpoint;
             Ok(backlog)
         })
     }
 
-    /// Whether the server lists the group. A server that cannot list groups lets their offsets expire.
+    /// Returns whether the server lists the group. The result is `false` for a server that cannot list groups. Such a
+    /// server lets the offsets expire.
     pub(super) fn is_listed(&self) -> Result<bool, BrokerError> {
         self.call("find the offsets", |client| {
             match client.fetch_group_list(Some(&self.name), REQUEST_TIMEOUT) {
@@ -202,11 +242,15 @@ impl Group {
     }
 
     pub(super) async fn delete(&self) -> Result<(), BrokerError> {
-        let admin: Detached<AdminClient<Context>> = self.settings.create(&[], &self.context)?;
+        let admin: Detached<AdminClient<ClientCallbacks>> =
+            self.settings.create(&[], &self.context)?;
         let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
         let results = admin.delete_groups(&[&self.name], &options).await;
         let code = match results {
-            Ok(results) => results.into_iter().find_map(Result::err).map(|it| it.1),
+            Ok(results) => results
+                .into_iter()
+                .find_map(Result::err)
+                .map(|(_, code)| code),
             Err(error) => Some(error.rdkafka_error_code().unwrap_or(Code::Fail)),
         };
         match code {
@@ -215,6 +259,7 @@ impl Group {
         }
     }
 
+    /// Converts an error of Kafka. `action` continues the words "cannot ..".
     pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
         let (kind, advice) = match error.rdkafka_error_code() {
             Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) => (
@@ -227,20 +272,23 @@ impl Group {
             ),
             _ => (BrokerErrorKind::Unavailable, ""),
         };
-        let (name, error) = (&self.name, self.context.explain(error));
+        let name = &self.name;
+        let error = self.context.explain(error);
         let text = format!("cannot {action} of the Kafka consumer group `{name}`: {error}{advice}");
         BrokerError::new(kind, text)
     }
 
+    /// Runs a blocking call with the group's client, which is created when it is first needed.
     fn call<T>(
         &self,
         action: &str,
-        call: impl FnOnce(&Client) -> KafkaResult<T>,
+        call: impl FnOnce(&OffsetClient) -> KafkaResult<T>,
     ) -> Result<T, BrokerError> {
         let client = match &mut *self.client.lock() {
             Some(client) => Arc::clone(client),
             empty @ None => {
-                // It reads no records. With `read_committed`, it would not count those behind an open transaction.
+                // This client only reads offsets. With `read_committed`, it would not count the records behind an open
+                // transaction.
                 let overrides = [
                     ("group.id", &*self.name),
                     ("isolation.level", "read_uncommitted"),
@@ -250,150 +298,173 @@ impl Group {
             }
         };
         let result = call(&client);
-        // Passes the client's errors and logs to the context.
+        // The client passes its errors and logs to the callbacks only while it is polled.
         while client.poll(Duration::from_millis(1)).is_some() {}
         if result.is_err() {
             // After an outage, a client can time out forever. The next call gets a new one.
             *self.client.lock() = None;
         }
-        let result = result.inspect(|_| self.context.answered());
-        result.map_err(|error| self.failed(action, &error))
+        result
+            .inspect(|_| self.context.clear_outage())
+            .map_err(|error| self.failed(action, &error))
     }
 
-    /// Finds a partition that has stood at its last stable offset for a minute. Other partitions can hide that from the store.
+    /// Describes a partition whose records have waited for a producer's open transaction for a minute. The store may
+    /// not notice such a stall, because the group still makes progress in other partitions.
     fn open_transaction(&self, offsets: &Offsets) -> Option<String> {
-        let mut known = self.waiting_since.lock();
-        let since = |place| {
-            known
-                .remove_entry(&place)
-                .unwrap_or((place, Instant::now()))
-        };
-        *known = offsets.waiting().map(since).collect();
-        let (mut late, client) = (TopicPartitionList::new(), self.stable.lock().take());
-        let mut next = Vec::new();
-        for ((topic, id, offset), _) in known
-            .iter()
-            .filter(|(_, at)| at.elapsed() > Periods::current().late)
-        {
-            late.add_partition(topic, *id);
-            next.push((
-                format!("partition {id} of the Kafka topic `{topic}`"),
-                *offset,
-            ));
+        let stalled = self.stalled_records(offsets);
+        // The client is taken first, so that it is closed when no partition is stalled any more.
+        let kept = self.committed_reader.lock().take();
+        if stalled.is_empty() {
+            return None;
         }
-        drop(known);
-        next.first()?;
-        let client = client.or_else(|| self.settings.create(&[], &self.context).ok())?;
-        let stable = numbers(&offsets_at(&client, &late, Offset::End).ok()?).ok()?;
-        *self.stable.lock() = Some(client);
-        let ((partition, _), _) = next
+        let mut partitions = TopicPartitionList::new();
+        for record in &stalled {
+            partitions.add_partition(&record.topic, record.partition);
+        }
+        let client = kept.or_else(|| self.settings.create(&[], &self.context).ok())?;
+        // With `read_committed`, the end of a partition is the first record of its oldest open transaction.
+        let stable_ends = numbers(&offsets_at(&client, &partitions, Offset::End).ok()?).ok()?;
+        *self.committed_reader.lock() = Some(client);
+        let (blocked, _) = stalled
             .iter()
-            .zip(stable)
-            .find(|((_, next), stable)| stable.is_some_and(|it| it <= *next))?;
+            .zip(stable_ends)
+            .find(|(record, stable_end)| stable_end.is_some_and(|end| end <= record.offset))?;
         Some(format!(
-            "the records in {partition} wait for a producer's open transaction"
+            "the records in partition {} of the Kafka topic `{}` wait for a producer's open transaction",
+            blocked.partition, blocked.topic
         ))
     }
 
-    fn intruder(&self, members: Members) -> Option<String> {
-        (members == Members::Foreign).then(|| format!(
-        "another program is in the Kafka consumer group `{}`, and takes a part of its records; give that program another `group.id`", self.name))
+    /// Remembers the first unread record of each partition, and returns the records that have been first for too long.
+    fn stalled_records(&self, offsets: &Offsets) -> Vec<UnreadRecord> {
+        let mut known = self.waiting_since.lock();
+        let with_time = |record| {
+            known
+                .remove_entry(&record)
+                .unwrap_or((record, Instant::now()))
+        };
+        *known = offsets.unread().map(with_time).collect();
+        let late = known
+            .iter()
+            .filter(|(_, since)| since.elapsed() > Periods::current().late);
+        late.map(|(record, _)| record.clone()).collect()
     }
 
-    fn members(&self, client: &Client, partitions: &TopicPartitionList) -> Members {
-        let known = *self.members.lock();
-        if let Some((_, members)) = known.filter(|(at, _)| at.elapsed() < COUNT_EVERY) {
-            return members;
+    fn foreign_member_error(&self, members: GroupMembers) -> Option<String> {
+        if members != GroupMembers::Foreign {
+            return None;
+        }
+        Some(format!(
+            "another program is in the Kafka consumer group `{}`, and takes a part of its records; give that program another \
+             `group.id`",
+            self.name
+        ))
+    }
+
+    /// Counts the group's members, or returns a recent count.
+    fn members(&self, client: &OffsetClient, partitions: &TopicPartitionList) -> GroupMembers {
+        let cached = *self.members.lock();
+        if let Some(recent) = cached.filter(|cached| cached.counted_at.elapsed() < COUNT_EVERY) {
+            return recent.members;
         }
         let members = match client.fetch_group_list(Some(&self.name), COUNT_TIMEOUT) {
-            // The old request lists a group of the new protocol, and describes it as dead.
-            Ok(list) if list.groups().iter().any(|it| it.state() == "Dead") => {
+            // librdkafka uses the request of the classic protocol, which describes a group of the new protocol as dead.
+            // So a dead group can still have members, and they are not outbox.
+            Ok(list) if list.groups().iter().any(|group| group.state() == "Dead") => {
                 match has_members(client, partitions) {
-                    Ok(true) => Members::Foreign,
-                    Ok(false) => Members::Counted(0),
-                    Err(_) => Members::Unknown,
+                    Ok(true) => GroupMembers::Foreign,
+                    Ok(false) => GroupMembers::Counted(0),
+                    Err(_) => GroupMembers::Unknown,
                 }
             }
             Ok(list) => list
                 .groups()
                 .iter()
-                .map(|it| it.members().len())
+                .map(|group| group.members().len())
                 .sum::<usize>()
                 .try_into()
-                .map_or(Members::Unknown, Members::Counted),
-            Err(_) => Members::Unknown,
+                .map_or(GroupMembers::Unknown, GroupMembers::Counted),
+            Err(_) => GroupMembers::Unknown,
         };
-        *self.members.lock() = Some((Instant::now(), members));
+        *self.members.lock() = Some(CachedMembers {
+            members,
+            counted_at: Instant::now(),
+        });
         members
     }
 }
 
-/// The partitions that can be read, and the topics that have others. A missing topic or leader does not stop the rest.
-fn partitions(
-    client: &Client,
-    topics: &BTreeSet<String>,
-) -> KafkaResult<(TopicPartitionList, Vec<(String, Code)>)> {
-    let (mut list, mut unreadable) = (TopicPartitionList::new(), Vec::new());
+/// Reads the partitions of `topics` from the cluster's metadata.
+fn partitions(client: &OffsetClient, topics: &BTreeSet<String>) -> KafkaResult<TopicPartitions> {
+    let mut readable = TopicPartitionList::new();
+    let mut unreadable = Vec::new();
     for name in topics {
+        let with_code = |code| UnreadableTopic {
+            topic: name.clone(),
+            code,
+        };
         for topic in client.fetch_metadata(Some(name), REQUEST_TIMEOUT)?.topics() {
-            unreadable.extend(topic.error().map(|code| (name.clone(), code.into())));
+            unreadable.extend(topic.error().map(|code| with_code(code.into())));
             for partition in topic.partitions() {
-                match partition.leader() {
-                    ..0 => unreadable.push((name.clone(), Code::LeaderNotAvailable)),
-                    _ => drop(list.add_partition(name, partition.id())),
+                if partition.leader() < 0 {
+                    unreadable.push(with_code(Code::LeaderNotAvailable));
+                } else {
+                    readable.add_partition(name, partition.id());
                 }
             }
         }
     }
-    Ok((list, unreadable))
+    Ok(TopicPartitions {
+        readable,
+        unreadable,
+    })
 }
 
-fn committed(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<TopicPartitionList> {
+fn committed(
+    client: &OffsetClient,
+    partitions: &TopicPartitionList,
+) -> KafkaResult<TopicPartitionList> {
     match partitions.count() {
         0 => Ok(TopicPartitionList::new()),
         _ => client.committed_offsets(partitions.clone(), REQUEST_TIMEOUT),
     }
 }
 
-fn offsets(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<Offsets> {
+fn offsets(client: &OffsetClient, partitions: &TopicPartitionList) -> KafkaResult<Offsets> {
     let mut offsets = Offsets::default();
     if partitions.count() == 0 {
         return Ok(offsets);
     }
-    // In this order, a record that is read and then deleted in between is no loss.
+    // The starts are read before the committed offsets. In the other order, a record that is committed and then deleted
+    // between the two requests would look like a loss.
     let starts = numbers(&offsets_at(client, partitions, Offset::Beginning)?)?;
     let group = committed(client, partitions)?;
     let ends = numbers(&offsets_at(client, partitions, Offset::End)?)?;
-    for ((it, committed), (start, end)) in group
-        .elements()
-        .iter()
-        .zip(numbers(&group)?)
-        .zip(starts.into_iter().zip(ends))
+    let bounds = starts.into_iter().zip(ends);
+    for ((element, committed), (start, end)) in
+        group.elements().iter().zip(numbers(&group)?).zip(bounds)
     {
-        let is_foreign = committed.is_some() && !it.metadata().starts_with(OWNER);
-        let partition = start.zip(end).map(|(start, end)| {
-            (
-                it.partition(),
-                Partition {
+        let is_foreign = committed.is_some() && !element.metadata().starts_with(OWNER);
+        let of_topic = offsets.0.entry(element.topic().to_owned()).or_default();
+        if let (Some(start), Some(end)) = (start, end) {
+            of_topic.insert(
+                element.partition(),
+                PartitionOffsets {
                     start,
                     committed,
                     is_foreign,
                     end,
                 },
-            )
-        });
-        offsets
-            .0
-            .entry(it.topic().to_owned())
-            .or_default()
-            .extend(partition);
+            );
+        }
     }
     Ok(offsets)
 }
 
 /// Asks each leader once for the first or last offsets of its partitions.
 fn offsets_at(
-    client: &Client,
+    client: &OffsetClient,
     partitions: &TopicPartitionList,
     place: Offset,
 ) -> KafkaResult<TopicPartitionList> {
@@ -402,19 +473,21 @@ fn offsets_at(
     client.offsets_for_times(partitions, REQUEST_TIMEOUT)
 }
 
-/// The offset of each partition, if it has one.
+/// Returns the offset of each partition in the list, or `None` for a partition without an offset.
 fn numbers(list: &TopicPartitionList) -> KafkaResult<Vec<Option<u64>>> {
     let number = |offset: Offset| u64::try_from(offset.to_raw()?).ok();
     let partitions = list.elements().into_iter();
     partitions
-        .map(|it| it.error().map(|()| number(it.offset())))
+        .map(|partition| partition.error().map(|()| number(partition.offset())))
         .collect()
 }
 
-/// Commits the group's offsets unchanged. Kafka refuses that from outside while the group has members.
-fn has_members(client: &Client, partitions: &TopicPartitionList) -> KafkaResult<bool> {
+/// Returns whether the group has members. The test commits the group's offsets unchanged, which Kafka refuses to a
+/// client outside the group while the group has members.
+fn has_members(client: &OffsetClient, partitions: &TopicPartitionList) -> KafkaResult<bool> {
     match client.commit(&committed(client, partitions)?, CommitMode::Sync) {
-        // Kafka soon deletes a group that has neither offsets nor members.
+        // Without offsets, the test cannot run. But Kafka soon deletes a group that has neither offsets nor members, so
+        // a listed group without offsets counts as having members.
         Err(KafkaError::ConsumerCommit(Code::UnknownMemberId | Code::NoOffset)) => Ok(true),
         result => result.map(|()| false),
     }

@@ -1,4 +1,4 @@
-//! The broker Kafka, and its settings.
+//! This module has the adapter for Kafka, and its settings.
 
 mod client;
 mod compaction;
@@ -23,14 +23,19 @@ use outbox_core::broker::{
 use parking_lot::Mutex;
 
 use self::{
-    client::blocking, group::Group, session::KafkaSession, settings::Settings, topics::Topics,
+    client::blocking,
+    group::ConsumerGroup,
+    session::KafkaSession,
+    settings::KafkaSettings,
+    topics::{TopicFilters, Topics},
 };
 
 /// A Kafka cluster as the broker. Cheap to clone.
 /// Tested with Apache Kafka 4.3.0, and with the mock cluster of librdkafka 2.16.
 ///
-/// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each consumer is
-/// the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the database.
+/// The topic of an event is its subject, unless [`KafkaBuilder::topic`] says otherwise. outbox creates no topics. Each
+/// consumer is the consumer group `{service}.{consumer}`. Its offsets are committed after its records are in the
+/// database.
 ///
 /// ```no_run
 /// # async fn example(bus: outbox::Bus) -> Result<(), outbox::BoxError> {
@@ -41,9 +46,9 @@ use self::{
 /// ```
 #[derive(Clone)]
 pub struct Kafka {
-    settings: Arc<Settings>,
+    settings: Arc<KafkaSettings>,
     topics: Arc<Topics>,
-    groups: Arc<Mutex<HashMap<String, Arc<Group>>>>,
+    groups: Arc<Mutex<HashMap<String, Arc<ConsumerGroup>>>>,
 }
 
 impl Kafka {
@@ -51,7 +56,7 @@ impl Kafka {
     ///
     /// # Errors
     ///
-    /// As [`KafkaBuilder::connect`].
+    /// Returns the errors of [`KafkaBuilder::connect`].
     pub async fn connect(servers: impl Into<String>) -> Result<Self, BrokerError> {
         Self::builder().connect(servers).await
     }
@@ -69,15 +74,17 @@ impl Kafka {
     async fn on_group<T: Send + 'static>(
         &self,
         spec: &SourceSpec,
-        call: impl FnOnce(&Group, &BTreeSet<String>) -> Result<T, BrokerError> + Send + 'static,
+        call: impl FnOnce(&ConsumerGroup, &BTreeSet<String>) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {
-        let (group, topics) = (self.group(&spec.name), self.topics.of_consumer(spec));
+        let group = self.group(&spec.name);
+        let topics = self.topics.of_consumer(spec);
         blocking(move || call(&group, &topics)).await?
     }
 
-    /// The group with this name. Its client is kept, because the store asks for the backlog every few seconds.
-    fn group(&self, name: &str) -> Arc<Group> {
-        let new = || Arc::new(Group::new(name, Arc::clone(&self.settings)));
+    /// Returns the group with this name. The group and its client are cached, because the store asks for the backlog
+    /// every few seconds.
+    fn group(&self, name: &str) -> Arc<ConsumerGroup> {
+        let new = || Arc::new(ConsumerGroup::new(name, Arc::clone(&self.settings)));
         let mut groups = self.groups.lock();
         Arc::clone(groups.entry(name.to_owned()).or_insert_with(new))
     }
@@ -111,12 +118,13 @@ impl fmt::Debug for Kafka {
 #[must_use]
 pub struct KafkaBuilder {
     settings: Vec<(String, String)>,
-    topics: Vec<(String, Vec<String>)>,
+    topics: Vec<TopicFilters>,
     compacted: BTreeSet<String>,
 }
 
 impl KafkaBuilder {
-    /// Sets a [property of librdkafka](https://github.com/confluentinc/librdkafka/blob/master/CONFIGURATION.md) for all clients.
+    /// Sets a [property of librdkafka](https://github.com/confluentinc/librdkafka/blob/master/CONFIGURATION.md) for all
+    /// clients.
     ///
     /// [`connect`](Self::connect) refuses properties that would break a guarantee, such as `acks` and `enable.auto.commit`.
     pub fn set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
@@ -134,13 +142,18 @@ impl KafkaBuilder {
         filters: impl IntoIterator<Item = impl Into<String>>,
     ) -> Self {
         let filters = filters.into_iter().map(Into::into).collect();
-        self.topics.push((name.into(), filters));
+        self.topics.push(TopicFilters {
+            topic: name.into(),
+            filters,
+        });
         self
     }
 
-    /// Lets the relay publish to a topic whose `cleanup.policy` has `compact`. By default, the events of such a topic wait in the outbox.
+    /// Lets the relay publish to a topic whose `cleanup.policy` has `compact`. By default, the events of such a topic
+    /// wait in the outbox.
     ///
-    /// Compaction deletes all but the last event of each ordering key, even if a consumer has not read them. outbox cannot report that.
+    /// Compaction deletes all but the last event of each ordering key, even if a consumer has not read them. outbox
+    /// cannot report that.
     pub fn allow_compaction(mut self, topic: impl Into<String>) -> Self {
         self.compacted.insert(topic.into());
         self
@@ -153,11 +166,11 @@ impl KafkaBuilder {
     ///
     /// # Errors
     ///
-    /// [`BrokerErrorKind::Configuration`] if a broker refuses the credentials, the TLS handshake fails, a property is unknown or
-    /// not allowed, a topic's name is illegal, or the filters of two topics overlap.
+    /// [`BrokerErrorKind::Configuration`] if a broker refuses the credentials, the TLS handshake fails, a property is
+    /// unknown or not allowed, a topic's name is illegal, or the filters of two topics overlap.
     pub async fn connect(self, servers: impl Into<String>) -> Result<Kafka, BrokerError> {
         let kafka = Kafka {
-            settings: Arc::new(Settings::new(
+            settings: Arc::new(KafkaSettings::new(
                 &servers.into(),
                 self.settings,
                 self.compacted,
@@ -177,12 +190,17 @@ impl KafkaBuilder {
 }
 
 impl fmt::Debug for KafkaBuilder {
-    /// Shows no values of settings: they can be secret.
+    /// Omits the values of the settings, because they can be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> = self.settings.iter().map(|(name, _)| name).collect();
+        let topics: Vec<_> = self
+            .topics
+            .iter()
+            .map(|entry| (&entry.topic, &entry.filters))
+            .collect();
         f.debug_struct("KafkaBuilder")
             .field("settings", &names)
-            .field("topics", &self.topics)
+            .field("topics", &topics)
             .field("compacted", &self.compacted)
             .finish()
     }

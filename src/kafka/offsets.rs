@@ -1,4 +1,5 @@
-//! Finds the records that a consumer group has missed, by comparing its offsets with those of the last checkpoint.
+//! This module finds the records that a consumer group has missed, by comparing the group's offsets with those of the
+//! last checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -7,35 +8,56 @@ use serde::{Deserialize, Serialize};
 
 /// The offsets of each topic and partition.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Offsets(pub(super) BTreeMap<String, BTreeMap<i32, Partition>>);
+pub(super) struct Offsets(pub(super) BTreeMap<String, BTreeMap<i32, PartitionOffsets>>);
 
+/// The offsets of one partition, as one consumer group sees them.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Partition {
+pub(super) struct PartitionOffsets {
     /// The first record that Kafka still has.
     pub(super) start: u64,
-    /// The next record of the group.
+    /// The group's committed offset, which is the next record that the group reads.
     pub(super) committed: Option<u64>,
-    /// Another program has committed that offset.
+    /// Whether another program has committed the group's offset.
     #[serde(skip)]
     pub(super) is_foreign: bool,
-    /// The high watermark.
+    /// The high watermark, which is the offset after the last record that consumers can read.
     pub(super) end: u64,
 }
 
-impl Partition {
+/// The result of a comparison with the last checkpoint.
+pub(super) struct OffsetComparison {
+    /// The next checkpoint.
+    pub(super) checkpoint: Option<String>,
+    /// The description of the loss since the last checkpoint, if there is a loss.
+    pub(super) loss: Option<String>,
+}
+
+/// The first record of a partition that the group has not read.
+#[derive(PartialEq, Eq, Hash, Clone)]
+pub(super) struct UnreadRecord {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) offset: u64,
+}
+
+impl PartitionOffsets {
+    /// Returns the offset at which the group continues.
     fn next(self) -> u64 {
         self.committed.unwrap_or(0).max(self.start)
     }
 
-    /// Without an earlier observation, a group without an offset has missed nothing.
+    /// Describes the loss since the earlier observation `then`, if there is a loss. A group that has neither an offset
+    /// nor an earlier observation is new, and has missed nothing.
     fn loss(self, then: Option<Self>) -> Option<String> {
-        let read = self.committed.max(then.map(|it| {
+        // Records below this offset were read, or were already missing at the earlier observation.
+        let accounted_for = then.map(|then| {
             if self.committed.is_some() {
-                it.start
+                then.start
             } else {
-                it.next()
+                then.next()
             }
-        }))?;
+        });
+        let read = self.committed.max(accounted_for)?;
         if self.start > read {
             return Some(format!(
                 "Kafka has deleted {} that the group had not committed",
@@ -64,49 +86,58 @@ impl Partition {
 }
 
 impl Offsets {
-    fn partitions(&self) -> impl Iterator<Item = &Partition> {
+    fn partitions(&self) -> impl Iterator<Item = &PartitionOffsets> {
         self.0.values().flat_map(BTreeMap::values)
     }
 
     pub(super) fn has_committed(&self) -> bool {
-        self.partitions().any(|it| it.committed.is_some())
+        self.partitions()
+            .any(|partition| partition.committed.is_some())
     }
 
     /// Counts the records after the committed offsets.
     pub(super) fn pending(&self) -> u64 {
         self.partitions()
-            .map(|it| it.end.saturating_sub(it.next()))
+            .map(|partition| partition.end.saturating_sub(partition.next()))
             .sum()
     }
 
-    /// Returns the next checkpoint, and the loss since the last one. A partition that cannot be read now stays in the checkpoint.
-    pub(super) fn compare(self, checkpoint: Option<&str>) -> (Option<String>, Option<String>) {
+    /// Returns the next checkpoint, and the loss since the last one. A partition that cannot be read now stays in the
+    /// checkpoint.
+    pub(super) fn compare(self, checkpoint: Option<&str>) -> OffsetComparison {
         let mut known: Self = checkpoint
-            .and_then(|it| serde_json::from_str(it).ok())
+            .and_then(|json| serde_json::from_str(json).ok())
             .unwrap_or_default();
         let mut losses = Vec::new();
         for (topic, partitions) in self.0 {
             let known = known.0.entry(topic.clone()).or_default();
             for (id, now) in partitions {
-                losses.extend(
-                    now.loss(known.insert(id, now))
-                        .map(|loss| format!("in partition {id} of topic `{topic}`, {loss}")),
-                );
+                let then = known.insert(id, now);
+                if let Some(loss) = now.loss(then) {
+                    losses.push(format!("in partition {id} of topic `{topic}`, {loss}"));
+                }
             }
         }
         let loss = losses.first().map(|first| match losses.len() {
             1 => first.clone(),
             all => format!("{first}; {all} partitions have a loss"),
         });
-        (serde_json::to_string(&known).ok(), loss)
+        OffsetComparison {
+            checkpoint: serde_json::to_string(&known).ok(),
+            loss,
+        }
     }
 
-    /// The topic, the partition and the next offset of each partition with unread records.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (String, i32, u64)> {
+    /// Returns the first unread record of each partition that has unread records.
+    pub(super) fn unread(&self) -> impl Iterator<Item = UnreadRecord> {
         self.0.iter().flat_map(|(topic, all)| {
             all.iter()
-                .filter(|(_, it)| it.next() < it.end)
-                .map(|(id, it)| (topic.clone(), *id, it.next()))
+                .filter(|(_, partition)| partition.next() < partition.end)
+                .map(|(id, partition)| UnreadRecord {
+                    topic: topic.clone(),
+                    partition: *id,
+                    offset: partition.next(),
+                })
         })
     }
 }
@@ -117,7 +148,7 @@ mod tests {
 
     #[test]
     fn each_loss_is_found_once() {
-        let at = |(start, committed, end)| Partition {
+        let at = |(start, committed, end)| PartitionOffsets {
             start,
             committed,
             is_foreign: false,
@@ -140,7 +171,7 @@ mod tests {
         }
         assert_eq!(at((18, None, 20)).loss(None), None, "a new consumer");
         let moved = |to| {
-            Partition {
+            PartitionOffsets {
                 is_foreign: true,
                 ..at((0, Some(to), 9))
             }

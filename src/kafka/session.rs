@@ -1,4 +1,5 @@
-//! Publishes with one idempotent producer, until no broker answers or the producer fails.
+//! This module publishes with one idempotent producer. A session ends when no broker answers, or when the producer
+//! fails.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,16 +20,17 @@ use tokio::{
 };
 
 use super::{
-    client::{Context, Detached, blocking},
+    client::{ClientCallbacks, Detached, blocking},
     compaction::CompactionCheck,
-    record,
-    settings::Settings,
+    record::{self, TopicUse},
+    settings::KafkaSettings,
     topics::{NAME_RULE, Topics},
 };
 
-/// A broker that does not send metadata within this time counts as unreachable. Shorter than half of the relay's lease.
+/// A broker that does not send metadata within this time counts as unreachable. The time is shorter than half of the
+/// relay's lease.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The shortest time between two such requests.
+/// The shortest time between two requests for metadata.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 
 /// If records time out for so long, the producer is replaced. librdkafka can keep the leader of a deleted topic for the
@@ -37,29 +39,54 @@ const REPLACE_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct KafkaSession {
     topics: Arc<Topics>,
-    context: Context,
-    producer: Arc<Detached<FutureProducer<Context>>>,
-    /// Its writer has the only record in flight.
+    context: ClientCallbacks,
+    producer: Arc<Detached<FutureProducer<ClientCallbacks>>>,
+    /// Each send holds this lock for reading. A send that holds the lock for writing has the only record in flight, so
+    /// no other record shares its batch.
     batches: RwLock<()>,
     compaction: CompactionCheck,
-    /// When the present series of time-outs began, and the time and the reason of the last one.
-    timeouts: Mutex<Option<(Instant, Instant, String)>>,
+    timeouts: Mutex<Option<TimeoutSeries>>,
+}
+
+/// The time-outs of records that have followed each other without a long pause.
+struct TimeoutSeries {
+    first: Instant,
+    last: Instant,
+    /// The text of the last failure.
+    reason: String,
+}
+
+/// The reason why a record was not confirmed.
+struct SendFailure {
+    kind: FailureKind,
+    reason: String,
+}
+
+/// What a probe does while librdkafka reports that all brokers are down.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenAllDown {
+    /// The probe waits for a connection until its time-out.
+    Wait,
+    /// The probe fails at once.
+    Fail,
 }
 
 impl Session for KafkaSession {
-    /// A record fails only when librdkafka no longer has it. So a failed record is not sent after a later one.
+    /// The session has no time-out of its own. A record fails only after librdkafka has given it up, so a failed record
+    /// cannot be sent after a later record.
     const TIMEOUT: Duration = Duration::MAX;
 
     async fn run(self, requests: &mut PublishRequests) -> BrokerError {
         // librdkafka reports failed connections, and not successful ones. So each error is followed by a probe.
         let watching = async {
             let mut outage = self.context.outage.subscribe();
-            // An error can have come since the first probe.
+            // The first pass probes without a new error, because an error can have occurred since the probe in `open`.
             outage.mark_changed();
             while outage.changed().await.is_ok() {
-                // The first request can go to the one broker that is down.
-                if self.probe(false).await.is_err() {
-                    self.probe(true).await?;
+                // One failed probe does not end the session, because its request can have gone to the only broker that
+                // is down.
+                if self.probe(WhenAllDown::Wait).await.is_err() {
+                    self.probe(WhenAllDown::Fail).await?;
                 }
                 sleep(PROBE_PAUSE).await;
             }
@@ -78,6 +105,8 @@ impl Session for KafkaSession {
 
 impl Drop for KafkaSession {
     fn drop(&mut self) {
+        // A dropped session must send nothing more. Its queued records could otherwise overtake those of the next
+        // session.
         let all = PurgeConfig::default().queue().inflight().non_blocking();
         self.producer.purge(all);
     }
@@ -85,10 +114,10 @@ impl Drop for KafkaSession {
 
 impl KafkaSession {
     pub(super) async fn open(
-        settings: Arc<Settings>,
+        settings: Arc<KafkaSettings>,
         topics: Arc<Topics>,
     ) -> Result<Self, BrokerError> {
-        let context = Context::new(&settings);
+        let context = ClientCallbacks::new(&settings);
         let session = Self {
             producer: Arc::new(settings.create(&[], &context)?),
             compaction: CompactionCheck::new(settings)?,
@@ -97,90 +126,114 @@ impl KafkaSession {
             context,
             batches: RwLock::default(),
         };
-        session.probe(true).await.map(|()| session)
+        session.probe(WhenAllDown::Fail).await.map(|()| session)
     }
 
-    /// Checks that the producer works, and that a broker answers. With `fail_fast`, it does not wait while no broker is connected.
-    async fn probe(&self, fail_fast: bool) -> Result<(), BrokerError> {
-        if let Some((first, last, reason)) = &*self.timeouts.lock()
-            && *last - *first > REPLACE_AFTER
+    /// Checks that the producer works, and that a broker answers.
+    async fn probe(&self, when_all_down: WhenAllDown) -> Result<(), BrokerError> {
+        if let Some(series) = &*self.timeouts.lock()
+            && series.last - series.first > REPLACE_AFTER
         {
-            return Err(BrokerError::unavailable(reason));
+            return Err(BrokerError::unavailable(&series.reason));
         }
         if let Some((code, _)) = self.producer.client().fatal_error() {
             return Err(BrokerError::unavailable(format!(
                 "the producer for Kafka has failed: {code}"
             )));
         }
-        let (producer, mut outage) = (Arc::clone(&self.producer), self.context.outage.subscribe());
-        let answer = blocking(move || {
+        let producer = Arc::clone(&self.producer);
+        let mut outage = self.context.outage.subscribe();
+        let request = blocking(move || {
             producer
                 .client()
                 .fetch_metadata(None, PROBE_TIMEOUT)
                 .map(drop)
         });
         let answer = tokio::select! {
-            answer = answer => answer?,
-            _ = outage.wait_for(|it| it.is_total), if fail_fast => Err(KafkaError::MetadataFetch(Code::AllBrokersDown)),
+            answer = request => answer?,
+            _ = outage.wait_for(|outage| outage.is_total), if when_all_down == WhenAllDown::Fail => {
+                Err(KafkaError::MetadataFetch(Code::AllBrokersDown))
+            }
         };
         let Err(error) = answer else {
-            self.context.answered();
+            self.context.clear_outage();
             return Ok(());
         };
-        let (error, outage) = (self.context.explain(&error), outage.borrow());
-        Err(match outage.is_refusal {
-            true => BrokerError::configuration(format!(
+        let error = self.context.explain(&error);
+        let outage = outage.borrow();
+        if outage.is_refusal {
+            return Err(BrokerError::configuration(format!(
                 "the login to Kafka failed: {}; check the `security.protocol`, `sasl.*` and `ssl.*` settings",
                 outage.reason
-            )),
-            false => {
-                BrokerError::unavailable(format!("cannot read the metadata of Kafka: {error}"))
-            }
-        })
+            )));
+        }
+        Err(BrokerError::unavailable(format!(
+            "cannot read the metadata of Kafka: {error}"
+        )))
     }
 
+    /// Publishes the message of one request, and answers the request.
     async fn publish(&self, request: PublishRequest) {
-        let (message, subject) = (&request.message, request.message.subject.as_str());
+        let message = &request.message;
+        let subject = request.message.subject.as_str();
         if let Err(error) = subject::validate(subject) {
             return request.fail(FailureKind::Rejected, error.to_string());
         }
         let Some(topic) = self.topics.of(subject).map(Arc::<str>::from) else {
             let why = format!(
-                "`{subject}` cannot be the name of a Kafka topic, which has {NAME_RULE}; give it a topic with `Kafka::builder().topic(..)`"
+                "`{subject}` cannot be the name of a Kafka topic, which has {NAME_RULE}; give it a topic with \
+                 `Kafka::builder().topic(..)`"
             );
             return request.fail(FailureKind::Rejected, why);
         };
-        let refusal = self.compaction.refusal(&topic).await;
-        if let Some((kind, why)) =
-            refusal.unwrap_or_else(|error| Some(self.failure(&topic, &error)))
-        {
-            return request.fail(kind, why);
+        match self.compaction.refusal(&topic).await {
+            Ok(None) => {}
+            Ok(Some(reason)) => return request.fail(FailureKind::Unroutable, reason),
+            Err(error) => {
+                let failure = self.failure(&topic, &error);
+                return request.fail(failure.kind, failure.reason);
+            }
         }
-        let batch = self.batches.read().await;
-        let mut sent = self.send(&topic, message).await;
-        drop(batch);
-        // A broker refuses a whole batch. Only a record that is refused alone is the cause.
-        if matches!(sent, Err((FailureKind::Rejected, _))) {
-            let _alone = self.batches.write().await;
-            sent = self.send(&topic, message).await;
-        }
-        match sent {
+        match self.send_isolating_rejection(&topic, message).await {
             Ok(()) => request.confirm(topic),
-            Err((kind, why)) => {
-                if kind == FailureKind::Unroutable {
+            Err(failure) => {
+                if failure.kind == FailureKind::Unroutable {
                     self.compaction.forget(&topic);
                 }
-                request.fail(kind, why);
+                request.fail(failure.kind, failure.reason);
             }
         }
     }
 
-    async fn send(&self, topic: &str, message: &WireMessage) -> Result<(), (FailureKind, String)> {
+    /// Sends a record, and sends it again alone if the broker rejects it.
+    ///
+    /// A broker rejects a whole batch because of one bad record. Only a record that is also rejected alone is at fault.
+    async fn send_isolating_rejection(
+        &self,
+        topic: &str,
+        message: &WireMessage,
+    ) -> Result<(), SendFailure> {
+        let shared = self.batches.read().await;
+        let sent = self.send(topic, message).await;
+        drop(shared);
+        match sent {
+            Err(failure) if failure.kind == FailureKind::Rejected => {
+                let _exclusive = self.batches.write().await;
+                self.send(topic, message).await
+            }
+            sent => sent,
+        }
+    }
+
+    async fn send(&self, topic: &str, message: &WireMessage) -> Result<(), SendFailure> {
         let key = binding::ordering_key(message);
-        let is_shared = self.topics.shared(&message.subject).is_some();
+        let topic_use = match self.topics.shared(&message.subject) {
+            Some(_) => TopicUse::SeveralSubjects,
+            None => TopicUse::OneSubject,
+        };
         let mut record = FutureRecord::<str, [u8]>::to(topic)
             .payload(&*message.payload)
-            .headers(record::headers(message, is_shared));
+            .headers(record::headers(message, topic_use));
         record.key = key.as_deref();
         let report = self.producer.send(record, Duration::ZERO).await;
         report
@@ -188,26 +241,35 @@ impl KafkaSession {
             .map_err(|(error, _)| self.failure(topic, &error))
     }
 
-    fn failure(&self, topic: &str, error: &KafkaError) -> (FailureKind, String) {
-        let reason = self.context.explain(error);
-        let refused = format!("the Kafka topic `{topic}` has not confirmed a record: {reason}");
+    /// Classifies an error of Kafka for the relay. An error that can mean an outage also starts a probe.
+    fn failure(&self, topic: &str, error: &KafkaError) -> SendFailure {
+        let explanation = self.context.explain(error);
+        let unconfirmed =
+            format!("the Kafka topic `{topic}` has not confirmed a record: {explanation}");
         match error.rdkafka_error_code() {
-            Some(Code::UnknownTopic | Code::UnknownTopicOrPartition) => (
-                FailureKind::Unroutable,
-                format!("Kafka has no topic `{topic}`; create the topic"),
-            ),
-            Some(Code::MessageSizeTooLarge | Code::MessageBatchTooLarge) => (
-                FailureKind::Rejected,
-                format!(
-                    "the record is too large for the Kafka topic `{topic}`; raise `max.message.bytes` of the topic and `message.max.bytes` of the client"
+            Some(Code::UnknownTopic | Code::UnknownTopicOrPartition) => SendFailure {
+                kind: FailureKind::Unroutable,
+                reason: format!("Kafka has no topic `{topic}`; create the topic"),
+            },
+            Some(Code::MessageSizeTooLarge | Code::MessageBatchTooLarge) => SendFailure {
+                kind: FailureKind::Rejected,
+                reason: format!(
+                    "the record is too large for the Kafka topic `{topic}`; raise `max.message.bytes` of the topic and \
+                     `message.max.bytes` of the client"
                 ),
-            ),
-            Some(Code::InvalidRecord | Code::InvalidTopic) => (FailureKind::Rejected, refused),
-            Some(Code::TopicAuthorizationFailed) => (
-                FailureKind::Unavailable,
-                format!("the Kafka topic `{topic}` refuses this user; grant the right Write"),
-            ),
-            // Also a time-out. The relay would blame the record if other partitions of its subject answer.
+            },
+            Some(Code::InvalidRecord | Code::InvalidTopic) => SendFailure {
+                kind: FailureKind::Rejected,
+                reason: unconfirmed,
+            },
+            Some(Code::TopicAuthorizationFailed) => SendFailure {
+                kind: FailureKind::Unavailable,
+                reason: format!(
+                    "the Kafka topic `{topic}` refuses this user; grant the right Write"
+                ),
+            },
+            // A time-out is reported as `Unavailable`, too. After `TimedOut`, the relay would blame the record if other
+            // partitions of its subject answer.
             code => {
                 if matches!(
                     code,
@@ -217,21 +279,29 @@ impl KafkaSession {
                             | Code::UnknownPartition
                     )
                 ) {
-                    let mut timeouts = self.timeouts.lock();
-                    // The relay can pause for a minute between two tries.
-                    let series = timeouts
-                        .take()
-                        .filter(|(_, last, _)| last.elapsed() < REPLACE_AFTER * 8);
-                    *timeouts = Some((
-                        series.map_or_else(Instant::now, |it| it.0),
-                        Instant::now(),
-                        refused.clone(),
-                    ));
+                    self.record_timeout(&unconfirmed);
                 }
-                // Starts a probe, which finds an outage or a fatal error.
+                // The notification starts a probe, which finds an outage or a fatal error.
                 self.context.outage.send_modify(|_| {});
-                (FailureKind::Unavailable, refused)
+                SendFailure {
+                    kind: FailureKind::Unavailable,
+                    reason: unconfirmed,
+                }
             }
         }
+    }
+
+    /// Adds a time-out to the current series, or begins a new series.
+    fn record_timeout(&self, reason: &str) {
+        let mut timeouts = self.timeouts.lock();
+        // A series survives a gap of two minutes, because the relay can pause for a minute between two tries.
+        let current = timeouts
+            .take()
+            .filter(|series| series.last.elapsed() < REPLACE_AFTER * 8);
+        *timeouts = Some(TimeoutSeries {
+            first: current.map_or_else(Instant::now, |series| series.first),
+            last: Instant::now(),
+            reason: reason.to_owned(),
+        });
     }
 }

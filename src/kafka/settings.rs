@@ -1,32 +1,35 @@
-//! The properties of librdkafka: defaults, those that the guarantees need, and the user's.
+//! This module combines the properties of librdkafka: outbox's defaults, the values that the guarantees need, and the
+//! user's values.
 
 use std::collections::BTreeSet;
 
 use outbox_core::broker::BrokerError;
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
-/// The user can change these.
+/// The properties that the user can change.
 const DEFAULTS: [(&str, &str); 13] = [
     ("client.id", "outbox"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "1000"),
-    // The default of Kafka's topics. That of librdkafka is below the limit of `publish`.
+    // This is the default limit of Kafka's topics. librdkafka's default would refuse events that `publish` accepts.
     ("message.max.bytes", "1048588"),
     // New topics and partitions are found within this time.
     ("topic.metadata.refresh.interval.ms", "5000"),
-    // Shorter than `message.timeout.ms`, so that an unknown topic is reported as that.
+    // This time is shorter than `message.timeout.ms`, so that an unknown topic is reported as unknown, and not as a
+    // time-out.
     ("topic.metadata.propagation.max.ms", "2000"),
     // The relay sends one event per key at a time, so each wait limits the rate of a key.
     ("linger.ms", "1"),
-    // They end before `message.timeout.ms`, so that a failure has the error of the broker. The relay tries again.
+    // The retries end before `message.timeout.ms`, so that a failure has the broker's error. The relay tries again
+    // later.
     ("retries", "4"),
-    // As long as the lease of the process that reads a consumer.
+    // The session lasts as long as the lease of the process that reads a consumer.
     ("session.timeout.ms", "10000"),
     ("heartbeat.interval.ms", "1000"),
-    // A backlog stays in the broker. These two limit what a consumer fetches ahead.
+    // The next two properties limit what a consumer fetches ahead, so that a backlog stays in the broker.
     ("queued.max.messages.kbytes", "4096"),
     ("queued.min.messages", "5000"),
-    // The default pauses for a second whenever one of these limits is reached.
+    // With the default, a consumer would pause for a second whenever it reaches one of the two limits above.
     ("fetch.queue.backoff.ms", "10"),
 ];
 
@@ -35,36 +38,53 @@ const ORDER: &str = "the events of a key could change their order";
 const STALL: &str = "events could wait without a reported reason";
 const GROUP: &str = "outbox manages the consumer groups";
 
-/// The names of a property, its only allowed value, and what another value would break. An empty value is not set.
-const FIXED: [(&[&str], &str, &str); 15] = [
-    (&["acks", "request.required.acks"], "all", LOSS),
-    (&["enable.auto.commit", "auto.commit.enable"], "false", LOSS),
-    (&["auto.offset.reset"], "earliest", LOSS),
-    (&["test.mock.num.brokers"], "0", LOSS),
-    (&["enable.idempotence"], "true", ORDER),
-    // Java's partitioner, which Debezium uses, too.
-    (&["partitioner"], "murmur2_random", ORDER),
-    (
+/// A property that the user cannot change.
+struct FixedProperty {
+    /// The property's name and its aliases.
+    names: &'static [&'static str],
+    /// The only allowed value. A property with an empty value stays unset.
+    value: &'static str,
+    /// The reason why another value is refused.
+    why: &'static str,
+}
+
+const fn fixed(
+    names: &'static [&'static str],
+    value: &'static str,
+    why: &'static str,
+) -> FixedProperty {
+    FixedProperty { names, value, why }
+}
+
+const FIXED: [FixedProperty; 15] = [
+    fixed(&["acks", "request.required.acks"], "all", LOSS),
+    fixed(&["enable.auto.commit", "auto.commit.enable"], "false", LOSS),
+    fixed(&["auto.offset.reset"], "earliest", LOSS),
+    fixed(&["test.mock.num.brokers"], "0", LOSS),
+    fixed(&["enable.idempotence"], "true", ORDER),
+    // This is the partitioner of Java's client, which Debezium uses, too. So all producers put a key in one partition.
+    fixed(&["partitioner"], "murmur2_random", ORDER),
+    fixed(
         &["message.timeout.ms", "delivery.timeout.ms"],
         "5000",
         STALL,
     ),
-    (&["delivery.report.only.error"], "false", STALL),
-    (&["transactional.id"], "", STALL),
-    (&["group.id", "group.instance.id"], "", GROUP),
-    (&["group.protocol"], "classic", GROUP),
-    (&["enable.partition.eof"], "false", GROUP),
-    (
+    fixed(&["delivery.report.only.error"], "false", STALL),
+    fixed(&["transactional.id"], "", STALL),
+    fixed(&["group.id", "group.instance.id"], "", GROUP),
+    fixed(&["group.protocol"], "classic", GROUP),
+    fixed(&["enable.partition.eof"], "false", GROUP),
+    fixed(
         &["isolation.level"],
         "read_committed",
         "records of aborted transactions would be handled",
     ),
-    (
+    fixed(
         &["allow.auto.create.topics"],
         "false",
         "a misspelled subject would create an unread topic",
     ),
-    (
+    fixed(
         &["bootstrap.servers", "metadata.broker.list"],
         "",
         "`connect` takes the servers",
@@ -74,8 +94,8 @@ const FIXED: [(&[&str], &str, &str); 15] = [
 /// A property whose name has one of these words is secret.
 const SECRET: [&str; 5] = ["password", "passphrase", "secret", "pem", ".config"];
 
-/// It has secrets, and so is not `Debug`.
-pub(super) struct Settings {
+/// The settings of all clients. They contain secrets, so the type does not implement `Debug`.
+pub(super) struct KafkaSettings {
     pub(super) servers: Vec<String>,
     pub(super) config: ClientConfig,
     /// The topics that may be compacted.
@@ -83,30 +103,42 @@ pub(super) struct Settings {
     secrets: Vec<String>,
 }
 
-impl Settings {
+impl KafkaSettings {
     pub(super) fn new(
         servers: &str,
         given: Vec<(String, String)>,
         compacted: BTreeSet<String>,
     ) -> Result<Self, BrokerError> {
-        let servers: Vec<_> = servers.split(',').map(|it| it.trim().to_owned()).collect();
-        if servers.iter().any(|it| it.is_empty() || it.contains('@')) {
+        let servers: Vec<_> = servers
+            .split(',')
+            .map(|server| server.trim().to_owned())
+            .collect();
+        if servers
+            .iter()
+            .any(|server| server.is_empty() || server.contains('@'))
+        {
             return Err(BrokerError::configuration(
-                "the servers of Kafka must be `host:port`, separated by commas; give credentials with `.set(\"sasl.password\", ..)`",
+                "the servers of Kafka must be `host:port`, separated by commas; give credentials with \
+                 `.set(\"sasl.password\", ..)`",
             ));
         }
-        let (mut config, mut secrets) = (ClientConfig::new(), Vec::new());
-        let fixed = FIXED.iter().filter(|(_, value, _)| !value.is_empty());
-        let fixed = fixed.filter_map(|(names, value, _)| Some((*names.first()?, *value)));
-        for (name, value) in fixed.chain(DEFAULTS) {
+        let mut config = ClientConfig::new();
+        let mut secrets = Vec::new();
+        let with_value = FIXED.iter().filter(|property| !property.value.is_empty());
+        let required =
+            with_value.filter_map(|property| Some((*property.names.first()?, property.value)));
+        for (name, value) in required.chain(DEFAULTS) {
             config.set(name, value);
         }
         for (name, value) in given {
             // librdkafka also accepts the properties of topics with this prefix.
             let short = name.strip_prefix("topic.").unwrap_or(&name);
-            match FIXED.iter().find(|(names, ..)| names.contains(&short)) {
-                Some((_, allowed, _)) if *allowed == value => continue,
-                Some((.., why)) => {
+            match FIXED
+                .iter()
+                .find(|property| property.names.contains(&short))
+            {
+                Some(property) if property.value == value => continue,
+                Some(FixedProperty { why, .. }) => {
                     let message = format!("remove the Kafka setting `{name}`: {why}");
                     return Err(BrokerError::configuration(message));
                 }
@@ -116,14 +148,16 @@ impl Settings {
                 secrets.push(value.clone());
             }
             match name.as_str() {
-                // Two names of one property would be applied in a random order.
+                // An alias replaces the default under the default's name. librdkafka would apply two names of one
+                // property in a random order.
                 "queue.buffering.max.ms" => config.set("linger.ms", value),
                 "message.send.max.retries" => config.set("retries", value),
                 _ => config.set(name, value),
             };
         }
         config.set("bootstrap.servers", servers.join(","));
-        // `Context` needs the warnings, and `tracing` filters the rest.
+        // All log lines are requested, because `ClientCallbacks` finds an offset reset among the warnings. `tracing`
+        // filters the other lines.
         config.set_log_level(RDKafkaLogLevel::Debug);
         Ok(Self {
             servers,

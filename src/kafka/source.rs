@@ -1,11 +1,12 @@
-//! Reads the records of one consumer, as a member of its group.
+//! This module reads the records of one consumer, as a member of the consumer's group.
 //!
-//! A rebalance needs no code. Each owner of a partition starts at the committed offset, and all records before that offset are
-//! in the database. So a record can come twice, and never before an earlier one of its partition.
+//! A rebalance needs no special handling. Each owner of a partition starts at the committed offset, and all records
+//! before that offset are in the database. So a record can arrive twice, but never before an earlier record of its
+//! partition.
 
 use std::{
     collections::HashMap,
-    fmt, mem,
+    fmt,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -28,22 +29,25 @@ use uuid::Uuid;
 
 use super::{
     Kafka,
-    client::{Context, Detached, blocking},
-    group::Group,
-    record::{self, Skipped},
+    client::{ClientCallbacks, Detached, blocking},
+    group::ConsumerGroup,
+    record::{self, SkipReason},
 };
 
-/// `receive` returns after it has skipped records for so long, so that the store does not take it for idle.
+/// `receive` returns after it has skipped records for this time. Otherwise the store would take a source that only
+/// skips for an idle one.
 const SKIP_FOR: Duration = Duration::from_secs(1);
 
 /// The records of one consumer in Kafka.
 pub(super) struct KafkaSource {
-    consumer: Arc<Detached<StreamConsumer<Context>>>,
-    group: Arc<Group>,
+    consumer: Arc<Detached<StreamConsumer<ClientCallbacks>>>,
+    group: Arc<ConsumerGroup>,
     subjects: Vec<String>,
+    /// The offsets of the last commit, by topic and partition. An unchanged position is not committed again.
     committed: HashMap<(String, i32), Offset>,
-    /// An error ends the source, after `receive` has returned the messages before it.
+    /// The error that ends the source. `receive` first returns the messages that came before the error.
     error: Option<KafkaError>,
+    /// Whether the warning about records without a subject has been logged.
     has_warned: bool,
 }
 
@@ -54,8 +58,8 @@ impl KafkaSource {
             .settings
             .create(&[("group.id", &spec.name)], &group.context)?;
         let topics = kafka.topics.of_consumer(spec);
-        let topics: Vec<_> = topics.iter().map(String::as_str).collect();
-        let subscribed = consumer.subscribe(&topics);
+        let names: Vec<_> = topics.iter().map(String::as_str).collect();
+        let subscribed = consumer.subscribe(&names);
         subscribed.map_err(|error| group.failed("subscribe to the topics", &error))?;
         Ok(Self {
             consumer: Arc::new(consumer),
@@ -81,18 +85,19 @@ impl SourceBroker for Kafka {
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
+        // The store has recorded any loss before it calls `declare`, so `ack` may commit offsets again.
         self.group(&spec.name)
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
         if spec.idle_for > Some(Periods::current().position_expiry) {
-            self.on_group(spec, Group::refuse_expired).await?;
+            self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
         // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
         if spec.start != StartAt::Now {
             return Ok(());
         }
-        self.on_group(spec, Group::start_at_end).await
+        self.on_group(spec, ConsumerGroup::start_at_end).await
     }
 
     async fn open(&self, spec: &SourceSpec) -> Result<Box<dyn Source>, BrokerError> {
@@ -108,7 +113,8 @@ impl SourceBroker for Kafka {
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
-        let (group, listed) = (self.group(name), self.group(name));
+        let group = self.group(name);
+        let listed = self.group(name);
         // librdkafka 2.16 aborts the process if it is to delete a group on a server without the API for groups.
         if blocking(move || listed.is_listed()).await?? {
             group.delete().await?;
@@ -121,7 +127,8 @@ impl SourceBroker for Kafka {
 #[async_trait]
 impl Source for KafkaSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
-        let (mut messages, began) = (Vec::new(), Instant::now());
+        let mut messages = Vec::new();
+        let began = Instant::now();
         let mut records = self.consumer.stream();
         while messages.len() < max && self.error.is_none() {
             // Nothing is awaited after the first message, so a dropped future loses none.
@@ -134,10 +141,12 @@ impl Source for KafkaSource {
             match next {
                 Some(Ok(record)) => match record::message(&record, &self.subjects) {
                     Ok(message) => messages.push(message),
-                    Err(Skipped::NoSubject) if !mem::replace(&mut self.has_warned, true) => {
+                    Err(SkipReason::NoSubject) if !self.has_warned => {
+                        self.has_warned = true;
                         tracing::warn!(
                             topic = record.topic(),
-                            "a consumer skips records without the header `outbox-subject`; their subject is the name of their topic"
+                            "a consumer skips records without the header `outbox-subject`; their subject is the name \
+                             of their topic"
                         );
                     }
                     Err(_) if began.elapsed() > SKIP_FOR => break,
@@ -155,12 +164,14 @@ impl Source for KafkaSource {
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {
-        // The old offsets show the loss. They stay until the store has recorded it.
+        // After an offset reset, only the old committed offsets show the loss. They are not overwritten until the store
+        // has recorded the loss.
         if self.group.context.has_reset.load(Ordering::Relaxed) {
             return Ok(());
         }
         let failed = |error| self.group.failed("commit the offsets", &error);
-        // The position is also after skipped records and transaction markers. It has only the partitions that this member owns.
+        // The position also covers skipped records and transaction markers. It has only the partitions that this member
+        // owns.
         let mut position = self.consumer.position().map_err(failed)?.to_topic_map();
         position.retain(|_, offset| matches!(offset, Offset::Offset(_)));
         if position.is_empty() || position == self.committed {
@@ -174,7 +185,8 @@ impl Source for KafkaSource {
         let consumer = Arc::clone(&self.consumer);
         match blocking(move || consumer.commit(&offsets, CommitMode::Sync)).await? {
             Ok(()) => self.committed = position,
-            // Leaving the group would start another rebalance. The next call commits, or the records come again.
+            // An error would close the source, and leaving the group would start another rebalance. Either the next
+            // call commits the offsets, or the records are redelivered.
             Err(error) if is_rebalance(&error) => {}
             Err(error) => return Err(failed(error)),
         }
@@ -182,7 +194,8 @@ impl Source for KafkaSource {
     }
 
     async fn close(self: Box<Self>) {
-        // Leaves the group, so that the next reader does not wait for the session's end. A running commit does that later.
+        // Closing the client leaves the group, so that the next reader need not wait for the session's time-out. If a
+        // commit still holds the client, the client closes when that commit ends.
         if let Some(consumer) = Arc::into_inner(self.consumer) {
             consumer.close().await;
         }
@@ -195,7 +208,7 @@ impl fmt::Debug for KafkaSource {
     }
 }
 
-/// librdkafka recovers from these errors. If one lasts, the group's backlog reports it.
+/// Returns whether librdkafka recovers from this error by retrying. If the error lasts, the group's backlog reports it.
 fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error,
