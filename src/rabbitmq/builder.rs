@@ -1,4 +1,4 @@
-//! The settings of a connection.
+//! This module has the settings of a connection to RabbitMQ, and checks them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,8 @@ use super::{
     connection::{Endpoint, short_string, within_timeout},
 };
 
-/// In seconds. The server drops a frozen reader after two or three heartbeats, and the next reader waits until then.
+/// The default heartbeat, in seconds. The server drops a frozen reader after two or three heartbeats, and the next
+/// reader waits until then.
 const HEARTBEAT: u16 = 10;
 
 /// Settings of a connection to RabbitMQ. Created with [`RabbitMq::builder`]. [`connect`](Self::connect) connects.
@@ -28,7 +29,14 @@ pub struct RabbitMqBuilder {
     existing_topology: bool,
     queues: BTreeMap<String, String>,
     root_certificates: Vec<PathBuf>,
-    client_certificate: Option<(PathBuf, PathBuf)>,
+    client_certificate: Option<ClientCertificate>,
+}
+
+/// The PEM files with which the client identifies itself.
+#[derive(Debug, Clone)]
+struct ClientCertificate {
+    certificate: PathBuf,
+    key: PathBuf,
 }
 
 impl RabbitMq {
@@ -36,7 +44,7 @@ impl RabbitMq {
     ///
     /// # Errors
     ///
-    /// As [`RabbitMqBuilder::connect`].
+    /// Returns the errors of [`RabbitMqBuilder::connect`].
     pub async fn connect(url: impl Into<String>) -> Result<Self, BrokerError> {
         Self::builder().connect(url).await
     }
@@ -54,17 +62,18 @@ impl RabbitMqBuilder {
         self
     }
 
-    /// Uses the exchange, the queues and the bindings that RabbitMQ's operators have created. A queue can be a quorum queue or a classic one.
-    /// The user then needs no permission `configure`. By default, outbox declares them.
+    /// Uses the exchange, the queues and the bindings that RabbitMQ's operators have created. A queue can be a quorum
+    /// queue or a classic one. The user then needs no permission `configure`. By default, outbox declares them.
     ///
-    /// outbox checks only that the exchange and the queues exist. It cannot check their bindings, their durability, their limits of
-    /// deliveries, length and age, their single active consumer, or which database owns a queue.
+    /// outbox checks only that the exchange and the queues exist. It cannot check their bindings, their durability,
+    /// their limits of deliveries, length and age, their single active consumer, or which database owns a queue.
     pub const fn existing_topology(mut self) -> Self {
         self.existing_topology = true;
         self
     }
 
-    /// The queue of a consumer. `consumer` is `{service}.{consumer}`, such as `shop.mails`. Default: `{exchange}.{service}.{consumer}`.
+    /// The queue of a consumer. `consumer` is `{service}.{consumer}`, such as `shop.mails`. Default:
+    /// `{exchange}.{service}.{consumer}`.
     pub fn queue(mut self, consumer: impl Into<String>, name: impl Into<String>) -> Self {
         self.queues.insert(consumer.into(), name.into());
         self
@@ -82,15 +91,19 @@ impl RabbitMqBuilder {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.client_certificate = Some((certificate.into(), key.into()));
+        self.client_certificate = Some(ClientCertificate {
+            certificate: certificate.into(),
+            key: key.into(),
+        });
         self
     }
 
-    /// Connects, and creates the exchange if it is missing. With [`existing_topology`](Self::existing_topology), a missing exchange is an error.
+    /// Connects, and creates the exchange if it is missing. With [`existing_topology`](Self::existing_topology), a
+    /// missing exchange is an error.
     ///
-    /// `url` is an [AMQP URI](https://www.rabbitmq.com/docs/uri-spec), such as `amqp://user:password@host:5672/vhost`, or
-    /// `amqps://..` for TLS. Percent-encode special characters in the user and the password. `?heartbeat=30` changes the heartbeat
-    /// timeout from its default of 10 s.
+    /// `url` is an [AMQP URI](https://www.rabbitmq.com/docs/uri-spec), such as `amqp://user:password@host:5672/vhost`,
+    /// or `amqps://..` for TLS. Percent-encode special characters in the user and the password. `?heartbeat=30` changes
+    /// the heartbeat timeout from its default of 10 s.
     ///
     /// If the server does not answer within 5 s, `connect` logs a warning and returns `Ok`. The runtime keeps trying.
     ///
@@ -124,8 +137,8 @@ impl RabbitMqBuilder {
             control: Arc::default(),
         };
         let declared = within_timeout(async {
-            let (_connection, channel) = broker.channel().await?;
-            broker.endpoint.declare_exchange(&channel).await
+            let control = broker.channel().await?;
+            broker.endpoint.declare_exchange(&control.channel).await
         });
         if let Err(error) = Box::pin(declared).await {
             let error = broker.endpoint.error("connect", &error);
@@ -137,13 +150,15 @@ impl RabbitMqBuilder {
         Ok(broker)
     }
 
+    /// Reads the certificates, and checks that they fit the URL's scheme.
     fn tls(&self, uri: &AMQPUri) -> Result<OwnedTLSConfig, BrokerError> {
         let mut tls = OwnedTLSConfig::default();
         for path in &self.root_certificates {
             *tls.cert_chain.get_or_insert_default() += &(read(path)? + "\n");
         }
-        if let Some((certificate, key)) = &self.client_certificate {
-            let (pem, key) = (read(certificate)?.into(), read(key)?.into());
+        if let Some(ClientCertificate { certificate, key }) = &self.client_certificate {
+            let pem = read(certificate)?.into();
+            let key = read(key)?.into();
             tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
         }
         // Without an installed provider, rustls panics if the program has none or several.
@@ -171,10 +186,12 @@ impl RabbitMqBuilder {
 fn parse(url: &str) -> Result<AMQPUri, BrokerError> {
     let refuse = |why: &str| {
         BrokerError::configuration(format!(
-            "the URL of RabbitMQ is invalid: {why}. Write `amqp://user:password@host:5672/vhost`, and percent-encode special characters"
+            "the URL of RabbitMQ is invalid: {why}. Write `amqp://user:password@host:5672/vhost`, and percent-encode \
+             special characters"
         ))
     };
-    // Otherwise a part of the password would be shown as the port and the virtual host.
+    // An `@` after the host means that the password has a character that is not encoded. Errors would then show parts
+    // of the password as the port and the virtual host.
     let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
     let path = after_scheme.split_once(['/', '?', '#']);
     if path.is_some_and(|(_, path)| path.contains('@')) {

@@ -1,7 +1,8 @@
-//! Pairs the server's confirmations and returned messages with the messages in flight.
+//! This module pairs the server's confirmations and returned messages with the messages in flight.
 //!
-//! The server returns an unroutable message, and then confirms it. lapin attaches the returned message to the next confirmation,
-//! which can be that of another message. So a confirmation alone does not prove that a queue has the message.
+//! The server returns an unroutable message, and then confirms it. lapin attaches the returned message to the next
+//! confirmation, which can be that of another message. So a confirmation alone does not prove that a queue has the
+//! message.
 
 use std::{
     sync::Arc,
@@ -12,20 +13,27 @@ use futures_util::{FutureExt, future::BoxFuture};
 use lapin::{Confirmation, message::BasicReturnMessage};
 use outbox_core::broker::{FailureKind, PublishRequest, WireMessage};
 
-struct InFlight {
+struct UnconfirmedMessage {
     request: PublishRequest,
-    /// `None` once it has ended.
+    /// The future that sends the message and waits for its confirmation. `None` after the future has finished.
     confirmation: Option<BoxFuture<'static, lapin::Result<Confirmation>>>,
-    /// `None` until the server has answered.
-    is_ack: Option<bool>,
+    /// The server's answer. `None` until the server has answered.
+    answer: Option<ServerAnswer>,
+    /// Whether the server has returned the message, because no queue takes it.
     is_returned: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ServerAnswer {
+    Ack,
+    Nack,
 }
 
 /// The messages in flight on one channel. A message stays after its caller's time-out, because its confirmation can carry
 /// another returned message.
 pub(super) struct Confirms {
     exchange: Arc<str>,
-    in_flight: Vec<InFlight>,
+    in_flight: Vec<UnconfirmedMessage>,
 }
 
 impl Confirms {
@@ -41,19 +49,24 @@ impl Confirms {
         request: PublishRequest,
         confirmation: BoxFuture<'static, lapin::Result<Confirmation>>,
     ) {
-        self.in_flight.push(InFlight {
+        self.in_flight.push(UnconfirmedMessage {
             request,
             confirmation: Some(confirmation),
-            is_ack: None,
+            answer: None,
             is_returned: false,
         });
     }
 
-    /// Sends new messages in their order, and replies for those that the server has answered. It is never ready.
+    /// Sends new messages in their order, and answers the requests that the server has confirmed or refused. The result
+    /// is always `Pending`.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        // A pass that finds nothing new has seen all confirmations that arrived before the known ones.
+        // An earlier confirmation can carry the return of a message that is already confirmed. Only a pass that finds
+        // nothing new has certainly seen all earlier confirmations.
         while self.collect(cx) {}
-        for answered in self.in_flight.extract_if(.., |it| it.is_ack.is_some()) {
+        for answered in self
+            .in_flight
+            .extract_if(.., |message| message.answer.is_some())
+        {
             let request = answered.request;
             if answered.is_returned {
                 let why = format!(
@@ -61,10 +74,11 @@ impl Confirms {
                     request.message.subject
                 );
                 request.fail(FailureKind::Unroutable, why);
-            } else if answered.is_ack == Some(true) {
+            } else if answered.answer == Some(ServerAnswer::Ack) {
                 request.confirm(Arc::clone(&self.exchange));
             } else {
-                let why = "a queue in RabbitMQ has refused the event (`basic.nack`); the server names neither the queue nor a reason";
+                let why = "a queue in RabbitMQ has refused the event (`basic.nack`); the server names neither the \
+                           queue nor a reason";
                 request.fail(FailureKind::Unavailable, why);
             }
         }
@@ -73,30 +87,39 @@ impl Confirms {
 
     /// Polls each confirmation once. Returns whether one has arrived.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
-        let (mut has_new, mut returned) = (false, Vec::new());
-        for it in &mut self.in_flight {
-            let polled = it.confirmation.as_mut().map(|it| it.poll_unpin(cx));
+        let mut has_new = false;
+        let mut returned = Vec::new();
+        for message in &mut self.in_flight {
+            let polled = message
+                .confirmation
+                .as_mut()
+                .map(|future| future.poll_unpin(cx));
             let Some(Poll::Ready(result)) = polled else {
                 continue;
             };
-            it.confirmation = None;
-            // After an error, the message waits for the reason why its channel has closed.
+            message.confirmation = None;
+            // After an error, the message stays unanswered until the session knows why the channel has closed.
             if let Ok(confirmation) = result {
-                (has_new, it.is_ack) = (true, Some(confirmation.is_ack()));
+                has_new = true;
+                message.answer = Some(if confirmation.is_ack() {
+                    ServerAnswer::Ack
+                } else {
+                    ServerAnswer::Nack
+                });
                 returned.extend(confirmation.take_message());
             }
         }
-        for it in &mut self.in_flight {
-            it.is_returned |= returned
+        for message in &mut self.in_flight {
+            message.is_returned |= returned
                 .iter()
-                .any(|returned| is_same(&it.request.message, returned));
+                .any(|returned| is_same(&message.request.message, returned));
         }
         has_new
     }
 
-    /// The messages without an answer, in their order.
+    /// Returns the requests that have no answer, in their order.
     pub(super) fn into_requests(self) -> impl Iterator<Item = PublishRequest> {
-        self.in_flight.into_iter().map(|it| it.request)
+        self.in_flight.into_iter().map(|message| message.request)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Opens and closes connections, and describes their errors.
+//! This module opens and closes connections, and describes their errors.
 
 use std::{collections::BTreeMap, io, ops::Deref, time::Duration};
 
@@ -18,7 +18,7 @@ use super::transport;
 /// How long a handshake or a confirmation may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reply codes of AMQP.
+// These numbers are reply codes of AMQP.
 const ACCESS_REFUSED: u16 = 403;
 pub(super) const NOT_FOUND: u16 = 404;
 pub(super) const PRECONDITION_FAILED: u16 = 406;
@@ -29,19 +29,20 @@ pub(super) struct Endpoint {
     pub(super) uri: AMQPUri,
     pub(super) tls: OwnedTLSConfig,
     pub(super) exchange: ShortString,
-    /// Others own the topology, so declarations only check that an object exists.
+    /// Whether RabbitMQ's operators own the exchange and the queues. A declaration then only checks that its object
+    /// exists.
     pub(super) is_passive: bool,
     /// The queues that do not have the default name, by consumer.
     pub(super) queues: BTreeMap<String, String>,
 }
 
 impl Endpoint {
-    /// RabbitMQ's tools show `purpose` in the connection's name.
-    pub(super) async fn connect(&self, purpose: &str) -> lapin::Result<Connection> {
+    /// Opens a connection. RabbitMQ's tools show `purpose` in the connection's name.
+    pub(super) async fn connect(&self, purpose: &str) -> lapin::Result<AmqpConnection> {
         let name = format!("outbox {purpose}");
         let properties = ConnectionProperties::default().with_connection_name(name.into());
         let connecting = transport::connect(self.uri.clone(), self.tls.clone(), properties);
-        within_timeout(connecting).await.map(Connection)
+        within_timeout(connecting).await.map(AmqpConnection)
     }
 
     pub(super) async fn declare_exchange(&self, channel: &Channel) -> lapin::Result<()> {
@@ -50,20 +51,23 @@ impl Endpoint {
             passive: self.is_passive,
             ..ExchangeDeclareOptions::default()
         };
-        let (name, arguments) = (self.exchange.clone(), FieldTable::default());
+        let name = self.exchange.clone();
+        let arguments = FieldTable::default();
         let declared = channel.exchange_declare(name, ExchangeKind::Topic, options, arguments);
         declared.await
     }
 
     pub(super) fn describe(&self) -> BrokerInfo {
-        let (server, vhost) = (&self.uri.authority, self.uri.vhost.trim_end_matches('/'));
+        let server = &self.uri.authority;
+        let vhost = self.uri.vhost.trim_end_matches('/');
         let mut info = BrokerInfo::new("RabbitMQ");
         info.addresses = vec![format!("{}:{}", server.host, server.port)];
         info.namespace = Some(format!("{vhost}/{}", self.exchange));
         info
     }
 
-    /// `action` continues the words "cannot ..".
+    /// Converts an error of lapin, and adds advice if the cause is a wrong setting. `action` continues the words
+    /// "cannot ..".
     pub(super) fn error(&self, action: &str, error: &lapin::Error) -> BrokerError {
         let says = |text| error.to_string().contains(text);
         let advice = match (reply_code(error), error.kind()) {
@@ -94,18 +98,19 @@ impl Endpoint {
     }
 }
 
-/// Closes when it is dropped. The connection of lapin stays open while one of its channels or consumers exists.
+/// A connection that closes when it is dropped. lapin's own connection stays open while one of its channels or
+/// consumers exists.
 #[derive(Debug)]
-pub(super) struct Connection(lapin::Connection);
+pub(super) struct AmqpConnection(lapin::Connection);
 
-impl Connection {
+impl AmqpConnection {
     pub(super) async fn close(&self) {
-        // An error means that it is closed already.
+        // An error means that the connection is already closed.
         let _ = self.0.close(REPLY_SUCCESS, "OK".into()).await;
     }
 }
 
-impl Deref for Connection {
+impl Deref for AmqpConnection {
     type Target = lapin::Connection;
 
     fn deref(&self) -> &lapin::Connection {
@@ -113,9 +118,9 @@ impl Deref for Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for AmqpConnection {
     fn drop(&mut self) {
-        // The first poll hands the request to lapin's own task.
+        // One poll is enough, because it passes the request to lapin's own task.
         self.close().now_or_never();
     }
 }
@@ -134,9 +139,12 @@ pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
     }
 }
 
-/// `ShortString::from` panics if the text is too long.
+/// Converts a text that must have 1 to 255 bytes. `ShortString::from` would panic for a longer text. `what` names the
+/// text in the error.
 pub(super) fn short_string(what: &str, text: &str) -> Result<ShortString, String> {
-    let short = ShortString::try_new(text).ok().filter(|it| !it.is_empty());
+    let short = ShortString::try_new(text)
+        .ok()
+        .filter(|short| !short.is_empty());
     let length = text.len();
     short.ok_or_else(|| format!("{what} has {length} bytes, and RabbitMQ allows 1 to 255"))
 }

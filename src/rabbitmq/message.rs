@@ -1,4 +1,4 @@
-//! Converts messages to and from AMQP 0-9-1, with the header names of CloudEvents' AMQP binding.
+//! This module converts messages to and from AMQP 0-9-1, with the header names of CloudEvents' AMQP binding.
 
 use std::collections::BTreeMap;
 
@@ -14,25 +14,30 @@ use super::{connection::short_string, repair::SUBSTITUTE};
 
 /// The delivery mode of messages that are written to the disk.
 const PERSISTENT: u8 = 2;
-/// Bytes of a frame that are left for the properties, and for the headers that the server adds.
+/// The number of bytes in a frame that are reserved for the properties, and for the headers that the server adds.
 const RESERVED: usize = 2048;
 /// The most bytes that AMQP adds to the name and the value of a header.
 const HEADER_OVERHEAD: usize = 11;
-/// The most bytes that the repeated names of arrays and tables add to a message. One frame could otherwise exceed the database's column.
+/// The most bytes that flattening may add to a message by repeating the names of arrays and tables. The headers of one
+/// frame could otherwise exceed the database's column.
 const MAX_REPEATED: usize = 1 << 20;
 
-/// Returns the routing key and the properties, or why RabbitMQ cannot take the message.
-pub(super) fn encode(
-    message: &WireMessage,
-    frame_max: usize,
-) -> Result<(ShortString, BasicProperties), String> {
+/// The parts of an AMQP message besides its payload.
+pub(super) struct AmqpEnvelope {
+    pub(super) routing_key: ShortString,
+    pub(super) properties: BasicProperties,
+}
+
+/// Encodes a message's subject and headers. The error says why RabbitMQ cannot take the message.
+pub(super) fn encode(message: &WireMessage, frame_max: usize) -> Result<AmqpEnvelope, String> {
     subject::validate(&message.subject).map_err(|error| error.to_string())?;
     let routing_key = short_string("the subject", &message.subject)?;
     let mut properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
     if let Some(id) = message.id {
         properties = properties.with_message_id(id.to_string().into());
     }
-    let (mut headers, mut size) = (BTreeMap::new(), 0);
+    let mut headers = BTreeMap::new();
+    let mut size = 0;
     for (name, value) in binding::export(message, "cloudEvents_") {
         if name == binding::CONTENT_TYPE {
             properties = properties.with_content_type(short_string("the content type", &value)?);
@@ -58,35 +63,42 @@ pub(super) fn encode(
             "the headers have {size} bytes, and RabbitMQ's `frame_max` allows {limit}"
         ));
     }
-    Ok((routing_key, properties.with_headers(headers.into())))
+    Ok(AmqpEnvelope {
+        routing_key,
+        properties: properties.with_headers(headers.into()),
+    })
 }
 
 pub(super) fn decode(delivery: Delivery) -> WireMessage {
     let properties = &delivery.properties;
-    let (mut headers, mut room) = (Vec::new(), MAX_REPEATED);
+    let mut headers = Vec::new();
+    let mut room = MAX_REPEATED;
     if let Some(content_type) = properties.content_type() {
         headers.push((binding::CONTENT_TYPE.into(), content_type.as_str().into()));
     }
     for (name, value) in properties.headers().iter().flatten() {
-        // These count the deliveries to the database, not the attempts of a handler.
+        // These two headers are dropped. They count the deliveries to the database, and a handler could take them for
+        // its attempts.
         if !matches!(name.as_str(), "x-delivery-count" | "x-acquired-count") {
             flatten(name.as_str(), value, &mut headers, &mut room);
         }
     }
     let subject = delivery.routing_key.to_string();
-    // Different ids can be equal after a repair, and the inbox would drop a message.
+    // A repaired id or subject is not used for the message's id. The repair can make different texts equal, and the
+    // inbox would then drop a message as a copy.
     let is_intact = |text: &str| !text.as_bytes().contains(&SUBSTITUTE);
-    let id = properties.message_id().as_ref().map(ShortString::as_str);
-    let id = id.filter(|id| !id.is_empty() && is_intact(id) && is_intact(&subject));
+    let given_id = properties.message_id().as_ref().map(ShortString::as_str);
+    let usable_id = given_id.filter(|id| !id.is_empty() && is_intact(id) && is_intact(&subject));
     WireMessage {
-        id: id.map(|id| wire::message_id(&subject, id)),
+        id: usable_id.map(|id| wire::message_id(&subject, id)),
         subject,
         headers: binding::import(headers),
         payload: delivery.data.into(),
     }
 }
 
-/// Adds a value as text. An array repeats its name, and the fields of a table are named `table.field`.
+/// Adds a value to `headers` as text. An array repeats its name, and the fields of a table are named `table.field`.
+/// `room` is the number of bytes that repeated names may still add.
 fn flatten(name: &str, value: &AMQPValue, headers: &mut Vec<(String, Vec<u8>)>, room: &mut usize) {
     let mut add_part = |name: &str, part| {
         if let Some(left) = room.checked_sub(name.len()) {
@@ -95,30 +107,30 @@ fn flatten(name: &str, value: &AMQPValue, headers: &mut Vec<(String, Vec<u8>)>, 
         }
     };
     let text = match value {
-        AMQPValue::LongString(it) => return headers.push((name.into(), it.as_bytes().into())),
-        AMQPValue::ByteArray(it) => return headers.push((name.into(), it.as_slice().into())),
+        AMQPValue::LongString(text) => return headers.push((name.into(), text.as_bytes().into())),
+        AMQPValue::ByteArray(bytes) => return headers.push((name.into(), bytes.as_slice().into())),
         AMQPValue::FieldArray(values) => {
-            return values.into_iter().for_each(|it| add_part(name, it));
+            return values.into_iter().for_each(|value| add_part(name, value));
         }
         AMQPValue::FieldTable(table) => {
-            let add = |(field, it)| add_part(&format!("{name}.{field}"), it);
+            let add = |(field, value)| add_part(&format!("{name}.{field}"), value);
             return table.into_iter().for_each(add);
         }
         AMQPValue::Void => return,
-        AMQPValue::ShortString(it) => it.to_string(),
-        AMQPValue::Boolean(it) => it.to_string(),
-        AMQPValue::ShortShortInt(it) => it.to_string(),
-        AMQPValue::ShortShortUInt(it) => it.to_string(),
-        AMQPValue::ShortInt(it) => it.to_string(),
-        AMQPValue::ShortUInt(it) => it.to_string(),
-        AMQPValue::LongInt(it) => it.to_string(),
-        AMQPValue::LongUInt(it) => it.to_string(),
-        AMQPValue::LongLongInt(it) => it.to_string(),
-        AMQPValue::Float(it) => it.to_string(),
-        AMQPValue::Double(it) => it.to_string(),
-        // Signed, although lapin reads it without a sign.
-        AMQPValue::DecimalValue(it) => {
-            (f64::from(it.value.cast_signed()) / 10_f64.powi(it.scale.into())).to_string()
+        AMQPValue::ShortString(text) => text.to_string(),
+        AMQPValue::Boolean(flag) => flag.to_string(),
+        AMQPValue::ShortShortInt(number) => number.to_string(),
+        AMQPValue::ShortShortUInt(number) => number.to_string(),
+        AMQPValue::ShortInt(number) => number.to_string(),
+        AMQPValue::ShortUInt(number) => number.to_string(),
+        AMQPValue::LongInt(number) => number.to_string(),
+        AMQPValue::LongUInt(number) => number.to_string(),
+        AMQPValue::LongLongInt(number) => number.to_string(),
+        AMQPValue::Float(number) => number.to_string(),
+        AMQPValue::Double(number) => number.to_string(),
+        // The decimal's value is signed, although lapin reads it without a sign.
+        AMQPValue::DecimalValue(decimal) => {
+            (f64::from(decimal.value.cast_signed()) / 10_f64.powi(decimal.scale.into())).to_string()
         }
         AMQPValue::Timestamp(seconds) => rfc_3339(*seconds).unwrap_or_else(|| seconds.to_string()),
     };

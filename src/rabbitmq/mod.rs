@@ -1,4 +1,4 @@
-//! The broker RabbitMQ, and its settings.
+//! This module has the adapter for RabbitMQ, and its settings.
 
 mod builder;
 mod confirms;
@@ -17,7 +17,7 @@ use outbox_core::broker::{
 };
 
 use self::{
-    connection::{Connection, Endpoint},
+    connection::{AmqpConnection, Endpoint},
     session::RabbitMqSession,
 };
 
@@ -33,26 +33,41 @@ pub use self::builder::RabbitMqBuilder;
 /// # }
 /// ```
 ///
-/// The routing key of an event is its subject. Each consumer has a quorum queue with the name `{exchange}.{service}.{consumer}`.
+/// The routing key of an event is its subject. Each consumer has a quorum queue with the name
+/// `{exchange}.{service}.{consumer}`.
 #[derive(Clone)]
 pub struct RabbitMq {
     endpoint: Arc<Endpoint>,
-    /// Declares and counts queues. A memory alarm does not block it, because it does not publish.
-    control: Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>,
+    /// The connection that declares and counts queues. It never publishes, so a memory alarm of the server does not
+    /// block it.
+    control: Arc<tokio::sync::Mutex<Option<Arc<AmqpConnection>>>>,
+}
+
+/// A channel of the control connection.
+struct ControlChannel {
+    channel: lapin::Channel,
+    /// This reference keeps the connection open, even if another operation replaces the control connection meanwhile.
+    _connection: Arc<AmqpConnection>,
 }
 
 impl RabbitMq {
     /// Opens a channel for one operation, because an error closes its channel.
-    async fn channel(&self) -> lapin::Result<(Arc<Connection>, lapin::Channel)> {
+    async fn channel(&self) -> lapin::Result<ControlChannel> {
         let mut control = self.control.lock().await;
-        let connection = match control.take().filter(|it| it.status().connected()) {
+        let connection = match control
+            .take()
+            .filter(|connection| connection.status().connected())
+        {
             Some(connection) => connection,
             None => Arc::new(self.endpoint.connect("control").await?),
         };
         *control = Some(Arc::clone(&connection));
         drop(control);
         let channel = connection.create_channel().await?;
-        Ok((connection, channel))
+        Ok(ControlChannel {
+            channel,
+            _connection: connection,
+        })
     }
 }
 

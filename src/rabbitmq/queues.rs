@@ -1,4 +1,4 @@
-//! The queue of each consumer, and its bindings.
+//! This module declares, inspects and deletes the queue of each consumer, and the queue's bindings.
 
 use lapin::{
     Channel, ExchangeKind,
@@ -14,7 +14,7 @@ use outbox_core::broker::{
 use uuid::Uuid;
 
 use super::{
-    RabbitMq,
+    ControlChannel, RabbitMq,
     connection::{NOT_FOUND, PRECONDITION_FAILED, reply_code, short_string},
     source::RabbitMqSource,
 };
@@ -31,7 +31,7 @@ impl RabbitMq {
             .map_err(BrokerError::configuration)
     }
 
-    /// The exchange that records which database owns a consumer.
+    /// Returns the name of the exchange that records which database owns a consumer.
     fn owner_marker(&self, consumer: &str) -> Result<ShortString, BrokerError> {
         let name = format!("{}.owner", self.queue(consumer)?);
         short_string(&format!("the name of the exchange `{name}`"), &name)
@@ -46,14 +46,17 @@ impl RabbitMq {
         operation: impl FnOnce(Channel, ShortString) -> F,
     ) -> Result<T, BrokerError> {
         let result = match self.channel().await {
-            Ok((_connection, channel)) => operation(channel, queue.clone()).await,
+            Ok(ControlChannel {
+                channel,
+                _connection,
+            }) => operation(channel, queue.clone()).await,
             Err(error) => Err(error),
         };
         let action = || format!("{action} the queue `{queue}`");
         result.map_err(|error| self.endpoint.error(&action(), &error))
     }
 
-    /// `None` if the queue does not exist.
+    /// Returns the queue's counts, or `None` if the queue does not exist.
     async fn inspect(&self, queue: &ShortString) -> Result<Option<lapin::Queue>, BrokerError> {
         let options = QueueDeclareOptions {
             passive: true,
@@ -62,7 +65,8 @@ impl RabbitMq {
         let inspect = |channel: Channel, queue| async move {
             let found = channel.queue_declare(queue, options, FieldTable::default());
             match found.await {
-                // A queue whose node is down has the same code, and another text.
+                // The text is checked, too, because a queue whose node is down causes the same code, although that
+                // queue exists.
                 Err(error)
                     if reply_code(&error) == Some(NOT_FOUND)
                         && error.to_string().contains("no queue") =>
@@ -80,25 +84,29 @@ impl RabbitMq {
 #[doc(hidden)]
 impl SourceBroker for RabbitMq {
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        let queue = self.queue(&spec.name)?;
+        let keys = binding_keys(spec)?;
         if self.endpoint.is_passive {
             tracing::info!(
                 %queue,
                 bindings = Vec::from_iter(keys.iter().map(ShortString::as_str)).join(" "),
-                "with `existing_topology()`, outbox cannot check the queue's bindings, durability, delivery limit, limits of length \
-                 and age, single active consumer, or which database is its owner"
+                "with `existing_topology()`, outbox cannot check the queue's bindings, durability, delivery limit, \
+                 limits of length and age, single active consumer, or which database is its owner"
             );
         }
         Ok(())
     }
 
-    /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange. So an unused
-    /// exchange has the installation id in that argument.
+    /// Records the owner in the argument `alternate-exchange` of an unused exchange.
+    ///
+    /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange,
+    /// so the declaration of another installation fails.
     async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
         if self.endpoint.is_passive {
             return Ok(());
         }
-        let (queue, marker) = (self.queue(&spec.name)?, self.owner_marker(&spec.name)?);
+        let queue = self.queue(&spec.name)?;
+        let marker = self.owner_marker(&spec.name)?;
         let mut arguments = FieldTable::default();
         let owner = AMQPValue::LongString(format!("{queue}.{installation}").into());
         arguments.insert("alternate-exchange".into(), owner);
@@ -115,40 +123,43 @@ impl SourceBroker for RabbitMq {
                 declared => declared.map(|()| true),
             }
         };
-        match self.on_queue("declare", &queue, declare).await? {
-            true => Ok(()),
-            false => Err(BrokerError::configuration(format!(
-                "the queue `{queue}` in RabbitMQ belongs to another database, and each database would get only a part of its \
-                 messages. Use another exchange or virtual host. If this database replaces the other one, delete the exchange `{marker}`"
-            ))),
+        let is_owner = self.on_queue("declare", &queue, declare).await?;
+        if is_owner {
+            return Ok(());
         }
+        Err(BrokerError::configuration(format!(
+            "the queue `{queue}` in RabbitMQ belongs to another database, and each database would get only a part of its \
+             messages. Use another exchange or virtual host. If this database replaces the other one, delete the exchange \
+             `{marker}`"
+        )))
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        let queue = self.queue(&spec.name)?;
+        let keys = binding_keys(spec)?;
         let declare = |channel: Channel, queue: ShortString| async move {
             self.endpoint.declare_exchange(&channel).await?;
-            let declare = |passive| {
-                channel.queue_declare(
-                    queue.clone(),
-                    QueueDeclareOptions {
-                        passive,
-                        ..QueueDeclareOptions::durable()
-                    },
-                    queue_arguments(),
-                )
-            };
+            let declare_queue =
+                |options| channel.queue_declare(queue.clone(), options, queue_arguments());
+            // A passive declaration fails if the queue is missing, so that a deleted queue is reported and not silently replaced.
             if spec.exists || self.endpoint.is_passive {
-                declare(true).await?;
+                let passive = QueueDeclareOptions {
+                    passive: true,
+                    ..QueueDeclareOptions::durable()
+                };
+                declare_queue(passive).await?;
             }
             if self.endpoint.is_passive {
                 return Ok(());
             }
-            // Only this form compares the arguments. Somebody can have replaced the queue.
-            declare(false).await?;
+            // Only an active declaration compares the arguments. It finds a queue that somebody has replaced with other
+            // settings.
+            declare_queue(QueueDeclareOptions::durable()).await?;
             for key in keys {
-                let (queue, exchange) = (queue.clone(), self.endpoint.exchange.clone());
-                let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
+                let queue = queue.clone();
+                let exchange = self.endpoint.exchange.clone();
+                let options = QueueBindOptions::default();
+                let arguments = FieldTable::default();
                 let bound = channel.queue_bind(queue, exchange, key, options, arguments);
                 bound.await?;
             }
@@ -166,7 +177,9 @@ impl SourceBroker for RabbitMq {
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let queue = self.inspect(&self.queue(&spec.name)?).await?;
         let mut backlog = SourceBacklog::default();
-        backlog.pending = queue.as_ref().map_or(0, |it| it.message_count().into());
+        backlog.pending = queue
+            .as_ref()
+            .map_or(0, |queue| queue.message_count().into());
         backlog.readers = Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count));
         backlog.is_missing = queue.is_none();
         Ok(backlog)
@@ -176,10 +189,12 @@ impl SourceBroker for RabbitMq {
         if self.endpoint.is_passive {
             return Ok(());
         }
-        let (queue, keys) = (self.queue(&spec.name)?, binding_keys(spec)?);
+        let queue = self.queue(&spec.name)?;
+        let keys = binding_keys(spec)?;
         let unbind = |channel: Channel, queue: ShortString| async move {
             for key in keys {
-                let (queue, exchange) = (queue.clone(), self.endpoint.exchange.clone());
+                let queue = queue.clone();
+                let exchange = self.endpoint.exchange.clone();
                 let unbound = channel.queue_unbind(queue, exchange, key, FieldTable::default());
                 unbound.await?;
             }
@@ -208,15 +223,17 @@ fn queue_arguments() -> FieldTable {
     let mut arguments = FieldTable::default();
     let quorum = AMQPValue::LongString("quorum".into());
     arguments.insert("x-queue-type".into(), quorum);
-    // A new reader gets nothing until the messages of a frozen reader are back in the queue.
+    // With a single active consumer, a new reader gets nothing until the messages of a frozen reader are back in the
+    // queue. That keeps the order.
     arguments.insert("x-single-active-consumer".into(), true.into());
-    // By default, RabbitMQ 4 drops a message after 20 deliveries, which an outage of the database can cause. With -1, it may put
-    // returned messages at the back of the queue.
+    // By default, RabbitMQ 4 drops a message after 20 deliveries, which an outage of the database can cause. The limit
+    // is the largest number and not -1, because with -1 the server may put returned messages at the back of the queue.
     arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
     arguments
 }
 
-/// `*` means the same in both. `>` is one or more tokens, and `#` is zero or more.
+/// Converts the consumer's subjects into RabbitMQ's binding keys. The wildcard `*` stays. The wildcard `>` means one or
+/// more tokens and becomes `*.#`, because `#` alone also matches zero tokens.
 fn binding_keys(spec: &SourceSpec) -> Result<Vec<ShortString>, BrokerError> {
     let key = |filter: &String| {
         let what = format!("the subject `{filter}` of the consumer `{}`", spec.name);

@@ -1,27 +1,35 @@
-//! Repairs the frames of a message that lapin cannot parse.
+//! This module repairs the frames of a message that lapin cannot parse.
 //!
-//! RabbitMQ passes on any bytes in a routing key, a property or the name of a header, and tables of any depth. lapin ends the
-//! connection at such a message. The message would come again, and stop its queue forever.
+//! RabbitMQ passes on any bytes in a routing key, a property or the name of a header, and tables of any depth. lapin
+//! ends the connection at such a message. The message would come again, and stop its queue forever.
 //!
-//! No repair changes the length of a frame. `None` means that a frame is malformed: lapin reports that.
+//! No repair changes the length of a frame. A method returns `None` if its frame is malformed. Such a frame passes on,
+//! and lapin reports the error.
 
-/// Replaces the bytes outside ASCII in a text that is not UTF-8. It is ASCII's character for this purpose.
+/// ASCII's substitute character. It replaces each byte outside ASCII in a text that is not UTF-8.
 pub(super) const SUBSTITUTE: u8 = 0x1a;
-/// Deeper tables and arrays become bytes.
+/// Tables and arrays that are nested deeper than this become byte arrays.
 const MAX_DEPTH: usize = 16;
 
 const METHOD: u8 = 1;
 const CONTENT_HEADER: u8 = 2;
-/// The numbers of the class and the method.
+/// The class id and the method id of `basic.deliver`.
 const BASIC_DELIVER: [u8; 4] = [0, 60, 0, 60];
 
 /// The part of a frame that is not read yet.
-struct Rest<'a>(&'a mut [u8]);
+struct FrameCursor<'a>(&'a mut [u8]);
+
+struct AmqpFrame<'a> {
+    kind: u8,
+    payload: FrameCursor<'a>,
+}
 
 /// Repairs the complete frames at the start of `bytes`, and returns their length.
 pub(super) fn frames(bytes: &mut [u8]) -> usize {
-    let (total, mut rest, mut length) = (bytes.len(), Rest(bytes), 0);
-    while let Some((kind, payload)) = rest.frame() {
+    let total = bytes.len();
+    let mut rest = FrameCursor(bytes);
+    let mut length = 0;
+    while let Some(AmqpFrame { kind, payload }) = rest.frame() {
         match kind {
             METHOD => payload.method(),
             CONTENT_HEADER => payload.properties(),
@@ -32,7 +40,7 @@ pub(super) fn frames(bytes: &mut [u8]) -> usize {
     length
 }
 
-impl<'a> Rest<'a> {
+impl<'a> FrameCursor<'a> {
     fn take(&mut self, count: usize) -> Option<&'a mut [u8]> {
         self.0.split_off_mut(..count)
     }
@@ -45,38 +53,46 @@ impl<'a> Rest<'a> {
         self.take(N)?.try_into().ok()
     }
 
-    /// Bytes that follow their length of 32 bits.
+    /// Reads a length of 32 bits, and takes that many bytes.
     fn sized(&mut self) -> Option<Self> {
         let length = u32::from_be_bytes(self.array()?);
         self.take(length.try_into().ok()?).map(Self)
     }
 
-    fn frame(&mut self) -> Option<(u8, Self)> {
+    /// Takes the next frame, if the frame is complete.
+    fn frame(&mut self) -> Option<AmqpFrame<'a>> {
         // The channel follows the type, and a marker follows the payload.
         let [kind, _, _] = self.array()?;
         let payload = self.sized()?;
-        self.skip(1).map(|()| (kind, payload))
+        self.skip(1)?;
+        Some(AmqpFrame { kind, payload })
     }
 
+    /// Repairs the texts of a `basic.deliver`. Other methods stay unchanged.
     fn method(mut self) -> Option<()> {
-        (self.array()? == BASIC_DELIVER).then_some(())?;
-        // Consumer tag; delivery tag and `redelivered`; exchange; routing key.
+        if self.array()? != BASIC_DELIVER {
+            return None;
+        }
+        // The fields are the consumer tag, the delivery tag with the flag `redelivered`, the exchange, and the routing
+        // key.
         self.text()?;
         self.skip(9)?;
         self.text()?;
         self.text()
     }
 
+    /// Repairs the properties in a content header.
     fn properties(mut self) -> Option<()> {
-        // Class, weight, and the size of the body.
+        // The class, the weight and the size of the body come first. Then one flag per property says whether the
+        // property follows.
         self.skip(12)?;
         let flags = u16::from_be_bytes(self.array()?);
         for bit in (2..16).rev().filter(|bit| flags & (1 << bit) != 0) {
             match bit {
                 13 => self.sized()?.table(0)?,
-                // Delivery mode and priority.
+                // The delivery mode and the priority have one byte each.
                 12 | 11 => self.skip(1)?,
-                // Timestamp.
+                // The timestamp has eight bytes.
                 6 => self.skip(8)?,
                 _ => self.text()?,
             }
@@ -84,7 +100,7 @@ impl<'a> Rest<'a> {
         Some(())
     }
 
-    /// A short string.
+    /// Repairs a short string, which has a length of one byte.
     fn text(&mut self) -> Option<()> {
         let [length] = self.array()?;
         let text = self.take(length.into())?;
@@ -104,6 +120,7 @@ impl<'a> Rest<'a> {
         Some(())
     }
 
+    /// Repairs one value of a table or an array. Its first byte names its type.
     fn value(&mut self, depth: usize) -> Option<()> {
         let kind = self.take(1)?.first_mut()?;
         if depth >= MAX_DEPTH && matches!(*kind, b'F' | b'A') {

@@ -1,4 +1,4 @@
-//! Publishes with confirmations, over one connection.
+//! This module publishes with confirmations, over one connection.
 
 use std::{future::poll_fn, io, sync::Arc, time::Duration};
 
@@ -14,15 +14,15 @@ use tokio::time::interval;
 
 use super::{
     confirms::Confirms,
-    connection::{Connection, Endpoint, TIMEOUT, within_timeout},
-    message,
+    connection::{AmqpConnection, Endpoint, TIMEOUT, within_timeout},
+    message::{self, AmqpEnvelope},
 };
 
 pub(super) struct RabbitMqSession {
     endpoint: Arc<Endpoint>,
-    connection: Connection,
+    connection: AmqpConnection,
     events: BoxStream<'static, Event>,
-    /// Why the server blocks publishers.
+    /// The reason why the server blocks publishers, while it does so.
     alarm: Option<String>,
 }
 
@@ -34,8 +34,10 @@ impl Session for RabbitMqSession {
         loop {
             let mut confirms = Confirms::new(self.endpoint.exchange.as_str().into());
             let Err(error) = self.serve(unanswered, requests, &mut confirms).await;
-            // The server closes the channel for one bad message. The others go again, on a new channel.
-            let (reason, mut has_cause) = (error.to_string(), false);
+            // The server closes the channel because of one bad message. That message fails, and the other messages are
+            // sent again on a new channel. If no message is the cause, the session ends.
+            let reason = error.to_string();
+            let mut has_cause = false;
             unanswered = Vec::new();
             for request in confirms.into_requests() {
                 match refusal(&reason, &request.message) {
@@ -82,11 +84,12 @@ impl RabbitMqSession {
     ) -> lapin::Result<std::convert::Infallible> {
         let channel = within_timeout(self.connection.create_channel()).await?;
         within_timeout(channel.confirm_select(ConfirmSelectOptions::default())).await?;
-        let (mut check, mut was_closed) = (interval(Duration::from_secs(1)), false);
+        let mut check = interval(Duration::from_secs(1));
+        let mut was_closed = false;
         loop {
-            batch
-                .drain(..)
-                .for_each(|request| self.send(&channel, request, confirms));
+            for request in batch.drain(..) {
+                self.send(&channel, request, confirms);
+            }
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| confirms.poll(cx)) => {}
@@ -96,11 +99,13 @@ impl RabbitMqSession {
                     Event::ConnectionUnblocked => self.alarm = None,
                     _ => {}
                 },
-                // A close without an error code has no event. An event gets one interval to arrive.
+                // lapin sends no event if the server closes the channel without an error code. The session fails one
+                // check after it has seen the closed channel, so that an event with the reason has time to arrive.
                 _ = check.tick() => {
-                    if std::mem::replace(&mut was_closed, !channel.status().connected()) {
+                    if was_closed {
                         return Err(io::Error::other("the server has closed the channel").into());
                     }
+                    was_closed = !channel.status().connected();
                 }
                 1.. = requests.recv_many(&mut batch, 1024) => {}
             }
@@ -113,7 +118,10 @@ impl RabbitMqSession {
             return request.fail(FailureKind::Unavailable, why);
         }
         let frame_max = self.connection.configuration().frame_max() as usize;
-        let (key, properties) = match message::encode(&request.message, frame_max) {
+        let AmqpEnvelope {
+            routing_key,
+            properties,
+        } = match message::encode(&request.message, frame_max) {
             Ok(encoded) => encoded,
             Err(why) => return request.fail(FailureKind::Rejected, why),
         };
@@ -122,17 +130,19 @@ impl RabbitMqSession {
             mandatory: true,
             immediate: false,
         };
-        let (channel, exchange) = (channel.clone(), self.endpoint.exchange.clone());
+        let channel = channel.clone();
+        let exchange = self.endpoint.exchange.clone();
         let payload = request.message.payload.clone();
         let confirmation = async move {
-            let sent = channel.basic_publish(exchange, key, options, &payload, properties);
+            let sent = channel.basic_publish(exchange, routing_key, options, &payload, properties);
             sent.await?.await
         };
         confirms.push(request, confirmation.boxed());
     }
 }
 
-/// Whether the server's reason for closing a channel names this message. Only the text tells.
+/// Returns the kind of failure if the server's reason for closing a channel names this message. The server identifies
+/// the message only in that text, by its size or its subject.
 fn refusal(reason: &str, message: &WireMessage) -> Option<FailureKind> {
     if reason.contains(&format!("message size {} is larger", message.payload.len())) {
         return Some(FailureKind::Rejected);

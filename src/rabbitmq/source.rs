@@ -1,4 +1,4 @@
-//! Reads one queue.
+//! This module reads the messages of one queue.
 
 use std::{fmt, io, sync::Arc};
 
@@ -11,17 +11,19 @@ use lapin::{
 use outbox_core::broker::{BrokerError, Source, WireMessage, async_trait};
 
 use super::{
-    connection::{Connection, Endpoint},
+    connection::{AmqpConnection, Endpoint},
     message,
 };
 
-/// Unacknowledged messages, at most. The store's next page arrives while it commits one.
+/// The most unacknowledged messages that the server sends. The store's next page then arrives while the store commits
+/// the current page.
 const PREFETCH: u16 = 500;
 
 /// Reads one queue of a [`RabbitMq`](super::RabbitMq) over its own connection. Dropping it closes the connection.
 pub(super) struct RabbitMqSource {
-    // Dropped first. A dropped consumer is cancelled, and the next reader could then overtake its unacknowledged messages.
-    connection: Connection,
+    // The connection is the first field, so that it is dropped before the consumer. Dropping the consumer first would
+    // cancel it, and the next reader could then overtake its unacknowledged messages.
+    connection: AmqpConnection,
     channel: Channel,
     consumer: Consumer,
     endpoint: Arc<Endpoint>,
@@ -40,7 +42,8 @@ impl RabbitMqSource {
             let channel = connection.create_channel().await?;
             let limited = channel.basic_qos(PREFETCH, BasicQosOptions::default());
             limited.await?;
-            let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+            let options = BasicConsumeOptions::default();
+            let arguments = FieldTable::default();
             let consumer = channel.basic_consume(queue, "".into(), options, arguments);
             Ok(Self {
                 consumer: consumer.await?,
@@ -64,12 +67,12 @@ impl RabbitMqSource {
 impl Source for RabbitMqSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
         let mut messages = Vec::new();
-        // The only `await`, so that a dropped future has no messages.
+        // This is the only `await`, so a dropped future has taken no message yet.
         let mut next = Some(self.consumer.next().await);
         while let Some(delivery) = next {
             let cancelled = || io::Error::other("it was deleted, or the channel was closed").into();
-            let delivery = delivery.unwrap_or_else(|| Err(cancelled()));
-            let delivery = delivery.map_err(|error| {
+            let result = delivery.unwrap_or_else(|| Err(cancelled()));
+            let delivery = result.map_err(|error| {
                 // The messages of this call are not returned, and so must not be acknowledged.
                 self.unacknowledged = None;
                 self.error(&error)

@@ -1,4 +1,4 @@
-//! Puts the repair of frames between the socket and lapin.
+//! This module wraps the socket, so that each frame is repaired before lapin parses it.
 
 use std::{
     io::{self, IoSlice},
@@ -28,11 +28,12 @@ pub(super) async fn connect(
 ) -> lapin::Result<Connection> {
     let tokio = Tokio::current();
     let plain = Runtime::new(tokio.clone());
-    let runtime = Runtime::new(RuntimeParts::new(tokio.clone(), Repairing(tokio)));
+    let runtime = Runtime::new(RuntimeParts::new(tokio.clone(), RepairingReactor(tokio)));
     let open = async move |uri: AMQPUri, _| {
         let socket = uri.connect_with_config_async(tls.as_ref(), &plain).await?;
-        // lapin takes it for a plain socket. TLS is below the repair.
-        Ok(AsyncTcpStream::Plain(Repaired {
+        // lapin gets the wrapper as a plain socket. The wrapped socket handles TLS, so the repair sees decrypted
+        // frames.
+        Ok(AsyncTcpStream::Plain(RepairingSocket {
             socket,
             buffer: Vec::new(),
             repaired: 0,
@@ -42,19 +43,20 @@ pub(super) async fn connect(
     Connection::connector(uri, runtime, open, properties).await
 }
 
-/// lapin takes the type of its socket from its reactor. It uses only the timers.
+/// A reactor that exists because lapin takes the type of its socket from its reactor. lapin uses only the reactor's
+/// timers.
 #[derive(Debug, Clone)]
-struct Repairing(Tokio);
+struct RepairingReactor(Tokio);
 
-impl Reactor for Repairing {
-    type TcpStream = Repaired;
+impl Reactor for RepairingReactor {
+    type TcpStream = RepairingSocket;
     type Sleep = <Tokio as Reactor>::Sleep;
 
     fn register<H>(
         &self,
         _: H,
     ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
-        Err::<Repaired, _>(io::ErrorKind::Unsupported.into())
+        Err::<RepairingSocket, _>(io::ErrorKind::Unsupported.into())
     }
 
     fn sleep(&self, duration: Duration) -> Self::Sleep {
@@ -68,21 +70,22 @@ impl Reactor for Repairing {
     fn tcp_connect_addr(
         &self,
         _: SocketAddr,
-    ) -> impl Future<Output = io::Result<Repaired>> + Send + 'static {
+    ) -> impl Future<Output = io::Result<RepairingSocket>> + Send + 'static {
         std::future::ready(Err(io::ErrorKind::Unsupported.into()))
     }
 }
 
 /// A socket that returns the bytes of a frame when the frame is complete and repaired.
-struct Repaired {
+struct RepairingSocket {
     socket: AsyncTcpStream<<Tokio as Reactor>::TcpStream>,
     buffer: Vec<u8>,
-    /// Lengths from the start of `buffer`.
+    /// The number of bytes at the start of `buffer` that belong to complete, repaired frames.
     repaired: usize,
+    /// The number of bytes at the start of `buffer` that lapin has read.
     returned: usize,
 }
 
-impl AsyncRead for Repaired {
+impl AsyncRead for RepairingSocket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -96,7 +99,8 @@ impl AsyncRead for Repaired {
             }
             this.buffer.drain(..this.returned);
             this.buffer.extend_from_slice(&out[..count]);
-            (this.returned, this.repaired) = (0, repair::frames(&mut this.buffer));
+            this.returned = 0;
+            this.repaired = repair::frames(&mut this.buffer);
         }
         let count = out.len().min(this.repaired - this.returned);
         out[..count].copy_from_slice(&this.buffer[this.returned..][..count]);
@@ -105,7 +109,7 @@ impl AsyncRead for Repaired {
     }
 }
 
-impl AsyncWrite for Repaired {
+impl AsyncWrite for RepairingSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
