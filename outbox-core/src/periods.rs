@@ -60,7 +60,7 @@ pub struct Periods {
     pub recovery: Duration,
     /// Work that has waited for this time counts as late.
     pub late: Duration,
-    /// An ordered consumer is reported after it has waited so long for an earlier delivery.
+    /// An ordered consumer is reported after it has waited this long for an earlier delivery.
     pub gap: Duration,
     /// How often the consumers ping their database while it works.
     pub database_ping: Duration,

@@ -39,7 +39,7 @@ pub struct BrokerInfo {
     pub kind: String,
     /// The configured servers, such as `nats-1:4222`. Empty if the broker has none.
     pub addresses: Vec<String>,
-    /// The namespace of its subjects and streams.
+    /// The namespace of the broker's subjects and streams.
     pub namespace: Option<String>,
     /// Further settings that tools need to find a service's consumers and dead letters. Their names depend on the broker.
     #[serde(default)]

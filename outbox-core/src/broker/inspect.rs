@@ -14,7 +14,7 @@ use crate::message::{
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ServerInfo {
-    /// Its product and version, such as `PostgreSQL 17.2`.
+    /// The server's product and version, such as `PostgreSQL 17.2`.
     pub version: String,
     /// One sentence per warning: a wrong clock, or a setting with which the server can lose data.
     pub warnings: Vec<String>,

@@ -117,7 +117,7 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
 pub struct ConsumerSpec {
     /// The consumer's name, which also identifies its durable consumer in the broker.
     pub name: String,
-    /// The subjects of its handlers' events.
+    /// The subjects of the events that the consumer's handlers take.
     pub subjects: Vec<String>,
     /// The time for which the broker waits for an acknowledgement or a heartbeat, before it redelivers a message. The
     /// default is 30 s.

@@ -93,7 +93,7 @@ pub async fn observe(
     let own_progress = progress.iter().find(|progress| progress.name == consumer);
     let present = own_progress.map_or(&[][..], |progress| &progress.windows);
     let is_new = |now: &StreamWindow| last.windows.iter().all(|then| then.stream != now.stream);
-    let comparison = Comparison {
+    let comparison = WindowComparison {
         present,
         has_new_stream: present.iter().any(is_new),
         elapsed,
@@ -147,7 +147,7 @@ pub async fn observe(
 }
 
 /// The current observation of a consumer, with which each window of the checkpoint is compared.
-struct Comparison<'a> {
+struct WindowComparison<'a> {
     present: &'a [StreamWindow],
     /// Whether the consumer now reads a stream that the checkpoint does not have.
     has_new_stream: bool,
@@ -165,7 +165,7 @@ enum StreamVerdict {
     Lost { at_least: u64, event: &'static str },
 }
 
-impl Comparison<'_> {
+impl WindowComparison<'_> {
     /// Compares the checkpoint's window `then` with the present state of its stream.
     async fn compare(
         &self,

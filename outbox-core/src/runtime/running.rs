@@ -115,7 +115,8 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// [`RuntimeError::Server`] with the server's error. Otherwise as [`until_signal`](Self::until_signal).
+    /// [`RuntimeError::Server`] with the server's error. The other errors are those of
+    /// [`until_signal`](Self::until_signal).
     pub async fn serve<E: Into<BoxError>>(
         self,
         server: impl IntoFuture<Output = Result<(), E>>,
@@ -166,7 +167,7 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// As [`until_signal`](Self::until_signal).
+    /// Returns the errors of [`until_signal`](Self::until_signal).
     pub async fn until(
         mut self,
         shutdown: impl Future<Output = ()>,
@@ -182,7 +183,7 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// As [`until_signal`](Self::until_signal).
+    /// Returns the errors of [`until_signal`](Self::until_signal).
     pub async fn stop(self) -> Result<ShutdownReport, RuntimeError> {
         self.signals.stop.cancel();
         self.ended().await
