@@ -1,4 +1,4 @@
-//! The changes that operators can make.
+//! Defines the changes that operators can make, and the words with which tools describe each change.
 
 use std::{fmt, time::Duration};
 
@@ -12,35 +12,37 @@ use super::selection::{MessageRef, Selection};
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Action {
-    /// Pauses a consumer or a relay in all processes, also after a restart. Processes notice it within five seconds. Running
-    /// handlers finish. [`Relay::dispatch_batch`](outbox_core::Relay::dispatch_batch) ignores pauses.
+    /// Pauses a consumer or a relay in all processes, also after a restart. Processes notice it within five seconds.
+    /// Running handlers finish. [`Relay::dispatch_batch`](outbox_core::Relay::dispatch_batch) ignores pauses.
     Pause(Component),
     /// Ends a pause.
     Resume(Component),
     /// Publishes dead events again, and delivers dead messages again to the consumer that could not handle them. The
     /// attempts start from zero.
     Replay(Selection),
-    /// The same at a limited rate, after a canary. Applying it waits for the canary, and gives the other dead letters due times.
-    /// So the replay continues if this process ends afterwards. [`Admin::replays`](super::Admin::replays) shows the progress.
+    /// Replays dead letters at a limited rate, after a canary: a few dead letters that are replayed first, as a test.
+    /// [`Admin::apply`](super::Admin::apply) waits for the canary, and gives the other dead letters due times. So the
+    /// replay continues if this process ends afterwards. [`Admin::replays`](super::Admin::replays) shows the progress.
     StartReplay(Selection, ReplayOptions),
     /// Stops the running replay with this number. The dead letters that it has not replayed are unchanged.
     StopReplay(i64),
-    /// Discards dead letters, which can be restored for [seven days](super::RESTORABLE_FOR). If the broker delivers such a message
-    /// again, it has no effect. Later messages of its key continue.
+    /// Discards dead letters, which can be restored for [seven days](super::RESTORABLE_FOR). If the broker delivers
+    /// such a message again, it has no effect. Later messages of its key continue.
     Discard(Selection),
     /// Makes discarded messages dead letters again. They no longer block their keys.
     Restore(Selection),
-    /// Deletes discarded messages, and the payloads that they had before an edit. This cannot be undone. Ids can also name
-    /// dead letters.
+    /// Deletes discarded messages, and the payloads that they had before an edit. This cannot be undone. Ids can also
+    /// name dead letters.
     Erase(Selection),
-    /// Replaces the payload of one dead letter, and replays it. [`Admin::original`](super::Admin::original) returns the old payload.
+    /// Replaces the payload of one dead letter, and replays it. [`Admin::original`](super::Admin::original) returns the
+    /// old payload.
     Edit(MessageRef, Vec<u8>),
     /// Lets later messages of their keys pass these dead letters. The dead letters stay.
     ReleaseKey(Selection),
     /// Ends the delay of messages that wait for a retry.
     RetryNow(Selection),
-    /// Makes dead letters of messages that wait for a retry. A message's consumer does this, so it has to run. If an attempt
-    /// is running and succeeds, the message is handled.
+    /// Makes dead letters of messages that wait for a retry. A message's consumer creates the dead letter, so the
+    /// consumer has to run. If an attempt is running and succeeds, the message is handled.
     DeadLetterNow(Selection),
     /// Publishes scheduled events after this time from now.
     Reschedule(Selection, #[serde(with = "serde_time")] Duration),
@@ -49,46 +51,73 @@ pub enum Action {
     /// Deletes a consumer that no process runs: its pending messages, its position in the broker, its inbox rows and its
     /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again.
     RemoveConsumer(String),
-    /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject is a new one.
+    /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject
+    /// counts as a new handler, and misses the messages that are published in the meantime.
     RemoveSubject(SubjectRemoval),
     /// Ends the report that this consumer has lost messages.
     AcknowledgeLoss(String),
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
     /// recreated or renamed. The consumers keep their positions.
     TakeOver,
-    /// Deletes the entries of the service's ended runtimes, so that other services in the database can use another broker.
-    /// Events of this service that wait in the outbox then go to that broker, too.
+    /// Deletes the entries of the service's ended runtimes, so that other services in the database can use another
+    /// broker. Events of this service that wait in the outbox then go to that broker, too.
     ForgetService,
 }
 
-impl Action {
+/// The words that describe an action.
+pub(super) struct ActionWords {
     /// The name in the audit log, such as `discard`.
+    name: &'static str,
+    /// The verb of a plan's question, such as `Discard`.
+    pub(super) imperative: &'static str,
+    /// The verb of a result's summary, such as `discarded`.
+    pub(super) participle: &'static str,
+}
+
+impl ActionWords {
+    const fn new(name: &'static str, imperative: &'static str, participle: &'static str) -> Self {
+        Self {
+            name,
+            imperative,
+            participle,
+        }
+    }
+}
+
+impl Action {
+    /// Returns the action's name in the audit log, such as `discard`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
-        self.words().0
+        self.words().name
     }
 
-    /// The name, the imperative, and the past participle.
-    pub(super) const fn words(&self) -> (&'static str, &'static str, &'static str) {
+    /// Returns the words for this action in the audit log, in questions and in summaries.
+    pub(super) const fn words(&self) -> ActionWords {
         match self {
-            Self::Pause(_) => ("pause", "Pause", "paused"),
-            Self::Resume(_) => ("resume", "Resume", "resumed"),
-            Self::Replay(_) | Self::StartReplay(..) => ("replay", "Replay", "replayed"),
-            Self::StopReplay(_) => ("stop-replay", "Stop", "stopped"),
-            Self::Discard(_) => ("discard", "Discard", "discarded"),
-            Self::Restore(_) => ("restore", "Restore", "restored"),
-            Self::Erase(_) => ("erase", "Erase", "erased"),
-            Self::Edit(..) => ("edit", "Edit and replay", "edited and replayed"),
-            Self::ReleaseKey(_) => ("release", "Release", "released"),
-            Self::RetryNow(_) => ("retry", "Retry", "sent for a retry"),
-            Self::DeadLetterNow(_) => ("dead-letter", "Dead-letter", "sent to the dead letters"),
-            Self::Reschedule(..) => ("reschedule", "Reschedule", "rescheduled"),
-            Self::Cancel(_) => ("cancel", "Cancel", "cancelled"),
-            Self::RemoveConsumer(_) => ("remove", "Remove", "removed"),
-            Self::RemoveSubject(_) => ("remove-subject", "Remove", "removed"),
-            Self::AcknowledgeLoss(_) => ("acknowledge", "Acknowledge", "acknowledged"),
-            Self::TakeOver => ("take-over", "Take over", "taken over"),
-            Self::ForgetService => ("forget", "Forget", "forgotten"),
+            Self::Pause(_) => ActionWords::new("pause", "Pause", "paused"),
+            Self::Resume(_) => ActionWords::new("resume", "Resume", "resumed"),
+            Self::Replay(_) | Self::StartReplay(..) => {
+                ActionWords::new("replay", "Replay", "replayed")
+            }
+            Self::StopReplay(_) => ActionWords::new("stop-replay", "Stop", "stopped"),
+            Self::Discard(_) => ActionWords::new("discard", "Discard", "discarded"),
+            Self::Restore(_) => ActionWords::new("restore", "Restore", "restored"),
+            Self::Erase(_) => ActionWords::new("erase", "Erase", "erased"),
+            Self::Edit(..) => ActionWords::new("edit", "Edit and replay", "edited and replayed"),
+            Self::ReleaseKey(_) => ActionWords::new("release", "Release", "released"),
+            Self::RetryNow(_) => ActionWords::new("retry", "Retry", "sent for a retry"),
+            Self::DeadLetterNow(_) => {
+                ActionWords::new("dead-letter", "Dead-letter", "sent to the dead letters")
+            }
+            Self::Reschedule(..) => ActionWords::new("reschedule", "Reschedule", "rescheduled"),
+            Self::Cancel(_) => ActionWords::new("cancel", "Cancel", "cancelled"),
+            Self::RemoveConsumer(_) => ActionWords::new("remove", "Remove", "removed"),
+            Self::RemoveSubject(_) => ActionWords::new("remove-subject", "Remove", "removed"),
+            Self::AcknowledgeLoss(_) => {
+                ActionWords::new("acknowledge", "Acknowledge", "acknowledged")
+            }
+            Self::TakeOver => ActionWords::new("take-over", "Take over", "taken over"),
+            Self::ForgetService => ActionWords::new("forget", "Forget", "forgotten"),
         }
     }
 
@@ -108,7 +137,7 @@ impl Action {
         }
     }
 
-    /// The noun for its messages. `None` if it does not change messages.
+    /// Returns the noun for the messages that the action changes, or `None` if the action changes no messages.
     pub(super) const fn noun(&self) -> Option<&'static str> {
         match self {
             Self::Replay(_)
@@ -126,7 +155,7 @@ impl Action {
 }
 
 impl fmt::Debug for Action {
-    /// Does not show the payload of an edit.
+    /// Omits the payload of an edit, because a payload can contain personal data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Edit(id, _) => write!(f, "edit {id}"),
@@ -143,12 +172,13 @@ pub struct SubjectRemoval {
     pub consumer: String,
     /// One of the consumer's subscribed subjects, with its wildcards.
     pub subject: String,
-    /// Whether to discard the dead letters that the missing handler has caused. That releases their keys. Default `false`.
+    /// If `true`, the removal also discards the dead letters that the missing handler has caused, which releases their
+    /// keys. Default `false`.
     pub discard: bool,
 }
 
 impl SubjectRemoval {
-    /// A removal that keeps the dead letters.
+    /// Creates a removal that keeps the dead letters.
     #[must_use]
     pub fn new(consumer: impl Into<String>, subject: impl Into<String>) -> Self {
         Self {
@@ -159,13 +189,13 @@ impl SubjectRemoval {
     }
 }
 
-/// How to replay many dead letters.
+/// The options for a replay of many dead letters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ReplayOptions {
-    /// How many dead letters to replay first, as a test. The replay stops if one of them fails again, or has no result after
-    /// 30 seconds. That time does not run while the messages before them in the consumer's queue are handled. 0 replays all without
-    /// a test. Default 3.
+    /// The number of dead letters to replay first, as a test. The replay stops if one of them fails again, or has no
+    /// result after 30 seconds. That time does not run while the consumer handles earlier messages of its queue. 0
+    /// replays all dead letters without a test. Default 3.
     pub canary: u32,
     /// The most dead letters to replay per second. Default 200.
     pub per_second: u32,

@@ -1,4 +1,4 @@
-//! The last hour of a service, per minute.
+//! Counts the waiting, handled, failed and dead messages of a service for each minute of the last hour.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::{error::AdminError, handle::Admin, sql};
 
 /// The last hour of a consumer or of the outbox. Each list has 60 minutes, and ends with the current one.
 ///
-/// The processes report the backlog and the failures with their heartbeats. So these are up to 20 seconds old, and zero while
-/// no process ran.
+/// The processes report the backlog and the failures with their heartbeats. So these numbers are up to 20 seconds old,
+/// and are zero for minutes in which no process ran.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Activity {
@@ -18,65 +18,78 @@ pub struct Activity {
     pub consumer: Option<String>,
     /// The largest backlog of each minute.
     pub pending: Vec<u64>,
-    /// Handled messages, as the inbox shows. A call counts at most 100,000 further rows of all consumers, the latest ones.
-    /// A message whose transaction took more than two minutes can be missing.
+    /// The number of messages that were handled in each minute, counted from the inbox. Each call adds at most the
+    /// 100,000 latest inbox rows of all consumers to the counts of earlier calls. A message whose transaction took more
+    /// than two minutes can be missing.
     pub handled: Vec<u64>,
-    /// Failed attempts.
+    /// The number of failed attempts in each minute.
     pub failed: Vec<u64>,
-    /// Messages that became dead letters.
+    /// The number of messages that became dead letters in each minute.
     pub dead: Vec<u64>,
 }
 
 impl Activity {
     /// The most rows of the inbox that one call counts.
     pub const HANDLED_LIMIT: u64 = sql::handled::Throughput::LIMIT;
+
+    fn empty(consumer: Option<String>) -> Self {
+        Self {
+            consumer,
+            pending: vec![0; MINUTES],
+            handled: vec![0; MINUTES],
+            failed: vec![0; MINUTES],
+            dead: vec![0; MINUTES],
+        }
+    }
 }
 
 const MINUTES: usize = 60;
 
+/// Returns the index of a minute in the lists of an [`Activity`], or `None` if the minute is more than an hour ago.
+fn minute_index(minutes_ago: u64) -> Option<usize> {
+    (MINUTES - 1).checked_sub(minutes_ago.try_into().ok()?)
+}
+
+/// The activity of each consumer by name, and the activity of the outbox under `None`.
+#[derive(Default)]
+struct Activities(BTreeMap<Option<String>, Activity>);
+
+impl Activities {
+    fn get_or_insert(&mut self, consumer: Option<String>) -> &mut Activity {
+        self.0
+            .entry(consumer)
+            .or_insert_with_key(|consumer| Activity::empty(consumer.clone()))
+    }
+}
+
 impl Admin {
-    /// The last hour of the outbox and of each consumer that had any activity.
+    /// Returns the last hour of the outbox and of each consumer that had any activity.
     pub async fn activity(&self) -> Result<Vec<Activity>, AdminError> {
-        let mut all = BTreeMap::new();
-        let mut update =
-            |consumer: Option<String>, ago: u64, change: &dyn Fn(&mut Activity, usize)| {
-                let zeros = || vec![0; MINUTES];
-                let activity = all.entry(consumer.clone()).or_insert_with(|| Activity {
-                    consumer,
-                    pending: zeros(),
-                    handled: zeros(),
-                    failed: zeros(),
-                    dead: zeros(),
-                });
-                if ago < MINUTES as u64 {
-                    change(activity, MINUTES - 1 - ago as usize);
-                }
-            };
-        let (handled, processes) = (
-            sql::handled::by_minute(self.store()).await?,
-            self.own_processes().await?,
-        );
-        update(None, 0, &|_, _| {});
-        for it in handled {
-            update(Some(it.consumer), it.minutes_ago.into(), &|activity, at| {
-                activity.handled[at] += it.count
-            });
+        let throughputs = sql::handled::by_minute(self.store()).await?;
+        let processes = self.own_processes().await?;
+
+        let mut activities = Activities::default();
+        // The outbox is listed even if it had no activity.
+        activities.get_or_insert(None);
+        for throughput in throughputs {
+            let activity = activities.get_or_insert(Some(throughput.consumer));
+            if let Some(minute) = minute_index(throughput.minutes_ago.into()) {
+                activity.handled[minute] += throughput.count;
+            }
         }
         let now = Sample::current_minute();
-        for sample in processes
+        let samples = processes
             .into_iter()
-            .flat_map(|process| process.status.samples)
-        {
-            update(
-                sample.consumer,
-                now.saturating_sub(sample.minute),
-                &|activity, at| {
-                    activity.pending[at] = activity.pending[at].max(sample.pending);
-                    activity.failed[at] += sample.failed;
-                    activity.dead[at] += sample.dead;
-                },
-            );
+            .flat_map(|process| process.status.samples);
+        for sample in samples {
+            let activity = activities.get_or_insert(sample.consumer);
+            if let Some(minute) = minute_index(now.saturating_sub(sample.minute)) {
+                // All processes see one shared backlog, but each process counts only its own failures.
+                activity.pending[minute] = activity.pending[minute].max(sample.pending);
+                activity.failed[minute] += sample.failed;
+                activity.dead[minute] += sample.dead;
+            }
         }
-        Ok(all.into_values().collect())
+        Ok(activities.0.into_values().collect())
     }
 }

@@ -1,4 +1,4 @@
-//! An operator's first step for each problem.
+//! Recommends an operator's first step for each problem.
 
 use outbox_core::{Problem, ProblemKind, store::Component};
 use serde::Serialize;
@@ -13,7 +13,7 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Advice {
-    /// Instructions, and their effect. Names are between backticks.
+    /// The instructions for the operator, and their effect. Names are between backticks.
     pub text: String,
     /// The step in a tool. The command prints a command line for it, and the dashboard shows a button.
     pub step: Step,
@@ -24,11 +24,11 @@ pub struct Advice {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Step {
-    /// Make a change.
+    /// The operator applies this action.
     Apply(Action),
-    /// Look at details.
+    /// The operator opens this view for details.
     Show(View),
-    /// Create or update the tables.
+    /// The operator creates or updates the tables.
     Migrate,
 }
 
@@ -43,60 +43,134 @@ pub enum View {
     Processes,
     /// The backlog and limits of a consumer.
     Consumer(String),
-    /// The causes of the dead letters: those of one consumer, or all.
+    /// The causes of the dead letters of one consumer, or of all dead letters.
     DeadLetters(Option<String>),
-    /// The messages in a state: those of one consumer, or all.
+    /// The messages in a state, of one consumer or of the whole service.
     Messages(MessageState, Option<String>),
     /// The history of a message.
     Message(MessageRef),
 }
 
 impl Advice {
-    /// The first step for `problem`.
+    /// Returns the first step for `problem`.
     #[must_use]
     pub fn of(problem: &Problem) -> Self {
-        let (text, step) = Self::remedy(problem);
+        // No text of an advice names a cause, because a guessed cause can mislead. The problem's error has the cause.
+        if let Some(id) = problem.dead_letter() {
+            return Self::show(
+                "Replay, discard or release the dead letter. The later messages of its key then continue.",
+                View::Message(id.into()),
+            );
+        }
+        let consumer = match problem.component() {
+            Some(Component::Consumer(name)) => Some(name),
+            _ => None,
+        };
+        if let (Some(consumer), Some(subject)) = (&consumer, problem.subject()) {
+            return Self::apply(
+                "Its messages become dead letters. Deploy a build with the handler, or remove the subject.",
+                Action::RemoveSubject(SubjectRemoval::new(consumer, subject)),
+            );
+        }
+        let details = consumer.clone().map_or(View::Processes, View::Consumer);
+        Self::for_kind(problem, consumer, details.clone())
+            .unwrap_or_else(|| Self::fallback(problem, details))
+    }
+
+    /// Returns the advice for the kinds of problems that have a specific remedy.
+    fn for_kind(problem: &Problem, consumer: Option<String>, details: View) -> Option<Self> {
+        use ProblemKind as K;
+        Some(match (problem.kind(), problem.component()) {
+            (K::MessagesLost, Some(Component::Consumer(name))) => Self::apply(
+                "Compare the consumer's data with that of the publishers, and publish the missing events again. \
+                 Then acknowledge the loss.",
+                Action::AcknowledgeLoss(name),
+            ),
+            (K::DeadLetters, _) => Self::show(
+                "Look at the causes of the dead letters. Remove a cause, then replay its dead letters.",
+                View::DeadLetters(consumer),
+            ),
+            (K::MessagesExpiring, _) => Self::show(
+                "Let the consumer handle the messages before then, or raise the stream's `max_age`.",
+                details,
+            ),
+            (K::Schema, _) => Self::new(
+                "Check that this is the service's database. If it is, create or update the tables.",
+                Step::Migrate,
+            ),
+            (K::Database | K::Broker | K::Unknown, _) => Self::show(
+                "Remove the cause of the error. Until then, this tool cannot see all problems.",
+                View::Overview,
+            ),
+            (K::DatabaseWait, _) => Self::show(
+                "Find out why this session or standby does not continue. The statement continues when the wait ends.",
+                View::Overview,
+            ),
+            (K::Paused, Some(component)) => Self::apply(
+                "Resume it when the reason for the pause is gone.",
+                Action::Resume(component),
+            ),
+            (K::HandlersFailing, Some(component)) => Self::apply(
+                "If the error stays, remove its cause. A pause keeps the attempts of the messages meanwhile, \
+                 and stops the consumer in all processes.",
+                Action::Pause(component),
+            ),
+            (K::Retrying, _) if problem.is_notice() => Self::show(
+                "outbox tries again.",
+                View::Messages(MessageState::Retrying, consumer),
+            ),
+            (K::Retrying, _) => Self::show(
+                "Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.",
+                View::Messages(MessageState::Retrying, consumer),
+            ),
+            (K::Settings, _) => {
+                Self::show("Change the setting as the error says.", View::Processes)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Returns the advice for a problem without a specific remedy. `details` shows the problem's consumer or the
+    /// processes.
+    fn fallback(problem: &Problem, details: View) -> Self {
+        if problem.is_notice() {
+            return Self::show("No action is needed yet.", details);
+        }
+        if problem.error().is_some() {
+            return Self::show("Remove the cause of the error.", View::Processes);
+        }
+        match (problem.kind(), problem.component()) {
+            (ProblemKind::NoProcess, Some(Component::Consumer(_))) => Self::show(
+                "If its process runs, read its log. Otherwise start one, or remove a consumer that is no longer in the code.",
+                details,
+            ),
+            (ProblemKind::NoProcess, _) => Self::show(
+                "If the process runs, read its log. Otherwise start one.",
+                View::Processes,
+            ),
+            (ProblemKind::Behind, _) => Self::show(
+                "More work arrives than is done. Compare both rates with the usual ones.",
+                details,
+            ),
+            _ => Self::show(
+                "If no other problem has an error, read the logs of the processes.",
+                View::Processes,
+            ),
+        }
+    }
+
+    fn new(text: &str, step: Step) -> Self {
         Self {
             text: text.to_owned(),
             step,
         }
     }
 
-    /// The texts name no cause. Only the problem's error has one.
-    #[rustfmt::skip]
-    fn remedy(problem: &Problem) -> (&'static str, Step) {
-        use {Component::Consumer, ProblemKind as K, Step::{Apply, Show}};
-        let consumer = match problem.component() { Some(Consumer(name)) => Some(name), _ => None };
-        let details = Show(consumer.clone().map_or(View::Processes, View::Consumer));
-        let messages = |state| Show(View::Messages(state, consumer.clone()));
-        if let Some(id) = problem.dead_letter() {
-            return ("Replay, discard or release the dead letter. The later messages of its key then continue.", Show(View::Message(id.into())));
-        }
-        if let (Some(consumer), Some(subject)) = (&consumer, problem.subject()) {
-            return ("Its messages become dead letters. Deploy a build with the handler, or remove the subject.", Apply(Action::RemoveSubject(SubjectRemoval::new(consumer, subject))));
-        }
-        match (problem.kind(), problem.component()) {
-            (K::MessagesLost, Some(Consumer(name))) => (
-                "Compare the consumer's data with that of the publishers, and publish the missing events again. Then acknowledge the loss.",
-                Apply(Action::AcknowledgeLoss(name))),
-            (K::DeadLetters, _) => ("Look at the causes of the dead letters. Remove a cause, then replay its dead letters.", Show(View::DeadLetters(consumer))),
-            (K::MessagesExpiring, _) => ("Let the consumer handle the messages before then, or raise the stream's `max_age`.", details),
-            (K::Schema, _) => ("Check that this is the service's database. If it is, create or update the tables.", Step::Migrate),
-            (K::Database | K::Broker | K::Unknown, _) => ("Remove the cause of the error. Until then, this tool cannot see all problems.", Show(View::Overview)),
-            (K::DatabaseWait, _) => ("Find out why this session or standby does not continue. The statement continues when the wait ends.", Show(View::Overview)),
-            (K::Paused, Some(component)) => ("Resume it when the reason for the pause is gone.", Apply(Action::Resume(component))),
-            (K::HandlersFailing, Some(component)) => (
-                "If the error stays, remove its cause. A pause keeps the attempts of the messages meanwhile, and stops the consumer in all processes.",
-                Apply(Action::Pause(component))),
-            (K::Retrying, _) if problem.is_notice() => ("outbox tries again.", messages(MessageState::Retrying)),
-            (K::Retrying, _) => ("Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.", messages(MessageState::Retrying)),
-            (K::Settings, _) => ("Change the setting as the error says.", Show(View::Processes)),
-            _ if problem.is_notice() => ("No action is needed yet.", details),
-            _ if problem.error().is_some() => ("Remove the cause of the error.", Show(View::Processes)),
-            (K::NoProcess, Some(Consumer(_))) => ("If its process runs, read its log. Otherwise start one, or remove a consumer that is no longer in the code.", details),
-            (K::NoProcess, _) => ("If the process runs, read its log. Otherwise start one.", Show(View::Processes)),
-            (K::Behind, _) => ("More work arrives than is done. Compare both rates with the usual ones.", details),
-            _ => ("If no other problem has an error, read the logs of the processes.", Show(View::Processes)),
-        }
+    fn apply(text: &str, action: Action) -> Self {
+        Self::new(text, Step::Apply(action))
+    }
+
+    fn show(text: &str, view: View) -> Self {
+        Self::new(text, Step::Show(view))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use Stored::{Event, Letter};
+use LoadedMessage::{Event, Letter};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     broker::{Broker, DeadLetterId},
@@ -15,10 +15,10 @@ use super::{
     action::Action,
     error::AdminError,
     handle::{Admin, current},
-    plan::{Outcome, Place, Plan, PlannedMessage},
+    plan::{MessagePlace, Outcome, Plan, PlannedMessage},
     selection::{MessageRef, Selection},
-    sql::{self, changes::HeldChange},
-    summary::Stored,
+    sql::{self, changes::HeldChange, retrying::RequestOutcome},
+    summary::LoadedMessage,
 };
 use crate::{
     audit::entry::{AuditKey, AuditedMessage, ChangeState},
@@ -26,14 +26,14 @@ use crate::{
     queue::delivery::settle,
 };
 
-/// Messages that are added to the audit log with one call.
+/// The number of messages that one call adds to the audit log.
 const PAGE: usize = 500;
 
 impl Admin {
     /// Changes the messages of a plan, and no others. The audit log records `operator`, `reason` and the result.
     ///
-    /// After an error or a cancellation, some messages can be changed. The others are unchanged, and the plan can be applied
-    /// again.
+    /// After an error or a cancellation, some messages can be changed. The others are unchanged, and the plan can be
+    /// applied again.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn apply<'a>(
         &'a self,
@@ -44,7 +44,7 @@ impl Admin {
         Box::pin(self.apply_with_progress(plan, operator, reason, |_| {}))
     }
 
-    /// Plans an action and applies it, without a look at the plan.
+    /// Plans an action and applies the plan at once, without showing the plan to anybody.
     pub async fn run(
         &self,
         action: Action,
@@ -55,7 +55,8 @@ impl Admin {
             .await
     }
 
-    /// As [`apply`](Self::apply). Calls `progress` with the number of the plan's messages that have had their turn.
+    /// Changes the messages of a plan, as [`apply`](Self::apply) does. Calls `progress` with the number of the plan's
+    /// messages that have been changed or skipped so far.
     pub async fn apply_with_progress(
         &self,
         plan: &Plan,
@@ -72,7 +73,7 @@ impl Admin {
             ..Outcome::default()
         };
         if plan.is_empty() {
-            outcome.summary = tally(plan, &outcome);
+            outcome.summary = summarize(plan, &outcome);
             return Ok(outcome);
         }
         let store = self.store();
@@ -92,14 +93,14 @@ impl Admin {
             Err(error) => {
                 let result = match outcome.changed.len() {
                     0 => Chain(&error).to_string(),
-                    _ => format!("{}, then: {}", tally(plan, &outcome), Chain(&error)),
+                    _ => format!("{}, then: {}", summarize(plan, &outcome), Chain(&error)),
                 };
-                // If this fails, too, the entry stays `Started`.
+                // The caller needs the first error. If this write fails too, the entry stays in the state `Started`.
                 let _ = store.finish_entry(entry, AuditState::Failed, &result).await;
                 return Err(error);
             }
         }
-        // A replay records its own result.
+        // `start_replay` has already finished the audit entry of a replay with a rate.
         if outcome.replay.is_none() {
             store
                 .finish_entry(entry, AuditState::Done, &outcome.summary)
@@ -108,18 +109,19 @@ impl Admin {
         Ok(outcome)
     }
 
-    /// Applies an action without messages. Returns the summary.
+    /// Applies an action that concerns a consumer, a relay, a replay or the service. Returns the summary of the result.
     async fn change_service(
         &self,
         plan: &Plan,
         entry: i64,
         operator: &str,
     ) -> Result<String, AdminError> {
-        let (store, subject) = (self.store(), &plan.subject);
+        let store = self.store();
+        let subject = &plan.subject;
 
         match &plan.action {
-            Action::Pause(component) => store.set_pause(component, Some(entry)).await?,
-            Action::Resume(component) => store.set_pause(component, None).await?,
+            Action::Pause(component) => store.pause(component, entry).await?,
+            Action::Resume(component) => store.resume(component).await?,
             Action::StopReplay(id) => self.stop_replay(*id, operator).await?,
             Action::RemoveConsumer(name) => self.remove_consumer(name).await?,
             Action::RemoveSubject(removal) => {
@@ -136,19 +138,18 @@ impl Admin {
                     Some(direct) => direct.take_over().await?,
                     None => Vec::new(),
                 };
-                return Ok(match taken.join(", ") {
-                    taken if taken.is_empty() => {
-                        format!("no other database owns anything of {subject}")
-                    }
-                    taken => format!("taken over: {taken}"),
-                });
+                let names = taken.join(", ");
+                if names.is_empty() {
+                    return Ok(format!("no other database owns anything of {subject}"));
+                }
+                return Ok(format!("taken over: {names}"));
             }
             _ => {}
         }
-        Ok(format!("{subject} is {}", plan.action.words().2))
+        Ok(format!("{subject} is {}", plan.action.words().participle))
     }
 
-    /// Discards the messages of a plan whose own action is another one. Returns the summary.
+    /// Discards the dead letters that the plan of a subject's removal lists. Returns the summary of the result.
     async fn discard_planned(&self, plan: &Plan, entry: i64) -> Result<String, AdminError> {
         let discard = Plan {
             action: Action::Discard(Selection::Ids(Vec::new())),
@@ -158,7 +159,7 @@ impl Admin {
             .await
     }
 
-    /// Returns the summary.
+    /// Adds the plan's messages to the audit entry, and changes them. Returns the summary of the result.
     async fn change_messages(
         &self,
         plan: &Plan,
@@ -167,22 +168,25 @@ impl Admin {
         mut progress: impl FnMut(usize) + Send,
     ) -> Result<String, AdminError> {
         let store = self.store();
-        for (page, first) in plan.messages.chunks(PAGE).zip((1..).step_by(PAGE)) {
-            let audited = page
+        for (page, first_position) in plan.messages.chunks(PAGE).zip((1..).step_by(PAGE)) {
+            let audited: Vec<_> = page
                 .iter()
-                .zip(first..)
-                .map(|(it, position)| audited(it, AuditKey { entry, position }));
-            let audited: Vec<_> = audited.collect();
+                .zip(first_position..)
+                .map(|(message, position)| audited_message(message, AuditKey { entry, position }))
+                .collect();
             store.add_messages(&audited).await?;
+            // A replay changes its messages below, a page per transaction.
             if matches!(plan.action, Action::Replay(_) | Action::StartReplay(..)) {
                 continue;
             }
             for (message, AuditedMessage { key, .. }) in page.iter().zip(audited) {
-                let (list, state) = match self.change(&plan.action, message, entry).await? {
-                    true => (&mut outcome.changed, ChangeState::Changed),
-                    false => (&mut outcome.skipped, ChangeState::Skipped),
+                let state = if self.change_message(&plan.action, message, entry).await? {
+                    outcome.changed.push(message.id.clone());
+                    ChangeState::Changed
+                } else {
+                    outcome.skipped.push(message.id.clone());
+                    ChangeState::Skipped
                 };
-                list.push(message.id.clone());
                 store.set_change_state(key, state).await?;
                 progress(key.position as usize);
             }
@@ -191,17 +195,19 @@ impl Admin {
             Action::StartReplay(_, options) => {
                 return self.start_replay(plan, entry, options, outcome).await;
             }
-            Action::Replay(_) => drop(
-                self.schedule(plan, entry, usize::MAX, None, outcome)
-                    .await?,
-            ),
+            Action::Replay(_) => {
+                self.schedule_replays(plan, entry, usize::MAX, None, outcome)
+                    .await?;
+            }
             Action::Discard(_) | Action::Restore(_) | Action::Erase(_) | Action::Edit(..) => {}
-            _ => return Ok(tally(plan, outcome)),
+            // The other actions change nothing that the DLQ has a copy of.
+            _ => return Ok(summarize(plan, outcome)),
         }
-        Ok(tally(plan, outcome) + self.update_copies().await?)
+        Ok(summarize(plan, outcome) + self.update_copies().await?)
     }
 
-    /// Lets the DLQ follow the rows. Returns the end of the summary.
+    /// Updates the DLQ's copies of the changed dead letters, if this tool can reach the broker. Returns a remark for
+    /// the summary if copies are still outdated, and an empty text otherwise.
     async fn update_copies(&self) -> Result<&'static str, AdminError> {
         let is_done = match self.broker {
             Broker::Direct(_) => {
@@ -217,41 +223,53 @@ impl Admin {
         })
     }
 
-    /// Changes one message for the action with this `entry`. `false` if the message is gone, or in another state.
-    async fn change(
+    /// Changes one message for the action with this audit `entry`. Returns `false` if the message no longer exists, or
+    /// is in another state.
+    async fn change_message(
         &self,
         action: &Action,
         message: &PlannedMessage,
         entry: i64,
     ) -> Result<bool, AdminError> {
-        if let Action::RetryNow(_) | Action::DeadLetterNow(_) = action {
-            return self.end_delay(action, message, entry).await;
+        match action {
+            Action::RetryNow(_) => {
+                return self.end_delay(message, OperatorRequest::Retry, entry).await;
+            }
+            Action::DeadLetterNow(_) => {
+                return self
+                    .end_delay(message, OperatorRequest::DeadLetter, entry)
+                    .await;
+            }
+            _ => {}
         }
-        let (store, Some(stored)) = (self.store(), self.load_planned(message).await?) else {
+        let store = self.store();
+        let Some(stored) = self.load_planned(message).await? else {
             return Ok(false);
         };
-        let held = |id, change| sql::changes::change(store, id, change, entry);
+        let change_held = |id, change| sql::changes::change(store, id, change, entry);
         Ok(match (action, &stored) {
             (Action::Edit(_, payload), _) => self.edit(message, &stored, payload, entry).await?,
-            (Action::Discard(_), Letter(number, it)) => {
-                resolve::discard(store, *number, it, entry).await?
+            (Action::Discard(_), Letter(number, letter)) => {
+                resolve::discard(store, *number, letter, entry).await?
             }
-            (Action::Restore(_), Letter(number, it)) => {
-                resolve::restore(store, *number, it).await?
+            (Action::Restore(_), Letter(number, letter)) => {
+                resolve::restore(store, *number, letter).await?
             }
-            (Action::Erase(_), Letter(number, it)) => resolve::erase(store, *number, it).await?,
-            (Action::ReleaseKey(_), Letter(number, it)) => {
-                resolve::release(store, *number, &it.consumer).await?
+            (Action::Erase(_), Letter(number, letter)) => {
+                resolve::erase(store, *number, letter).await?
             }
-            (Action::Discard(_), Event(row)) => held(row.id, HeldChange::Discard).await?,
-            (Action::Restore(_), Event(row)) => held(row.id, HeldChange::Restore).await?,
+            (Action::ReleaseKey(_), Letter(number, letter)) => {
+                resolve::release(store, *number, &letter.consumer).await?
+            }
+            (Action::Discard(_), Event(row)) => change_held(row.id, HeldChange::Discard).await?,
+            (Action::Restore(_), Event(row)) => change_held(row.id, HeldChange::Restore).await?,
             (Action::Erase(_), Event(row)) => sql::changes::erase(store, row).await?,
             (Action::ReleaseKey(_), Event(row)) => {
-                row.blocks_key && held(row.id, HeldChange::ReleaseKey).await?
+                row.blocks_key && change_held(row.id, HeldChange::ReleaseKey).await?
             }
             (Action::Cancel(_), Event(row)) => sql::changes::cancel(store, row, entry).await?,
             (Action::Reschedule(_, delay), Event(row)) => {
-                held(
+                change_held(
                     row.id,
                     HeldChange::Reschedule(HeldReason::Scheduled, *delay),
                 )
@@ -261,68 +279,79 @@ impl Admin {
         })
     }
 
-    /// A planned dead letter or scheduled event, if it is still the one that the plan has shown.
+    /// Loads a planned dead letter or scheduled event. Returns `None` if the message has changed since the plan was
+    /// made, so that an action changes only what the operator has seen.
     pub(super) async fn load_planned(
         &self,
         planned: &PlannedMessage,
-    ) -> Result<Option<Stored>, AdminError> {
+    ) -> Result<Option<LoadedMessage>, AdminError> {
         let MessageRef::Stored(id) = planned.id else {
             return Ok(None);
         };
-        if planned.place == Place::Discarded {
+        if planned.place == MessagePlace::Discarded {
             return self.load_discarded(id).await;
         }
-        let is_same = |stored: &Stored| {
-            let now = stored.summary();
-            now.message_id == planned.message_id
+        let is_unchanged = |stored: &LoadedMessage| {
+            let summary = stored.summary();
+            summary.message_id == planned.message_id
                 && match (stored, &planned.place) {
-                    (Stored::Event(row), Place::Pending(_)) => row.reason == HeldReason::Scheduled,
-                    (Stored::Event(row), _) => row.reason == HeldReason::Dead,
-                    (Stored::Letter(..), place) => *place == Place::Dead(now.dead_at),
+                    (LoadedMessage::Event(row), MessagePlace::Pending(_)) => {
+                        row.reason == HeldReason::Scheduled
+                    }
+                    (LoadedMessage::Event(row), _) => row.reason == HeldReason::Dead,
+                    (LoadedMessage::Letter(..), place) => {
+                        *place == MessagePlace::Dead(summary.dead_at)
+                    }
                 }
         };
-        Ok(self.load(id).await?.filter(is_same))
+        Ok(self.load(id).await?.filter(is_unchanged))
     }
 
-    /// Retries or dead-letters a retrying message now.
+    /// Retries or dead-letters a retrying message now. Returns `false` if the message was not found, or if the delay
+    /// of a retry could not be ended.
     async fn end_delay(
         &self,
-        action: &Action,
         message: &PlannedMessage,
+        request: OperatorRequest,
         entry: i64,
     ) -> Result<bool, AdminError> {
-        let (store, is_retry) = (self.store(), matches!(action, Action::RetryNow(_)));
-        if let (MessageRef::Stored(DeadLetterId::Outbox(id)), Place::Pending(target)) =
+        let store = self.store();
+        if let (MessageRef::Stored(DeadLetterId::Outbox(id)), MessagePlace::Pending(target)) =
             (&message.id, &message.place)
         {
-            let change = if is_retry {
-                HeldChange::Reschedule(HeldReason::Retrying, Duration::ZERO)
-            } else {
-                let processes = store.processes().await?;
-                let mut targets = current(&processes).flat_map(|it| &it.description.targets);
-                let blocks_key =
-                    targets.any(|it| Some(&it.name) == target.as_ref() && it.dead_blocks_key);
-                HeldChange::DeadLetter { blocks_key }
+            let change = match request {
+                OperatorRequest::Retry => {
+                    HeldChange::Reschedule(HeldReason::Retrying, Duration::ZERO)
+                }
+                OperatorRequest::DeadLetter => {
+                    let processes = store.processes().await?;
+                    let blocks_key = current(&processes)
+                        .flat_map(|process| &process.description.targets)
+                        .any(|described| {
+                            Some(&described.name) == target.as_ref() && described.dead_blocks_key
+                        });
+                    HeldChange::DeadLetter { blocks_key }
+                }
             };
             return Ok(sql::changes::change(store, *id, change, entry).await?);
         }
         let (Some(consumer), Some(id)) = (&message.consumer, message.attempt_id) else {
             return Ok(false);
         };
-        let request = if is_retry {
-            OperatorRequest::Retry
-        } else {
-            OperatorRequest::DeadLetter
-        };
         match sql::retrying::request(store, consumer, id, request).await? {
-            Some(Some(receipt)) => Ok(self.redeliver(&receipt).await? || !is_retry),
-            // An attempt is running. If it fails, the next delivery finds the request.
-            Some(None) => Ok(true),
-            None => Ok(false),
+            RequestOutcome::Delayed { receipt } => {
+                let is_redelivered = self.redeliver(&receipt).await?;
+                // A request for a dead letter also takes effect if the message returns only after its delay.
+                Ok(is_redelivered || matches!(request, OperatorRequest::DeadLetter))
+            }
+            // If the running attempt fails, the next delivery finds the request.
+            RequestOutcome::NotDelayed => Ok(true),
+            RequestOutcome::NotFound => Ok(false),
         }
     }
 
-    /// Ends the delay of the delivery with this receipt.
+    /// Ends the delay of the delivery with this receipt. The receipt can belong to a queue in the database, to a
+    /// replay, or to the broker. Returns `false` if none of them accepts the receipt.
     async fn redeliver(&self, receipt: &str) -> Result<bool, AdminError> {
         if settle::redeliver(self.store(), receipt).await?
             || delivery::redeliver(self.store(), receipt).await?
@@ -336,7 +365,7 @@ impl Admin {
     }
 }
 
-fn audited(message: &PlannedMessage, key: AuditKey) -> AuditedMessage {
+fn audited_message(message: &PlannedMessage, key: AuditKey) -> AuditedMessage {
     AuditedMessage {
         key,
         reference: message.id.to_string(),
@@ -347,15 +376,18 @@ fn audited(message: &PlannedMessage, key: AuditKey) -> AuditedMessage {
     }
 }
 
-/// Such as `2 dead letters discarded, 1 not found`.
-fn tally(plan: &Plan, outcome: &Outcome) -> String {
+/// Returns the summary of an outcome, such as `2 dead letters discarded, 1 not found`.
+fn summarize(plan: &Plan, outcome: &Outcome) -> String {
     let noun = plan.action.noun().unwrap_or_default();
     let changed = match outcome.changed.len() {
         0 => format!("no {noun}s"),
         count => counted(count as u64, noun),
     };
     match outcome.skipped.len() {
-        0 => format!("{changed} {}", plan.action.words().2),
-        skipped => format!("{changed} {}, {skipped} not found", plan.action.words().2),
+        0 => format!("{changed} {}", plan.action.words().participle),
+        skipped => format!(
+            "{changed} {}, {skipped} not found",
+            plan.action.words().participle
+        ),
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the audit log, and payloads. Each read of a payload is recorded.
+//! Reads the audit log and the payloads of messages. The audit log records each read of a payload.
 
 use bytes::Bytes;
 
@@ -9,13 +9,13 @@ use super::{
     planning::ambiguous,
     selection::MessageRef,
     sql,
-    summary::{DeadLetterSummary, MessageContent, Stored},
+    summary::{DeadLetterSummary, LoadedMessage, MessageContent},
 };
 use crate::audit::entry::{AuditKey, AuditedMessage, ChangeState};
 
 impl Admin {
-    /// The actions of operators, the latest first. For the next page, pass the number of the last entry as `before`. Entries are
-    /// kept for a year.
+    /// Lists the actions of operators, the latest first. For the next page, pass the number of the last entry as
+    /// `before`. Entries are kept for a year.
     pub async fn audit_log(
         &self,
         before: Option<i64>,
@@ -27,8 +27,8 @@ impl Admin {
             .await?)
     }
 
-    /// The headers and the payload of a dead letter, a held event or a discarded message. `None` if there is none with this
-    /// id. The audit log records that `operator` has read them.
+    /// Returns the headers and the payload of a dead letter, a held event or a discarded message, or `None` if no
+    /// message has this id. The audit log records that `operator` has read them.
     pub async fn open(
         &self,
         id: &MessageRef,
@@ -38,30 +38,34 @@ impl Admin {
             .find_held(id)
             .await?
             .into_iter()
-            .map(Stored::Event)
+            .map(LoadedMessage::Event)
             .collect();
         if found.is_empty() {
             for letter in self.dead_letters_of(id).await? {
                 found.extend(self.load(letter.id).await?);
             }
         }
-        let mut summary = found.first().map(Stored::summary);
-        // An edit changes the payload for one consumer only.
+        let mut summary = found.first().map(LoadedMessage::summary);
+        // A message's id can name the dead letters of several consumers. Their payloads differ if one was edited, and
+        // the operator must then choose one.
         if found
             .iter()
-            .any(|other| Some(other.payload()) != found.first().map(Stored::payload))
+            .any(|other| Some(other.payload()) != found.first().map(LoadedMessage::payload))
         {
-            let ids: Vec<_> = found.iter().map(|it| it.summary().id.into()).collect();
+            let ids: Vec<_> = found
+                .iter()
+                .map(|stored| stored.summary().id.into())
+                .collect();
             return Err(ambiguous(id, ids.iter()));
         }
         if found.is_empty()
-            && let Some(copy) = self
-                .find_discarded(1, |it| it.dead_letter.is_named(id))
+            && let Some(discarded) = self
+                .find_discarded(1, |message| message.dead_letter.is_named(id))
                 .await?
                 .pop()
         {
-            found.extend(self.load_discarded(copy.dead_letter.id).await?);
-            summary = Some(copy.dead_letter);
+            found.extend(self.load_discarded(discarded.dead_letter.id).await?);
+            summary = Some(discarded.dead_letter);
         }
         let (Some(stored), Some(summary)) = (found.into_iter().next(), summary) else {
             return Ok(None);
@@ -70,14 +74,15 @@ impl Admin {
         Ok(Some(stored.content(self.bus.0.source())))
     }
 
-    /// The payload that a dead letter had before the edit with this entry in the audit log. `None` if the entry is no edit, or
-    /// if the message was erased, or after [seven days](super::RESTORABLE_FOR). The audit log records that `operator` has read it.
+    /// Returns the payload that a dead letter had before the edit with this entry in the audit log. Returns `None` if
+    /// the entry is no edit, if the message was erased, or after [seven days](super::RESTORABLE_FOR). The audit log
+    /// records that `operator` has read the payload.
     pub async fn original(&self, entry: i64, operator: &str) -> Result<Option<Bytes>, AdminError> {
-        for end in sql::discarded::ENDS {
-            if let Some(old) = sql::discarded::page(self.store(), "superseded", end, Some(entry), 1)
-                .await?
-                .pop()
-            {
+        for highest_id in sql::discarded::HIGHEST_IDS {
+            let mut page =
+                sql::discarded::page(self.store(), "superseded", highest_id, Some(entry), 1)
+                    .await?;
+            if let Some(old) = page.pop() {
                 self.record_opened(operator, old.stored.summary()).await?;
                 return Ok(Some(old.stored.payload().clone()));
             }
@@ -85,6 +90,7 @@ impl Admin {
         Ok(None)
     }
 
+    /// Records in the audit log that `operator` has read the payload of `letter`.
     async fn record_opened(
         &self,
         operator: &str,

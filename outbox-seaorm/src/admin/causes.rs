@@ -18,25 +18,28 @@ use super::{
 use crate::dead_letter::read;
 
 const PAGE: usize = 1000;
+/// The most different errors that are shown per cause.
 const VARIANTS: usize = 5;
-/// The number of different errors per cause that are counted.
+/// The most different errors that are counted per cause.
 const COUNTED_VARIANTS: usize = 100;
 const RECENT: Duration = Duration::from_secs(60);
-/// A number after one of these words names the error, so it is no value.
+/// A number after one of these words is an error code, as in `HTTP 503`. Errors with different codes have different
+/// causes.
 const CODE_WORDS: [&str; 5] = ["http", "status", "code", "sqlstate", "errno"];
 
-/// Dead letters with the same consumer, event type, reason and error. Errors that differ only in ids, numbers and quoted
-/// values are the same. Errors with different status codes, such as `HTTP 503` and `HTTP 422`, are not.
+/// A group of dead letters with the same consumer, event type, reason and error. Errors that differ only in ids,
+/// numbers and quoted values count as one error. Errors with different status codes, such as `HTTP 503` and `HTTP 422`,
+/// do not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DeadLetterCause {
-    /// Its id, for [`MessageFilter::cause`]. The same cause always has the same id.
+    /// The id of the cause, for [`MessageFilter::cause`]. A cause always has the same id.
     pub id: String,
     /// The consumer that could not handle the messages. `None` for events of the outbox.
     pub consumer: Option<String>,
     /// The event's stable name, if it could be read.
     pub event_type: Option<String>,
-    /// Why they became dead letters, such as `out-of-attempts`.
+    /// The reason why the messages became dead letters, such as `out-of-attempts`.
     pub reason: String,
     /// The error, with `…` in place of the values that differ between the dead letters.
     pub error: String,
@@ -44,25 +47,25 @@ pub struct DeadLetterCause {
     pub variants: Vec<(String, u64)>,
     /// The number of dead letters.
     pub count: u64,
-    /// How many of them became dead letters in the last minute.
+    /// The number of messages that became dead letters in the last minute.
     pub last_minute: u64,
-    /// When the first one became a dead letter.
+    /// The time at which the first message became a dead letter.
     #[serde(with = "serde_time")]
     pub first: SystemTime,
-    /// When the last one became a dead letter.
+    /// The time at which the last message became a dead letter.
     #[serde(with = "serde_time")]
     pub last: SystemTime,
-    /// The last one.
+    /// The id of the latest dead letter.
     pub example: DeadLetterId,
 }
 
 impl DeadLetterSummary {
-    /// The id of its [cause](DeadLetterCause).
+    /// Returns the id of the dead letter's [cause](DeadLetterCause).
     #[must_use]
     pub fn cause(&self) -> String {
-        let folded = tokens(&self.error).into_iter();
-        let folded: String = folded
-            .map(|(is_value, text)| if is_value { "…" } else { text })
+        let folded: String = tokens(&self.error)
+            .into_iter()
+            .map(ErrorToken::folded)
             .collect();
         let parts = [
             self.consumer.as_deref().unwrap_or_default(),
@@ -70,15 +73,15 @@ impl DeadLetterSummary {
             &self.reason,
             &folded,
         ];
-        let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, parts.join("\n").as_bytes());
-        let mut id = id.simple().to_string();
+        let hash = Uuid::new_v5(&Uuid::NAMESPACE_OID, parts.join("\n").as_bytes());
+        let mut id = hash.simple().to_string();
         id.truncate(8);
         id
     }
 }
 
 impl Admin {
-    /// Groups the dead letters that match by cause, the most frequent one first. Reads all of them.
+    /// Groups the dead letters that match by cause, the most frequent cause first. Reads all dead letters.
     pub async fn causes(&self, filter: &MessageFilter) -> Result<Vec<DeadLetterCause>, AdminError> {
         let mut causes = Causes::default();
         self.scan(filter, usize::MAX, |letter| causes.add(&letter))
@@ -86,8 +89,9 @@ impl Admin {
         Ok(causes.finish())
     }
 
-    /// As [`causes`](Self::causes), but reads only a part of the dead letters, so that a million of them do not slow it down:
-    /// the `most` oldest of the outbox, and those of consumers that have one of the `most` latest numbers.
+    /// Groups dead letters as [`causes`](Self::causes) does, but reads only a part of them, so that a million dead
+    /// letters do not slow the call down. Reads the `most` oldest dead letters of the outbox, and the dead letters of
+    /// consumers that have one of the `most` latest numbers.
     pub async fn latest_causes(
         &self,
         filter: &MessageFilter,
@@ -99,11 +103,13 @@ impl Admin {
                 causes.add(&letter);
             }
         };
-        let (mut after, mut read) = (0, 0);
-        while filter.consumer.is_none() && read < most {
+        let mut after = 0;
+        let mut rows_read = 0;
+        while filter.consumer.is_none() && rows_read < most {
             let rows = self.held_page(HeldReason::Dead, after, PAGE).await?;
             let Some(last) = rows.last() else { break };
-            (after, read) = (last.id, read + rows.len() as u64);
+            after = last.id;
+            rows_read += rows.len() as u64;
             rows.iter().map(of_row).for_each(&mut add);
         }
         for (last, _) in read::latest(self.store(), 1).await? {
@@ -121,16 +127,40 @@ impl Admin {
     }
 }
 
-/// Each cause, with the tokens that all of its errors share.
+/// The causes of the dead letters that were added so far, by the id of the cause.
 #[derive(Default)]
-pub(super) struct Causes(HashMap<String, (DeadLetterCause, Vec<String>)>);
+pub(super) struct Causes(HashMap<String, CauseGroup>);
 
 impl Causes {
     pub(super) fn add(&mut self, letter: &DeadLetterSummary) {
-        let tokens = tokens(&letter.error).into_iter().map(|(_, text)| text);
-        let (cause, shared) = self.0.entry(letter.cause()).or_insert_with_key(|id| {
-            let cause = DeadLetterCause {
-                id: id.clone(),
+        let tokens = tokens(&letter.error);
+        self.0
+            .entry(letter.cause())
+            .or_insert_with_key(|id| CauseGroup::new(id, letter, &tokens))
+            .add(letter, &tokens);
+    }
+
+    /// Returns the causes, the most frequent cause first.
+    pub(super) fn finish(self) -> Vec<DeadLetterCause> {
+        let mut causes: Vec<_> = self.0.into_values().map(CauseGroup::finish).collect();
+        causes.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.id.cmp(&b.id)));
+        causes
+    }
+}
+
+/// A cause whose dead letters are still being counted.
+struct CauseGroup {
+    cause: DeadLetterCause,
+    /// The tokens of the cause's errors, with `…` in place of each token that differs between the errors.
+    shared_tokens: Vec<String>,
+}
+
+impl CauseGroup {
+    /// Creates the group that `letter` belongs to, without counting the letter.
+    fn new(id: &str, letter: &DeadLetterSummary, tokens: &[ErrorToken<'_>]) -> Self {
+        Self {
+            cause: DeadLetterCause {
+                id: id.to_owned(),
                 consumer: letter.consumer.clone(),
                 event_type: letter.event_type.clone(),
                 reason: letter.reason.clone(),
@@ -141,71 +171,116 @@ impl Causes {
                 first: letter.dead_at,
                 last: letter.dead_at,
                 example: letter.id,
-            };
-            (cause, tokens.clone().map(str::to_owned).collect())
-        });
-        for (shared, token) in shared.iter_mut().zip(tokens) {
-            if shared != token {
+            },
+            shared_tokens: tokens.iter().map(|token| token.text().to_owned()).collect(),
+        }
+    }
+
+    fn add(&mut self, letter: &DeadLetterSummary, tokens: &[ErrorToken<'_>]) {
+        for (shared, token) in self.shared_tokens.iter_mut().zip(tokens) {
+            if shared != token.text() {
                 "…".clone_into(shared);
             }
         }
+        let cause = &mut self.cause;
         let has_room = cause.variants.len() < COUNTED_VARIANTS;
-        match cause.variants.iter_mut().find(|it| it.0 == letter.error) {
+        match cause
+            .variants
+            .iter_mut()
+            .find(|(error, _)| *error == letter.error)
+        {
             Some((_, count)) => *count += 1,
             None if has_room => cause.variants.push((letter.error.clone(), 1)),
             None => {}
         }
         cause.count += 1;
-        cause.last_minute += u64::from(letter.dead_at.elapsed().unwrap_or_default() < RECENT);
+        if letter.dead_at.elapsed().unwrap_or_default() < RECENT {
+            cause.last_minute += 1;
+        }
         cause.first = cause.first.min(letter.dead_at);
         if letter.dead_at >= cause.last {
-            (cause.last, cause.example) = (letter.dead_at, letter.id);
+            cause.last = letter.dead_at;
+            cause.example = letter.id;
         }
     }
 
-    pub(super) fn finish(self) -> Vec<DeadLetterCause> {
-        let finish = |(mut cause, shared): (DeadLetterCause, Vec<String>)| {
-            cause.error = shared.concat();
+    fn finish(self) -> DeadLetterCause {
+        let mut cause = self.cause;
+        cause.error = self.shared_tokens.concat();
+        if cause.variants.len() > 1 {
             cause
                 .variants
                 .sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-            let differ = cause.variants.len() > 1;
-            cause.variants.truncate(if differ { VARIANTS } else { 0 });
-            cause
-        };
-        let mut causes: Vec<_> = self.0.into_values().map(finish).collect();
-        causes.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.id.cmp(&b.id)));
-        causes
+            cause.variants.truncate(VARIANTS);
+        } else {
+            // A single variant would only repeat `cause.error`.
+            cause.variants.clear();
+        }
+        cause
     }
 }
 
-/// Splits an error into parts, each with whether it is a value: a quoted text, or a word with a digit.
-fn tokens(error: &str) -> Vec<(bool, &str)> {
+/// A part of an error's text.
+#[derive(Clone, Copy)]
+enum ErrorToken<'a> {
+    /// A word or a character that all errors of a cause share.
+    Literal(&'a str),
+    /// A quoted text or a word with a digit. Values can differ between the errors of a cause.
+    Value(&'a str),
+}
+
+impl<'a> ErrorToken<'a> {
+    const fn text(self) -> &'a str {
+        match self {
+            Self::Literal(text) | Self::Value(text) => text,
+        }
+    }
+
+    /// Returns the text of a literal, and `…` for a value.
+    const fn folded(self) -> &'a str {
+        match self {
+            Self::Literal(text) => text,
+            Self::Value(_) => "…",
+        }
+    }
+}
+
+/// Splits the text of an error into literals and values.
+fn tokens(error: &str) -> Vec<ErrorToken<'_>> {
+    use ErrorToken::{Literal, Value};
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '-';
-    let (mut tokens, mut rest) = (Vec::new(), error);
-    let (mut last_word, mut after_word) = ("", false);
+    let mut tokens = Vec::new();
+    let mut rest = error;
+    let mut last_word = "";
+    let mut follows_word = false;
     while let Some(first) = rest.chars().next() {
-        // The apostrophe of a word opens no quotation.
-        if let Some(inner) = rest.strip_prefix(['"', '\'', '`']).filter(|_| !after_word)
+        // An apostrophe directly after a word, as in "can't", opens no quotation.
+        if !follows_word
+            && let Some(inner) = rest.strip_prefix(['"', '\'', '`'])
             && let Some((quoted, after)) = inner.split_once(first)
         {
             let quote = &rest[..1];
-            tokens.extend([(false, quote), (true, quoted), (false, quote)]);
-            (rest, last_word) = (after, "");
+            tokens.extend([Literal(quote), Value(quoted), Literal(quote)]);
+            rest = after;
+            last_word = "";
             continue;
         }
-        let end = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
-        let (token, after) = rest.split_at(end.max(first.len_utf8()));
+        // The next token is a whole word, or one character that belongs to no word.
+        let word_len = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
+        let (token, after) = rest.split_at(word_len.max(first.len_utf8()));
         let is_code = token.len() <= 5
             && CODE_WORDS
                 .iter()
                 .any(|word| last_word.eq_ignore_ascii_case(word));
-        tokens.push((
-            token.contains(|c: char| c.is_ascii_digit()) && !is_code,
-            token,
-        ));
-        (rest, after_word) = (after, end > 0);
-        if after_word {
+        let is_value = token.contains(|c: char| c.is_ascii_digit()) && !is_code;
+        tokens.push(if is_value {
+            Value(token)
+        } else {
+            Literal(token)
+        });
+        rest = after;
+        follows_word = word_len > 0;
+        if follows_word {
             last_word = token;
         }
     }
@@ -226,7 +301,9 @@ mod tests {
             causes.add(&serde_json::from_value(letter).unwrap());
         }
         let causes = causes.finish().into_iter();
-        causes.map(|it| (it.error, it.variants.len())).collect()
+        causes
+            .map(|cause| (cause.error, cause.variants.len()))
+            .collect()
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{
     handle::Admin,
     selection::{MessageFilter, MessageRef},
     sql,
-    summary::{DeadLetterSummary, Stored, of_letter, of_row},
+    summary::{DeadLetterSummary, LoadedMessage, of_letter, of_row},
 };
 use crate::{dead_letter::read, outbox::held};
 
@@ -21,8 +21,8 @@ const PAGE_BYTES: usize = 16 * 1024 * 1024;
 const PAGE: usize = 1000;
 
 impl Admin {
-    /// Lists dead letters: first those of the outbox, then those of the consumers, each from old to new. For the next page,
-    /// set [`after`](MessageFilter::after) to the last id. An unknown consumer is an error.
+    /// Lists dead letters: first the outbox's, then the consumers', each from old to new. For the next page, set
+    /// [`after`](MessageFilter::after) to the last id. An unknown consumer is an error.
     pub async fn dead_letters(
         &self,
         filter: &MessageFilter,
@@ -33,7 +33,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// Whether later messages of its key wait for this dead letter.
+    /// Returns `true` if later messages with the same ordering key wait for this dead letter.
     pub async fn blocks_its_key(&self, id: DeadLetterId) -> Result<bool, AdminError> {
         match id {
             DeadLetterId::Outbox(id) => {
@@ -46,12 +46,13 @@ impl Admin {
         }
     }
 
-    /// Calls `see` with the first `most` dead letters that match. Reads a page at a time, and drops the payloads.
+    /// Calls `visit` with the first `most` dead letters that match. Reads a page at a time and drops the payloads, so
+    /// that the memory does not grow with the number of dead letters.
     pub(super) async fn scan(
         &self,
         filter: &MessageFilter,
         most: usize,
-        mut see: impl FnMut(DeadLetterSummary),
+        mut visit: impl FnMut(DeadLetterSummary),
     ) -> Result<(), AdminError> {
         let consumer = filter.consumer.as_deref();
         if let Some(name) = consumer {
@@ -64,7 +65,7 @@ impl Admin {
         };
         let mut left = most;
         while left > 0 {
-            // A condition can reject most of a page, so a small limit must not make the pages small.
+            // The filter can reject most of a page, so a small limit must not make the pages small.
             let size = left.clamp(32, PAGE);
             let page: Vec<_> = match after {
                 DeadLetterId::Outbox(id) => {
@@ -75,7 +76,7 @@ impl Admin {
                     let letters = read::list(self.store(), consumer, number, size).await?;
                     letters
                         .iter()
-                        .map(|(number, it)| of_letter(*number, it))
+                        .map(|(number, letter)| of_letter(*number, letter))
                         .collect()
                 }
             };
@@ -89,12 +90,13 @@ impl Admin {
                 .filter(|letter| letter.matches(filter, letter.dead_at));
             for letter in matching.take(left) {
                 left -= 1;
-                see(letter);
+                visit(letter);
             }
         }
         Ok(())
     }
 
+    /// Reads the next page of held rows with this reason, after the row with the id `after`.
     pub(super) async fn held_page(
         &self,
         reason: HeldReason,
@@ -110,7 +112,7 @@ impl Admin {
         Ok(held::held(self.store(), &filter).await?)
     }
 
-    /// The held rows with this id, with any reason.
+    /// Finds the held rows with this id, whatever their reason is.
     pub(super) async fn find_held(&self, id: &MessageRef) -> Result<Vec<HeldRow>, AdminError> {
         Ok(match id {
             MessageRef::Stored(DeadLetterId::Outbox(id)) => {
@@ -123,7 +125,7 @@ impl Admin {
         })
     }
 
-    /// The dead letters with this id. A message's own id can have several: one per consumer.
+    /// Finds the dead letters with this id. A message's own id can name several dead letters: one per consumer.
     pub async fn dead_letters_of(
         &self,
         id: &MessageRef,
@@ -133,7 +135,9 @@ impl Admin {
         let mut found: Vec<_> = dead.map(of_row).collect();
         match id {
             MessageRef::Stored(DeadLetterId::Outbox(_)) => {}
-            MessageRef::Stored(id) => found.extend(self.load(*id).await?.map(|it| it.summary())),
+            MessageRef::Stored(id) => {
+                found.extend(self.load(*id).await?.map(|stored| stored.summary()))
+            }
             MessageRef::Message { id: message, .. } => {
                 found.extend(self.letters_with(&MessageQuery::Id(*message)).await?);
                 found.retain(|letter| letter.is_named(id));
@@ -142,49 +146,53 @@ impl Admin {
         Ok(found)
     }
 
-    /// A dead letter, or a held event with any reason.
-    pub(super) async fn load(&self, id: DeadLetterId) -> Result<Option<Stored>, AdminError> {
+    /// Loads a consumer's dead letter, or a held event with any reason.
+    pub(super) async fn load(&self, id: DeadLetterId) -> Result<Option<LoadedMessage>, AdminError> {
         Ok(match id {
-            DeadLetterId::Outbox(id) => held::row(self.store(), id).await?.map(Stored::Event),
+            DeadLetterId::Outbox(id) => {
+                held::row(self.store(), id).await?.map(LoadedMessage::Event)
+            }
             DeadLetterId::Consumer(number) => {
                 let letter = read::get(self.store(), number).await?;
-                letter.map(|letter| Stored::Letter(number, letter))
+                letter.map(|letter| LoadedMessage::Letter(number, letter))
             }
         })
     }
 
-    /// The dead letters of consumers with this message or key.
+    /// Finds the consumers' dead letters with the message id or the ordering key of `query`.
     pub(super) async fn letters_with(
         &self,
         query: &MessageQuery,
     ) -> Result<Vec<DeadLetterSummary>, AdminError> {
         let letters = read::with(self.store(), query).await?;
-        let summaries = letters.iter().map(|(number, it)| of_letter(*number, it));
+        let summaries = letters
+            .iter()
+            .map(|(number, letter)| of_letter(*number, letter));
         let is_wanted = |id: Option<Uuid>, key: Option<&String>| match query {
             MessageQuery::Id(wanted) => id == Some(*wanted),
             MessageQuery::Key(wanted) => key == Some(&one_line(wanted, 200)),
         };
         Ok(summaries
-            .filter(|it| is_wanted(it.message_id, it.key.as_ref()))
+            .filter(|letter| is_wanted(letter.message_id, letter.key.as_ref()))
             .collect())
     }
 }
 
 impl DeadLetterSummary {
-    /// `at` is the time for the filter's `since` and `until`.
+    /// Returns `true` if the dead letter meets all conditions of `filter`. The filter's `since` and `until` apply to
+    /// `at`.
     pub(super) fn matches(&self, filter: &MessageFilter, at: std::time::SystemTime) -> bool {
         let texts = [Some(self.error.as_str()), self.key.as_deref()];
+        let has_cause = |cause: &String| self.cause() == *cause;
         filter.admits(
             self.consumer.as_deref(),
             self.event_type.as_deref(),
             texts,
             at,
-        ) && filter
-            .cause
-            .as_ref()
-            .is_none_or(|cause| self.cause() == *cause)
+        ) && filter.cause.as_ref().is_none_or(has_cause)
     }
 
+    /// Returns `true` if `id` is the id of this dead letter or of its message.
     pub(super) fn is_named(&self, id: &MessageRef) -> bool {
         id.names(&self.id.into(), self.message_id, self.consumer.as_deref())
     }

@@ -1,4 +1,4 @@
-//! Actions that concern a whole consumer or service: a removed consumer, and a retired service.
+//! Removes a consumer that is no longer deployed, and forgets a service that is retired.
 
 use outbox_core::{
     broker::Broker,
@@ -13,24 +13,28 @@ use crate::{
 };
 
 impl Admin {
+    /// Checks that the consumer `name` can be removed, and adds warnings about the messages that the removal deletes.
     pub(super) async fn plan_removal(&self, name: &str, plan: &mut Plan) -> Result<(), AdminError> {
         self.check_consumer(name).await?;
-        // With another broker, the inbox would be deleted, and the consumer would stay.
+        // If this tool had the wrong broker, the removal would delete the inbox rows, and leave the consumer in its
+        // real broker.
         let processes = self.ended_processes(Some(name)).await?;
         self.compare_broker(&processes)?;
         plan.subject = Component::Consumer(name.to_owned()).to_string();
-        let progress = self.store().consumers(&self.broker).await?.into_iter();
-        let count = progress
-            .filter(|it| it.name == name)
-            .map(|it| it.pending + it.ack_pending)
+        let consumers = self.store().consumers(&self.broker).await?.into_iter();
+        let count = consumers
+            .filter(|progress| progress.name == name)
+            .map(|progress| progress.pending + progress.ack_pending)
             .sum();
         plan.warnings.push(format!(
             "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay.",
             counted(count, "message")
         ));
-        plan.warnings.extend(self.unseen_broker(&processes).map(|broker| {
+        plan.warnings
+            .extend(self.unseen_broker(&processes).map(|broker| {
             format!(
-                "This tool has no connection to {broker}, and has not counted the messages there. Also delete the queue or group \
+                "This tool has no connection to {broker}, and has not counted the messages there. \
+                 Also delete the queue or group \
                  whose name ends with `{}.{name}`. Otherwise it keeps collecting messages.",
                 self.bus.service()
             )
@@ -39,8 +43,10 @@ impl Admin {
     }
 
     pub(super) async fn remove_consumer(&self, name: &str) -> Result<(), AdminError> {
+        // A process of the consumer can have started since the plan was made.
         self.ended_processes(Some(name)).await?;
-        let (store, own) = (self.store(), self.own_processes().await?);
+        let store = self.store();
+        let processes = self.own_processes().await?;
         if let Some(direct) = self.direct().await? {
             direct.remove_consumer(name).await?;
         }
@@ -50,11 +56,9 @@ impl Admin {
         consumers::remove(store, name).await?;
         schedule::withdraw_all(store, name).await?;
         prune::forget(store, name).await?;
-        store
-            .set_pause(&Component::Consumer(name.to_owned()), None)
-            .await?;
-        // Otherwise the tools would still list the consumer.
-        for process in own
+        store.resume(&Component::Consumer(name.to_owned())).await?;
+        // The tools list each consumer that a process describes, so the descriptions must lose the consumer, too.
+        for process in processes
             .iter()
             .filter(|process| process.consumer(name).is_some())
         {
@@ -74,7 +78,7 @@ impl Admin {
         Ok(())
     }
 
-    /// The processes of one consumer, or of the service. Refuses if one of them is live.
+    /// Returns the processes of one consumer, or of the whole service. Fails if one of these processes is live.
     pub(super) async fn ended_processes(
         &self,
         consumer: Option<&str>,
@@ -84,12 +88,12 @@ impl Admin {
         let Some(live) = processes.iter().find(|process| process.is_live()) else {
             return Ok(processes);
         };
-        let what = match consumer {
+        let owner = match consumer {
             Some(name) => format!("consumer `{name}`"),
             None => format!("service `{}`", self.bus.service()),
         };
         Err(AdminError::Refused(format!(
-            "{what} still runs ({}): stop it first. A killed process counts as running for 50 seconds",
+            "{owner} still runs ({}): stop it first. A killed process counts as running for 50 seconds",
             live.description.host
         )))
     }

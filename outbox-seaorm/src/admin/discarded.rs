@@ -11,7 +11,7 @@ use super::{
     handle::Admin,
     selection::MessageFilter,
     sql,
-    summary::{DeadLetterSummary, Stored},
+    summary::{DeadLetterSummary, LoadedMessage},
 };
 
 const PAGE: u32 = 32;
@@ -20,16 +20,16 @@ const PAGE: u32 = 32;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DiscardedMessage {
-    /// The dead letter that it was.
+    /// The dead letter that the message was before the discard.
     pub dead_letter: DeadLetterSummary,
-    /// The operator who has discarded it.
+    /// The operator who has discarded the message.
     pub operator: String,
     /// The operator's reason.
     pub reason: String,
-    /// When it was discarded.
+    /// The time at which the message was discarded.
     #[serde(with = "serde_time")]
     pub discarded_at: SystemTime,
-    /// Until when it can be restored.
+    /// The time until which the message can be restored.
     #[serde(with = "serde_time")]
     pub expires_at: SystemTime,
 }
@@ -40,39 +40,42 @@ impl Admin {
         &self,
         filter: &MessageFilter,
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
-        let matches = |it: &DiscardedMessage| it.dead_letter.matches(filter, it.discarded_at);
+        let matches =
+            |message: &DiscardedMessage| message.dead_letter.matches(filter, message.discarded_at);
         self.find_discarded(filter.limit(), matches).await
     }
 
+    /// Finds up to `most` discarded messages for which `is_wanted` holds, the latest dead letter first.
     pub(super) async fn find_discarded(
         &self,
         most: usize,
         is_wanted: impl Fn(&DiscardedMessage) -> bool,
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
         let mut found = Vec::new();
-        for mut last in sql::discarded::ENDS {
-            let most = most.saturating_add(found.len());
-            while found.len() < most {
+        for mut last in sql::discarded::HIGHEST_IDS {
+            // Either table can have the latest dead letters, so up to `most` messages are read from each table.
+            let limit = most.saturating_add(found.len());
+            while found.len() < limit {
                 let page =
                     sql::discarded::page(self.store(), "discarded", last, None, PAGE).await?;
-                last = match page.last().map(|it| &it.stored) {
-                    Some(Stored::Event(row)) => DeadLetterId::Outbox(row.id - 1),
-                    Some(Stored::Letter(number, _)) => {
+                last = match page.last().map(|row| &row.stored) {
+                    Some(LoadedMessage::Event(row)) => DeadLetterId::Outbox(row.id - 1),
+                    Some(LoadedMessage::Letter(number, _)) => {
                         DeadLetterId::Consumer(number.saturating_sub(1))
                     }
                     None => break,
                 };
-                let messages = page.into_iter().map(|it| DiscardedMessage {
-                    dead_letter: it.stored.summary(),
-                    operator: it.operator,
-                    reason: it.reason,
-                    discarded_at: it.at,
-                    expires_at: it.at + RESTORABLE_FOR,
+                let messages = page.into_iter().map(|row| DiscardedMessage {
+                    dead_letter: row.stored.summary(),
+                    operator: row.operator,
+                    reason: row.reason,
+                    discarded_at: row.at,
+                    expires_at: row.at + RESTORABLE_FOR,
                 });
                 found.extend(messages.filter(&is_wanted));
             }
         }
-        found.sort_by_key(|it| std::cmp::Reverse(it.dead_letter.dead_at));
+        found.sort_by_key(|message| std::cmp::Reverse(message.dead_letter.dead_at));
         found.truncate(most);
         Ok(found)
     }
@@ -80,10 +83,12 @@ impl Admin {
     pub(super) async fn load_discarded(
         &self,
         id: DeadLetterId,
-    ) -> Result<Option<Stored>, AdminError> {
+    ) -> Result<Option<LoadedMessage>, AdminError> {
         let found = sql::discarded::page(self.store(), "discarded", id, None, 1)
             .await?
             .pop();
-        Ok(found.map(|it| it.stored).filter(|it| it.summary().id == id))
+        Ok(found
+            .map(|row| row.stored)
+            .filter(|stored| stored.summary().id == id))
     }
 }

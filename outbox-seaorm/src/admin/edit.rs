@@ -3,23 +3,24 @@
 use outbox_core::{error::StoreError, internal::one_line, media_type};
 use serde_json::Value;
 
-use super::{error::AdminError, handle::Admin, plan::PlannedMessage, sql, summary::Stored};
+use super::{error::AdminError, handle::Admin, plan::PlannedMessage, sql, summary::LoadedMessage};
 use crate::{
     db::system_transaction::SystemTransaction,
     dead_letter::{replay::schedule, resolve},
 };
 
 impl Admin {
-    /// Replaces the payload and starts the replay, in one transaction.
+    /// Replaces the payload and starts the replay, in one transaction. Returns `false` if the message is no longer the
+    /// planned dead letter.
     pub(super) async fn edit(
         &self,
         message: &PlannedMessage,
-        old: &Stored,
+        old: &LoadedMessage,
         payload: &[u8],
         entry: i64,
     ) -> Result<bool, StoreError> {
-        let (store, Some(replay)) = (self.store(), self.replay_statement(message, entry, None))
-        else {
+        let store = self.store();
+        let Some(replay) = self.replay_statement(message, entry, None) else {
             return Ok(false);
         };
         let tx = SystemTransaction::begin(store, "edit a dead letter").await?;
@@ -28,8 +29,8 @@ impl Admin {
             return Ok(false);
         }
         let statements = match old {
-            Stored::Event(row) => sql::changes::edit(store, row.id, payload, entry),
-            Stored::Letter(number, _) => resolve::edit(store, *number, payload, entry),
+            LoadedMessage::Event(row) => sql::changes::edit(store, row.id, payload, entry),
+            LoadedMessage::Letter(number, _) => resolve::edit(store, *number, payload, entry),
         };
         for statement in statements {
             tx.execute(statement).await?;
@@ -43,11 +44,10 @@ impl Admin {
 }
 
 /// Refuses an edit that cannot work. Returns warnings about fields that the new payload lacks or has with another type.
-pub(super) fn check_edit(old: &Stored, new: &[u8]) -> Result<Vec<String>, AdminError> {
-    if let Some(other) = old
-        .content_type()
-        .filter(|it| !media_type::is_same(it, media_type::JSON) && !it.starts_with("text/"))
-    {
+pub(super) fn check_edit(old: &LoadedMessage, new: &[u8]) -> Result<Vec<String>, AdminError> {
+    if let Some(other) = old.content_type().filter(|content_type| {
+        !media_type::is_same(content_type, media_type::JSON) && !content_type.starts_with("text/")
+    }) {
         return Ok(vec![format!(
             "The content type stays `{other}`. outbox cannot check that the new payload has this format."
         )]);
@@ -56,7 +56,8 @@ pub(super) fn check_edit(old: &Stored, new: &[u8]) -> Result<Vec<String>, AdminE
         return Ok(Vec::new());
     };
     let new = serde_json::from_slice::<Value>(new).map_err(|error| {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         AdminError::Refused(format!(
             "the new payload is not JSON: see line {line}, column {column}"
         ))
@@ -66,6 +67,7 @@ pub(super) fn check_edit(old: &Stored, new: &[u8]) -> Result<Vec<String>, AdminE
     Ok(warnings)
 }
 
+/// Adds a warning for each field below `path` that `new` lacks, or that has another JSON type in `new`.
 fn compare(path: &str, old: &Value, new: &Value, warnings: &mut Vec<String>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {

@@ -1,4 +1,4 @@
-//! Errors of the administration API.
+//! Defines the errors of the administration API.
 
 use outbox_core::{
     broker::{BrokerError, BrokerInfo},
@@ -24,7 +24,7 @@ pub enum AdminError {
     WrongBroker {
         /// The service.
         service: String,
-        /// The broker of its runtimes.
+        /// The broker of the service's runtimes.
         used: Box<BrokerInfo>,
         /// The broker of the `Admin`.
         given: Box<BrokerInfo>,
@@ -32,7 +32,7 @@ pub enum AdminError {
     /// The service has no consumer, target or cause of this name.
     #[error("there is no {kind} `{name}`{}", hint(suggestion.as_deref(), known))]
     UnknownName {
-        /// `consumer`, `target` or `cause`.
+        /// The kind of the name: `consumer`, `target`, `subject` or `cause`.
         kind: &'static str,
         /// The name that was given.
         name: String,
@@ -53,6 +53,7 @@ fn with_dead_letters(broker: &BrokerInfo) -> String {
     }
 }
 
+/// Returns the end of the message for an unknown name: a suggestion, or the names that exist.
 fn hint(suggestion: Option<&str>, known: &[String]) -> String {
     match (suggestion, known) {
         (Some(name), _) => format!(": did you mean `{name}`?"),

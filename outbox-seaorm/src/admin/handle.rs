@@ -1,4 +1,4 @@
-//! The entry point of the administration API.
+//! Defines [`Admin`], the entry point of the administration API, and checks that it has the service's broker.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,14 +9,15 @@ use outbox_core::{
     },
     error::StoreError,
     internal::one_line,
-    store::{Backlog, Process, QueueStore, RuntimeStore},
+    store::{Backlog, Component, Process, QueueStore, RuntimeStore},
     subject,
 };
 
-use super::{error::AdminError, sql};
+use super::{AuditEntry, error::AdminError, sql};
 use crate::{Bus, SeaOrm, process::registry, queue::queue_row};
 
-/// Shows and changes the messages of one service, for all targets of its store. Created with [`Bus::admin`]. Cheap to clone.
+/// Shows and changes the messages of one service, for all targets of its store. Created with [`Bus::admin`]. Cheap to
+/// clone.
 ///
 /// For another service in the same database, create a bus with that service's name.
 ///
@@ -31,7 +32,8 @@ pub struct Admin {
 }
 
 impl Bus {
-    /// The administration of this service, with the broker in the database. For another broker, call [`Admin::broker`].
+    /// Returns the administration API of this service, with the broker in the database. For another broker, call
+    /// [`Admin::broker`].
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin {
@@ -42,7 +44,7 @@ impl Bus {
 }
 
 impl Admin {
-    /// Uses the broker of the service's runtimes.
+    /// Sets the broker. Pass the broker that the service's runtimes use.
     #[must_use]
     pub fn broker(self, broker: impl IntoBroker) -> Self {
         Self {
@@ -51,14 +53,14 @@ impl Admin {
         }
     }
 
-    /// The bus of the service.
+    /// Returns the bus of the service.
     #[must_use]
     pub const fn bus(&self) -> &Bus {
         &self.bus
     }
 
-    /// The runtimes of all services in this database, in the order of their starts. Those that have ended in the last hour
-    /// are included.
+    /// Lists the runtimes of all services in this database, in the order of their starts. Runtimes that have ended in
+    /// the last hour are included.
     pub async fn processes(&self) -> Result<Vec<Process>, AdminError> {
         Ok(registry::list(self.store(), true).await?)
     }
@@ -68,8 +70,8 @@ impl Admin {
         Ok(self.store().backlog(self.bus.target()).await?)
     }
 
-    /// Describes the servers of the database and of the broker: their versions, and what to correct. That includes settings with
-    /// which they can lose committed data or published events, and a wrong clock.
+    /// Describes the database server and the broker's server: their versions, and what to correct. The warnings include
+    /// a wrong clock, and settings with which a server can lose committed data or published events.
     pub async fn servers(&self) -> Result<[ServerInfo; 2], AdminError> {
         let database = sql::server::server(self.store()).await?;
         let broker = match self.direct().await? {
@@ -79,37 +81,43 @@ impl Admin {
         Ok([database, broker])
     }
 
-    /// Checks whether the user of this connection may insert, update and delete in each table. Each missing permission is a
-    /// sentence. This takes some sixty statements.
+    /// Checks whether the user of this connection may insert, update and delete in each table. Returns a sentence for
+    /// each missing permission. The check takes about sixty statements.
     pub async fn check_permissions(&self) -> Result<Vec<String>, AdminError> {
         Ok(sql::server::missing_permissions(self.store()).await?)
     }
 
-    /// The subjects that the service's processes have published, and that no consumer of any service reads.
+    /// Lists the subjects that the service's processes have published, and that no consumer of any service reads.
     ///
     /// Such a subject is no problem, unless it was renamed by mistake. With RabbitMQ and Kafka, the list is empty.
     pub async fn subjects_without_consumer(&self) -> Result<Vec<String>, AdminError> {
-        let (own, all) = (self.own_processes().await?, self.store().processes().await?);
-        self.compare_broker(&own)?;
-        if current(&own)
-            .filter_map(|it| it.description.targets.first())
-            .any(|it| it.broker.is_source)
-        {
+        let own_processes = self.own_processes().await?;
+        let all_processes = self.store().processes().await?;
+        self.compare_broker(&own_processes)?;
+        if recorded_brokers(&own_processes).any(|broker| broker.is_source) {
             return Ok(Vec::new());
         }
         let queues = queue_row::all(self.store()).await?;
-        let instances = all
+        let instances = all_processes
             .iter()
-            .filter(|it| it.is_live())
-            .flat_map(|it| &it.description.instance_consumers);
+            .filter(|process| process.is_live())
+            .flat_map(|process| &process.description.instance_consumers);
         let filters: Vec<_> = queues
             .iter()
-            .flat_map(|it| &it.subjects)
-            .chain(instances.flat_map(|it| &it.subjects))
+            .flat_map(|queue| &queue.subjects)
+            .chain(instances.flat_map(|consumer| &consumer.subjects))
             .collect();
-        let mut subjects: BTreeSet<_> = own.into_iter().flat_map(|it| it.status.subjects).collect();
-        subjects.retain(|it| !filters.iter().any(|filter| subject::overlaps(filter, it)));
-        let (direct, mut unread) = (self.direct().await?, Vec::new());
+        let mut subjects: BTreeSet<_> = own_processes
+            .into_iter()
+            .flat_map(|process| process.status.subjects)
+            .collect();
+        subjects.retain(|subject| {
+            !filters
+                .iter()
+                .any(|filter| subject::overlaps(filter, subject))
+        });
+        let direct = self.direct().await?;
+        let mut unread = Vec::new();
         for subject in subjects {
             if let Some(direct) = &direct
                 && direct.has_consumer(&subject).await?
@@ -121,7 +129,7 @@ impl Admin {
         Ok(unread)
     }
 
-    /// The broker, if it has its own consumers.
+    /// Returns the broker if consumers read from it directly, as they do from JetStream.
     pub(super) async fn direct(&self) -> Result<Option<Arc<dyn SubscribingBroker>>, BrokerError> {
         self.store().direct_broker(&self.broker).await
     }
@@ -130,50 +138,85 @@ impl Admin {
         self.bus.store()
     }
 
+    /// Lists the processes of this service, including the ones that have ended recently.
     pub(super) async fn own_processes(&self) -> Result<Vec<Process>, StoreError> {
         let mut processes = registry::list(self.store(), true).await?;
         processes.retain(|process| process.service == self.bus.service());
         Ok(processes)
     }
 
-    /// Refuses to go on if the service's consumers are in a broker that this value does not have.
+    /// Fails if the service's runtimes use another broker than this `Admin`.
     pub(super) async fn check_broker(&self) -> Result<(), AdminError> {
         self.compare_broker(&self.own_processes().await?)
     }
 
-    /// The broker in which messages wait for the service's queues, if this value cannot ask it.
+    /// Returns the broker that feeds the service's queues (RabbitMQ or Kafka), if this `Admin` has no connection to that
+    /// broker. Messages can then wait where this `Admin` cannot count them.
     pub(super) fn unseen_broker<'a>(&self, processes: &'a [Process]) -> Option<&'a BrokerInfo> {
-        let own = self.broker.describe().kind;
-        let targets = current(processes).filter_map(|process| process.description.targets.first());
-        let mut brokers = targets.map(|target| &target.broker);
-        brokers.find(|broker| broker.is_source && broker.kind != own)
+        let own_kind = self.broker.describe().kind;
+        recorded_brokers(processes).find(|broker| broker.is_source && broker.kind != own_kind)
     }
 
-    /// Addresses are not compared: an operator can reach the same server by another way.
+    /// Fails if `processes` use another broker than this `Admin`.
     pub(super) fn compare_broker(&self, processes: &[Process]) -> Result<(), AdminError> {
-        let own = self.broker.describe();
-        let place = |info: &BrokerInfo| {
-            let dead_letters = info.settings.get("dead_letter_stream").cloned();
-            (info.kind.clone(), info.namespace.clone(), dead_letters)
-        };
-        let brokers = current(processes).filter_map(|process| process.description.targets.first());
-        // The queues in the database are visible beside each broker.
-        let mut external =
-            brokers.filter(|target| !target.broker.is_database() && !target.broker.is_source);
-        match external.find(|target| place(&target.broker) != place(&own)) {
-            Some(target) => Err(AdminError::WrongBroker {
+        let given = self.broker.describe();
+        // With the database, RabbitMQ and Kafka, the consumers' queues are in the database, which every `Admin` can
+        // read.
+        let mut direct_brokers =
+            recorded_brokers(processes).filter(|broker| !broker.is_database() && !broker.is_source);
+        match direct_brokers.find(|used| !is_same_broker(used, &given)) {
+            Some(used) => Err(AdminError::WrongBroker {
                 service: self.bus.service().to_owned(),
-                used: target.broker.clone().into(),
-                given: own.into(),
+                used: used.clone().into(),
+                given: given.into(),
             }),
             None => Ok(()),
         }
     }
 }
 
-/// The live processes of a service, or its latest one.
+/// The reason why a consumer takes no messages until an operator acts.
+pub(super) enum ConsumerHalt {
+    Paused,
+    NoProcess,
+}
+
+impl ConsumerHalt {
+    /// Returns `None` if the consumer `name` runs in a live process and is not paused.
+    pub(super) fn of(name: &str, processes: &[Process], pauses: &[AuditEntry]) -> Option<Self> {
+        let subject = Component::Consumer(name.to_owned()).to_string();
+        let runs_consumer =
+            |process: &Process| process.is_live() && process.consumer(name).is_some();
+        if pauses.iter().any(|pause| pause.subject == subject) {
+            Some(Self::Paused)
+        } else if processes.iter().any(runs_consumer) {
+            None
+        } else {
+            Some(Self::NoProcess)
+        }
+    }
+}
+
+/// Compares two brokers without their addresses, because an operator can reach the same server under another address.
+fn is_same_broker(a: &BrokerInfo, b: &BrokerInfo) -> bool {
+    a.kind == b.kind
+        && a.namespace == b.namespace
+        && a.settings.get("dead_letter_stream") == b.settings.get("dead_letter_stream")
+}
+
+/// Returns the broker of the first target of each [current] process. The process's consumers read from that broker.
+fn recorded_brokers(processes: &[Process]) -> impl Iterator<Item = &BrokerInfo> {
+    current(processes)
+        .filter_map(|process| process.description.targets.first())
+        .map(|target| &target.broker)
+}
+
+/// Returns the processes that describe the current deployment: the live processes, or the latest one if none is live.
 pub(super) fn current(processes: &[Process]) -> impl DoubleEndedIterator<Item = &Process> + Clone {
     let none_is_live = !processes.iter().any(Process::is_live);
     let latest = processes.last().filter(|_| none_is_live);
-    processes.iter().filter(|it| it.is_live()).chain(latest)
+    processes
+        .iter()
+        .filter(|process| process.is_live())
+        .chain(latest)
 }

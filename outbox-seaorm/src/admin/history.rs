@@ -1,4 +1,4 @@
-//! Where a message is, and what has happened to it.
+//! Collects the history of a message: where the message is, and what has happened to it.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,6 @@ use outbox_core::{
     broker::{FoundMessage, MessageQuery},
     internal::{Chain, counted, one_line, rough},
     serde_time,
-    store::Component,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -15,7 +14,7 @@ use super::{
     AuditEntry,
     discarded::DiscardedMessage,
     error::AdminError,
-    handle::Admin,
+    handle::{Admin, ConsumerHalt},
     messages::{MessageState, PendingMessage, SEARCHED},
     selection::MessageRef,
     sql::{self, trace::MessageTrace},
@@ -32,15 +31,15 @@ pub struct MessageHistory {
     pub event_type: Option<String>,
     /// The ordering key, if it is known.
     pub key: Option<String>,
-    /// Past events and the message's current wait, in the order of time. Empty if nothing is known of it.
+    /// The past events and the message's current wait, in the order of time. Empty if nothing is known of the message.
     pub entries: Vec<HistoryEntry>,
-    /// Where it is retrying, running, blocked or scheduled.
+    /// The places in which the message is retrying, running, blocked or scheduled.
     pub pending: Vec<PendingMessage>,
-    /// Its dead letters.
+    /// The message's dead letters.
     pub dead_letters: Vec<DeadLetterSummary>,
-    /// Its discarded copies that can be restored.
+    /// The message's discarded copies that can be restored.
     pub discarded: Vec<DiscardedMessage>,
-    /// Why the broker's streams could not be searched. The history can then be incomplete.
+    /// The error that has prevented the search of the broker's streams. The history can then be incomplete.
     pub search_error: Option<String>,
 }
 
@@ -48,14 +47,14 @@ pub struct MessageHistory {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    /// When.
+    /// The time of the event, or the start of the wait.
     #[serde(with = "serde_time")]
     pub at: SystemTime,
     /// The kind of the entry.
     pub kind: EntryKind,
-    /// The consumer that it concerns. `None` for the outbox, the stream and operators.
+    /// The consumer that the entry concerns. `None` for the outbox, the stream and operators.
     pub consumer: Option<String>,
-    /// A sentence without its subject and its end. Names are between backticks.
+    /// The description, such as ``handled by consumer `shipping` ``. Names are between backticks.
     pub text: String,
     /// The dead letter that the message has become, or the message that it waits for.
     pub link: Option<MessageRef>,
@@ -81,21 +80,24 @@ pub enum EntryKind {
 }
 
 impl Admin {
-    /// Looks for a message: in the outboxes, among the held events, in the broker's streams, in the inboxes and the attempt log,
-    /// among the dead letters, and in the audit log. Of a large stream, only the messages are searched that were stored soon
-    /// after the id was created.
+    /// Searches for a message: in the outboxes, among the held events, in the broker's streams, in the inboxes and the
+    /// attempt log, among the dead letters, and in the audit log. In a large stream, the search covers only the
+    /// messages that were stored soon after the id was created.
     pub async fn history(&self, id: &MessageRef) -> Result<MessageHistory, AdminError> {
         let mut history = MessageHistory::default();
         match id {
             MessageRef::Message { id, .. } => history.message_id = Some(*id),
             MessageRef::Stored(stored) => {
-                let mut summary = self.load(*stored).await?.map(|it| it.summary());
+                let mut summary = self.load(*stored).await?.map(|message| message.summary());
                 history.dead_letters.extend(summary.clone());
                 if summary.is_none() {
                     history.discarded = self
-                        .find_discarded(1, |it| it.dead_letter.is_named(id))
+                        .find_discarded(1, |message| message.dead_letter.is_named(id))
                         .await?;
-                    summary = history.discarded.first().map(|it| it.dead_letter.clone());
+                    summary = history
+                        .discarded
+                        .first()
+                        .map(|message| message.dead_letter.clone());
                 }
                 history.message_id = match summary {
                     Some(summary) => summary.message_id,
@@ -108,24 +110,27 @@ impl Admin {
         }
         history
             .entries
-            .extend(history.dead_letters.iter().map(died));
+            .extend(history.dead_letters.iter().map(dead_letter_entry));
         history.entries.sort_by_key(|entry| entry.at);
-        let discarded = history.discarded.iter().map(|it| &it.dead_letter);
+        let discarded = history.discarded.iter().map(|message| &message.dead_letter);
         if let Some(letter) = history.dead_letters.iter().chain(discarded).next() {
-            (history.event_type, history.key) = (letter.event_type.clone(), letter.key.clone());
+            history.event_type = letter.event_type.clone();
+            history.key = letter.key.clone();
         } else if let Some(message) = history.pending.first() {
-            (history.event_type, history.key) =
-                (Some(message.event_type.clone()), message.key.clone());
+            history.event_type = Some(message.event_type.clone());
+            history.key = message.key.clone();
         }
         Ok(history)
     }
 
+    /// Fills `history` with everything that the broker and the tables know of the message `id`.
     async fn search(&self, id: Uuid, history: &mut MessageHistory) -> Result<(), AdminError> {
-        let published = async {
+        // An unavailable broker must not hide what the tables know.
+        let broker_search = async {
             self.check_broker().await?;
             Ok::<_, AdminError>(self.find_published(&MessageQuery::Id(id)).await?)
         };
-        let published = published.await.unwrap_or_else(|error| {
+        let published = broker_search.await.unwrap_or_else(|error| {
             history.search_error = Some(Chain(&error).to_string());
             Vec::new()
         });
@@ -137,24 +142,33 @@ impl Admin {
             MessageState::Retrying,
             MessageState::Blocked,
         ] {
-            let messages = self.of_consumers(state, None, SEARCHED).await?.into_iter();
-            let own = messages.filter(|it| it.message_id == id);
+            let messages = self
+                .consumer_messages(state, None, SEARCHED)
+                .await?
+                .into_iter();
+            let own = messages.filter(|message| message.message_id == id);
             history.pending.extend(own);
         }
-        if trace
+        // The search reads all discarded messages, so it runs only if the audit log shows a discard.
+        let was_discarded = trace
             .changes
             .iter()
-            .any(|it| matches!(&*it.action, "discard" | "cancel"))
-        {
+            .any(|change| matches!(&*change.action, "discard" | "cancel"));
+        if was_discarded {
             history.discarded = self
-                .find_discarded(usize::MAX, |it| it.dead_letter.message_id == Some(id))
+                .find_discarded(usize::MAX, |message| {
+                    message.dead_letter.message_id == Some(id)
+                })
                 .await?;
         }
-        let in_outbox = trace.waiting.iter().map(|it| (&it.event_type, &it.key));
-        if let Some((event_type, key)) = in_outbox
-            .chain(published.iter().map(|it| (&it.event_type, &it.key)))
-            .next()
-        {
+        let in_outbox = trace
+            .waiting
+            .iter()
+            .map(|message| (&message.event_type, &message.key));
+        let in_streams = published
+            .iter()
+            .map(|message| (&message.event_type, &message.key));
+        if let Some((event_type, key)) = in_outbox.chain(in_streams).next() {
             history.event_type = Some(one_line(event_type, 200));
             history.key = key.as_deref().map(|key| one_line(key, 200));
         }
@@ -162,12 +176,10 @@ impl Admin {
         self.mark_stuck(&mut history.entries).await
     }
 
-    /// A message does not continue while its consumer is paused or has no process.
+    /// Marks the waits for a consumer that is paused or has no process. Such a wait does not end without an operator.
     async fn mark_stuck(&self, entries: &mut [HistoryEntry]) -> Result<(), AdminError> {
-        let (processes, pauses) = (
-            self.own_processes().await?,
-            self.store().pause_entries().await?,
-        );
+        let processes = self.own_processes().await?;
+        let pauses = self.store().pause_entries().await?;
         for entry in entries
             .iter_mut()
             .filter(|entry| entry.kind == EntryKind::Waiting)
@@ -175,18 +187,13 @@ impl Admin {
             let Some(name) = &entry.consumer else {
                 continue;
             };
-            let subject = Component::Consumer(name.clone()).to_string();
-            let obstacle = if pauses.iter().any(|it| it.subject == subject) {
-                "the consumer is paused"
-            } else if !processes
-                .iter()
-                .any(|it| it.is_live() && it.consumer(name).is_some())
-            {
-                "no process runs the consumer"
-            } else {
-                continue;
+            let obstacle = match ConsumerHalt::of(name, &processes, &pauses) {
+                Some(ConsumerHalt::Paused) => "the consumer is paused",
+                Some(ConsumerHalt::NoProcess) => "no process runs the consumer",
+                None => continue,
             };
-            (entry.kind, entry.text) = (EntryKind::Stuck, format!("{}; {obstacle}", entry.text));
+            entry.kind = EntryKind::Stuck;
+            entry.text = format!("{}; {obstacle}", entry.text);
         }
         Ok(())
     }
@@ -203,12 +210,13 @@ fn entry(at: SystemTime, kind: EntryKind, consumer: Option<&str>, text: String) 
     }
 }
 
+/// Describes the message's waits, its publication, its handling, and the actions of operators.
 fn entries(
     history: &MessageHistory,
     trace: &MessageTrace,
     published: &[FoundMessage],
 ) -> Vec<HistoryEntry> {
-    let mut entries: Vec<_> = history.pending.iter().map(waits).collect();
+    let mut entries: Vec<_> = history.pending.iter().map(wait_entry).collect();
     if let Some(waiting) = &trace.waiting {
         let text = "written to the outbox, and waits to be published".to_owned();
         entries.push(entry(waiting.since, EntryKind::Waiting, None, text));
@@ -220,35 +228,35 @@ fn entries(
         );
         entries.push(entry(origin.stored_at, EntryKind::Published, None, text));
     }
-    for known in &trace.consumers {
-        let name = one_line(&known.consumer, 200);
-        let handled = |at| {
-            entry(
-                at,
-                EntryKind::Handled,
-                Some(&name),
-                format!("handled by consumer `{name}`"),
-            )
-        };
-        entries.extend(known.handled_at.map(handled));
+    for consumer in &trace.consumers {
+        if let Some(at) = consumer.handled_at {
+            let name = one_line(&consumer.consumer, 200);
+            let text = format!("handled by consumer `{name}`");
+            entries.push(entry(at, EntryKind::Handled, Some(&name), text));
+        }
     }
-    let in_streams = published
-        .iter()
-        .flat_map(|it| it.waits_for.iter().map(|name| (name, it.origin.stored_at)));
-    for (name, since) in trace
+    let in_queues = trace
         .queued
         .iter()
-        .map(|(name, since)| (name, *since))
-        .chain(in_streams)
-    {
-        let mut consumers = entries.iter().map(|it| &it.consumer);
-        let mut dead = history
+        .map(|queued| (&queued.consumer, queued.since));
+    let in_streams = published.iter().flat_map(|message| {
+        message
+            .waits_for
+            .iter()
+            .map(|name| (name, message.origin.stored_at))
+    });
+    for (name, since) in in_queues.chain(in_streams) {
+        // A consumer's retry, result or dead letter says more than the fact that the message is in its queue.
+        let has_entry = entries
+            .iter()
+            .any(|entry| entry.consumer.as_ref() == Some(name));
+        let discarded = history.discarded.iter().map(|message| &message.dead_letter);
+        let has_dead_letter = history
             .dead_letters
             .iter()
-            .chain(history.discarded.iter().map(|it| &it.dead_letter));
-        if !consumers.any(|it| it.as_ref() == Some(name))
-            && !dead.any(|it| it.consumer.as_ref() == Some(name))
-        {
+            .chain(discarded)
+            .any(|letter| letter.consumer.as_ref() == Some(name));
+        if !has_entry && !has_dead_letter {
             let text = format!(
                 "published, and waits for consumer `{}`",
                 one_line(name, 200)
@@ -256,11 +264,11 @@ fn entries(
             entries.push(entry(since, EntryKind::Waiting, Some(name), text));
         }
     }
-    entries.extend(trace.changes.iter().map(changed));
+    entries.extend(trace.changes.iter().map(operator_entry));
     entries
 }
 
-fn waits(message: &PendingMessage) -> HistoryEntry {
+fn wait_entry(message: &PendingMessage) -> HistoryEntry {
     let place = match &message.consumer {
         Some(name) => format!("in consumer `{name}`"),
         None => "in the outbox".to_owned(),
@@ -295,9 +303,10 @@ fn waits(message: &PendingMessage) -> HistoryEntry {
         ),
         (MessageState::Blocked, None) => format!("waits {place} until its stream takes events"),
     };
-    let kind = match blocker.is_some_and(|first| first.is_dead) {
-        true => EntryKind::Stuck,
-        false => EntryKind::Waiting,
+    let kind = if blocker.is_some_and(|first| first.is_dead) {
+        EntryKind::Stuck
+    } else {
+        EntryKind::Waiting
     };
     HistoryEntry {
         link: blocker.map(|first| first.id.clone()),
@@ -305,7 +314,7 @@ fn waits(message: &PendingMessage) -> HistoryEntry {
     }
 }
 
-fn died(letter: &DeadLetterSummary) -> HistoryEntry {
+fn dead_letter_entry(letter: &DeadLetterSummary) -> HistoryEntry {
     let cause = match &letter.consumer {
         Some(name) => format!("consumer `{name}` could not handle it"),
         None => "it could not be published".to_owned(),
@@ -322,7 +331,7 @@ fn died(letter: &DeadLetterSummary) -> HistoryEntry {
     }
 }
 
-fn changed(change: &AuditEntry) -> HistoryEntry {
+fn operator_entry(change: &AuditEntry) -> HistoryEntry {
     let done = match change.action.as_str() {
         "replay" => "has replayed its dead letter",
         "discard" => "has discarded its dead letter",

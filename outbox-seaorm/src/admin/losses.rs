@@ -1,4 +1,4 @@
-//! Reads and acknowledges the loss of a consumer.
+//! Reads how many messages the broker has lost for a consumer, and records an operator's acknowledgement.
 
 use outbox_core::{
     broker::ConsumerProgress,
@@ -6,10 +6,19 @@ use outbox_core::{
     store::{Loss, Process, QueueStore, RuntimeStore},
 };
 
-use super::{Admin, AdminError, Plan};
+use super::{Admin, AdminError, Plan, plan::PlannedLoss};
+
+/// The loss of a consumer, according to both the table and the broker.
+struct CurrentLoss {
+    /// The stored loss plus the loss since its checkpoint.
+    total: Loss,
+    /// The new checkpoint with the loss since the stored checkpoint. No process has stored this part yet.
+    unsaved: Option<Loss>,
+}
 
 impl Admin {
-    /// Adds what the broker shows since the checkpoint of `stored`, and returns that part. Writes nothing.
+    /// Adds to `stored` the loss that the broker shows since the stored checkpoint. Returns the new checkpoint with
+    /// only that new loss. Writes nothing to the database.
     pub(super) async fn update_loss(
         &self,
         stored: &mut Loss,
@@ -19,30 +28,37 @@ impl Admin {
         let Some(broker) = self.direct().await? else {
             return Ok(None);
         };
-        let (name, old) = (&stored.consumer, Some(&*stored.checkpoint));
-        let mut live = processes.iter().filter(|it| it.is_live());
-        let is_read = live.any(|it| it.consumer(name).is_some());
+        let name = &stored.consumer;
+        let checkpoint = Some(&*stored.checkpoint);
+        let is_read = processes
+            .iter()
+            .any(|process| process.is_live() && process.consumer(name).is_some());
         let activity = if is_read {
             loss::ReadActivity::Read
         } else {
             loss::ReadActivity::Unread
         };
-        let new = loss::observe(&*broker, name, old, progress, activity).await?;
-        if let Some(new) = new.as_ref().filter(|it| it.reason.is_some()) {
+        let new = loss::observe(&*broker, name, checkpoint, progress, activity).await?;
+        if let Some(new) = &new
+            && new.reason.is_some()
+        {
             stored.count += new.count;
-            (stored.reason, stored.at) = (new.reason.clone(), None);
+            stored.reason = new.reason.clone();
+            stored.at = None;
         }
         Ok(new)
     }
 
-    /// The whole loss of a consumer, and the part that is not stored.
-    async fn loss(&self, name: &str) -> Result<(Loss, Option<Loss>), AdminError> {
-        let mut all = self.store().losses().await?.into_iter();
-        let mut loss = all.find(|it| it.consumer == name).unwrap_or_default();
+    async fn current_loss(&self, name: &str) -> Result<CurrentLoss, AdminError> {
+        let stored = self.store().losses().await?;
+        let mut total = stored
+            .into_iter()
+            .find(|loss| loss.consumer == name)
+            .unwrap_or_default();
         let progress = self.store().consumers(&self.broker).await?;
         let processes = self.own_processes().await?;
-        let new = self.update_loss(&mut loss, &progress, &processes).await?;
-        Ok((loss, new))
+        let unsaved = self.update_loss(&mut total, &progress, &processes).await?;
+        Ok(CurrentLoss { total, unsaved })
     }
 
     pub(super) async fn plan_acknowledgement(
@@ -52,9 +68,13 @@ impl Admin {
     ) -> Result<(), AdminError> {
         self.check_broker().await?;
         self.check_consumer(name).await?;
-        let (Loss { count, reason, .. }, _) = self.loss(name).await?;
-        let none = || AdminError::Refused(format!("consumer `{name}` has no loss to acknowledge"));
-        plan.loss = (count, reason.ok_or_else(none)?);
+        let Loss { count, reason, .. } = self.current_loss(name).await?.total;
+        let Some(reason) = reason else {
+            return Err(AdminError::Refused(format!(
+                "consumer `{name}` has no loss to acknowledge"
+            )));
+        };
+        plan.loss = PlannedLoss { count, reason };
         plan.subject = match count {
             0 => format!("the loss of consumer {name}"),
             _ => format!(
@@ -65,17 +85,21 @@ impl Admin {
         Ok(())
     }
 
-    /// A part of the planned loss can be newer than the last checkpoint, so that is stored first.
+    /// Acknowledges the loss that the plan has shown to the operator.
     pub(super) async fn acknowledge_loss(
         &self,
         name: &str,
-        (count, reason): &(u64, String),
+        planned: &PlannedLoss,
     ) -> Result<(), AdminError> {
-        if let (stored, Some(new)) = self.loss(name).await? {
-            self.store()
-                .save_checkpoint(Some(&stored.checkpoint), &new)
+        let store = self.store();
+        // A part of the planned loss can be newer than the stored checkpoint. That part is stored first, because the
+        // next observation would otherwise report it again.
+        let CurrentLoss { total, unsaved } = self.current_loss(name).await?;
+        if let Some(unsaved) = unsaved {
+            store
+                .save_checkpoint(Some(&total.checkpoint), &unsaved)
                 .await?;
         }
-        Ok(crate::process::loss::acknowledge(self.store(), name, *count, reason).await?)
+        Ok(crate::process::loss::acknowledge(store, name, planned.count, &planned.reason).await?)
     }
 }

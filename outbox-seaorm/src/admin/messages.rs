@@ -1,4 +1,4 @@
-//! Messages that are neither handled nor dead: retrying, running, blocked and scheduled ones.
+//! Lists the messages that are neither handled nor dead: retrying, running, blocked and scheduled messages.
 
 use std::{collections::HashMap, fmt, time::SystemTime};
 
@@ -23,21 +23,21 @@ use crate::{
     queue::blocked::{self, BlockedMessage},
 };
 
-/// The most messages of consumers that are searched for those that match.
+/// The most messages of consumers that one search reads before it applies its filter.
 pub(super) const SEARCHED: u32 = 100_000;
 
-/// Why a message is not handled yet.
+/// The reason why a message is not handled yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum MessageState {
-    /// Its handler has failed, or the broker has refused it. It is tried again.
+    /// The handler has failed, or the broker has refused the event. The message is tried again.
     Retrying,
-    /// Its handler has been running for more than five seconds.
+    /// The message's handler has been running for more than five seconds.
     Running,
-    /// It waits for an earlier message of its key, or for its stream.
+    /// The message waits for an earlier message of its key, or for its stream.
     Blocked,
-    /// It was published with a delay.
+    /// The event was published with a delay.
     Scheduled,
 }
 
@@ -57,11 +57,11 @@ impl fmt::Display for MessageState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct PendingMessage {
-    /// Its id for actions.
+    /// The id that selects the message in actions.
     pub id: MessageRef,
-    /// Its state.
+    /// The message's state.
     pub state: MessageState,
-    /// Its consumer. `None` for an event of the outbox.
+    /// The message's consumer. `None` for an event of the outbox.
     pub consumer: Option<String>,
     /// The target of an event of the outbox.
     pub target: Option<String>,
@@ -71,21 +71,21 @@ pub struct PendingMessage {
     pub event_type: String,
     /// The ordering key.
     pub key: Option<String>,
-    /// The name of a scheduled event. That of a recurring event is `schedule:` and the name of its schedule.
+    /// The name of a scheduled event. A recurring event is named `schedule:` and the name of its schedule.
     pub name: Option<String>,
-    /// Since when it has this state.
+    /// The time since which the message has this state.
     #[serde(with = "serde_time")]
     pub since: SystemTime,
-    /// Counted failures.
+    /// The number of failures that count as attempts.
     pub attempts: u32,
-    /// The failures after which its handler makes it a dead letter. `None` for an event of the outbox.
+    /// The number of attempts after which the message becomes a dead letter. `None` for an event of the outbox.
     pub max_attempts: Option<u32>,
     /// The last error.
     pub error: Option<String>,
-    /// When a retrying or scheduled message is due. `None` while its attempt runs.
+    /// The time at which a retrying or scheduled message is due. `None` while its attempt runs.
     #[serde(with = "serde_time")]
     pub next_attempt_at: Option<SystemTime>,
-    /// The message that a blocked one waits for. `None` if it waits for its stream, or for the relay.
+    /// The message that a blocked message waits for. `None` if the message waits for its stream, or for the relay.
     pub blocked_by: Option<Blocker>,
     /// The host and process of a running message.
     pub process: Option<String>,
@@ -97,9 +97,10 @@ pub struct PendingMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Blocker {
-    /// Its id.
+    /// The id of the first message.
     pub id: MessageRef,
-    /// Whether it is a dead letter. The key then waits until an operator replays, discards or releases it.
+    /// `true` if the first message is a dead letter. The key then waits until an operator replays, discards or releases
+    /// that dead letter.
     pub is_dead: bool,
 }
 
@@ -135,7 +136,7 @@ impl PendingMessage {
         }
     }
 
-    /// `None` for a dead row.
+    /// Describes a held event. Returns `None` unless the event is retrying, blocked or scheduled.
     pub(super) fn of_held(held: &HeldRow) -> Option<Self> {
         let state = match held.reason {
             HeldReason::Retrying => MessageState::Retrying,
@@ -168,34 +169,35 @@ impl PendingMessage {
         })
     }
 
-    fn of_retrying(it: &RetryingMessage) -> Self {
+    fn of_retrying(retrying: &RetryingMessage) -> Self {
         let now = SystemTime::now();
-        let since = now.checked_sub(it.failing_for).unwrap_or(now);
+        let since = now.checked_sub(retrying.failing_for).unwrap_or(now);
         Self {
-            attempts: it.attempts,
-            error: it.error.as_deref().map(|error| one_line(error, 1000)),
-            next_attempt_at: it.due_in.and_then(|time| now.checked_add(time)),
-            attempt_id: Some(it.attempt_id),
+            attempts: retrying.attempts,
+            error: retrying.error.as_deref().map(|error| one_line(error, 1000)),
+            next_attempt_at: retrying.due_in.and_then(|time| now.checked_add(time)),
+            attempt_id: Some(retrying.attempt_id),
             ..Self::new(
                 MessageState::Retrying,
-                &it.consumer,
-                it.message_id,
-                &it.event_type,
-                it.key.as_deref(),
+                &retrying.consumer,
+                retrying.message_id,
+                &retrying.event_type,
+                retrying.key.as_deref(),
                 since,
             )
         }
     }
 
-    fn of_blocked(it: &BlockedMessage) -> Option<Self> {
-        let message = wire::incoming(&it.message, it.stored_at).ok()?;
-        let first = wire::incoming(&it.first, it.stored_at)
+    /// Describes a blocked message of a queue. Returns `None` if the message's headers cannot be read.
+    fn of_blocked(blocked: &BlockedMessage) -> Option<Self> {
+        let message = wire::incoming(&blocked.message, blocked.stored_at).ok()?;
+        let first = wire::incoming(&blocked.first, blocked.stored_at)
             .ok()
             .map(|first| MessageRef::Message {
-                consumer: Some(it.consumer.clone()),
+                consumer: Some(blocked.consumer.clone()),
                 id: first.id,
             });
-        let dead = it
+        let dead = blocked
             .dead_letter
             .map(|number| DeadLetterId::Consumer(number).into());
         let is_dead = dead.is_some();
@@ -203,11 +205,11 @@ impl PendingMessage {
             blocked_by: dead.or(first).map(|id| Blocker { id, is_dead }),
             ..Self::new(
                 MessageState::Blocked,
-                &it.consumer,
+                &blocked.consumer,
                 message.id,
                 &message.event_type,
                 message.key.as_deref(),
-                it.stored_at,
+                blocked.stored_at,
             )
         })
     }
@@ -227,7 +229,7 @@ impl PendingMessage {
 }
 
 impl Admin {
-    /// Lists the messages in a state: first those of consumers, then the events of the outbox. Of the retrying messages, those
+    /// Lists the messages in a state: first the consumers' messages, then the events of the outbox. Retrying messages
     /// that have failed last come first. An unknown consumer is an error.
     pub async fn messages(
         &self,
@@ -237,6 +239,7 @@ impl Admin {
         self.find_messages(state, filter, filter.limit()).await
     }
 
+    /// Finds up to `most` messages in `state` that match `filter`.
     pub(super) async fn find_messages(
         &self,
         state: MessageState,
@@ -250,12 +253,14 @@ impl Admin {
         let is_narrow = filter.event_type.is_some()
             || filter.text.is_some()
             || filter.since.or(filter.until).is_some();
-        let searched = u32::try_from(most)
-            .ok()
-            .filter(|_| !is_narrow)
-            .unwrap_or(SEARCHED);
+        // These conditions are applied after the read, so more messages are read than are returned.
+        let searched = if is_narrow {
+            SEARCHED
+        } else {
+            u32::try_from(most).unwrap_or(SEARCHED)
+        };
         let mut found = match filter.after {
-            None => self.of_consumers(state, consumer, searched).await?,
+            None => self.consumer_messages(state, consumer, searched).await?,
             Some(_) => Vec::new(),
         };
         found.retain(|message| message.matches(filter));
@@ -269,7 +274,10 @@ impl Admin {
             Some(DeadLetterId::Outbox(id)) => id,
             _ => 0,
         };
-        while let Some(reason) = reason.filter(|_| consumer.is_none() && found.len() < most) {
+        while let Some(reason) = reason
+            && consumer.is_none()
+            && found.len() < most
+        {
             let rows = self
                 .held_page(reason, after, (most - found.len()).max(32))
                 .await?;
@@ -282,22 +290,23 @@ impl Admin {
         Ok(found)
     }
 
-    /// Describes the held rows that are not dead.
+    /// Describes the held rows that are not dead. A blocked row also gets the first row of its key, for which it waits.
     pub(super) async fn with_blockers(
         &self,
         rows: &[HeldRow],
     ) -> Result<Vec<PendingMessage>, AdminError> {
-        let (mut messages, mut firsts) = (Vec::new(), HashMap::new());
+        let mut messages = Vec::new();
+        let mut first_by_key = HashMap::new();
         for row in rows {
             let Some(mut message) = PendingMessage::of_held(row) else {
                 continue;
             };
             if let (HeldReason::Blocked, Some(key)) = (row.reason, &row.row.key) {
-                let first = match firsts.get(&(&row.target, key)) {
+                let first = match first_by_key.get(&(&row.target, key)) {
                     Some(first) => *first,
                     None => held::first(self.store(), &row.target, key).await?,
                 };
-                firsts.insert((&row.target, key), first);
+                first_by_key.insert((&row.target, key), first);
                 message.blocked_by =
                     first
                         .filter(|(id, _)| *id != row.id)
@@ -311,7 +320,8 @@ impl Admin {
         Ok(messages)
     }
 
-    pub(super) async fn of_consumers(
+    /// Lists the messages in `state` of one consumer, or of all consumers. Reads at most `most` rows.
+    pub(super) async fn consumer_messages(
         &self,
         state: MessageState,
         consumer: Option<&str>,
@@ -347,10 +357,13 @@ impl Admin {
                 .iter()
                 .rev()
                 .find_map(|process| process.consumer(name));
-            let mut handlers = described.into_iter().flat_map(|it| &it.handlers);
-            // The attempt log has no subjects, so this is the first handler that can have got the message.
-            let handler = handlers.find(|it| {
-                it.event_type
+            let mut handlers = described
+                .into_iter()
+                .flat_map(|consumer| &consumer.handlers);
+            // The attempt log does not record subjects, so this takes the first handler that accepts the event type.
+            let handler = handlers.find(|handler| {
+                handler
+                    .event_type
                     .as_ref()
                     .is_none_or(|own| *own == message.event_type)
             });
@@ -360,20 +373,23 @@ impl Admin {
     }
 }
 
-/// The attempt log keeps the row of a message that has expired or was purged, until the row is pruned.
+/// Removes the retrying messages of consumers that have no backlog. The attempt log keeps the row of a message that has
+/// expired or was purged until the row is pruned, so such rows would appear as retries that never happen.
 pub(super) fn drop_stale(
     retrying: &mut Vec<RetryingMessage>,
     progress: &[outbox_core::broker::ConsumerProgress],
 ) {
     retrying.retain(|message| {
-        let mut own = progress
+        let mut own_progress = progress
             .iter()
-            .filter(|it| it.name == message.consumer)
+            .filter(|entry| entry.name == message.consumer)
             .peekable();
-        own.peek().is_none() || own.any(|it| it.pending + it.ack_pending > 0)
+        own_progress.peek().is_none()
+            || own_progress.any(|entry| entry.pending + entry.ack_pending > 0)
     });
 }
 
+/// Lists the long-running handler calls that the live processes have reported, the oldest call first.
 fn running(processes: &[Process]) -> Vec<PendingMessage> {
     let live = processes.iter().filter(|process| process.is_live());
     let calls = live.flat_map(|process| {

@@ -10,7 +10,7 @@ use outbox_core::{
 use super::{error::AdminError, handle::Admin};
 use crate::dead_letter::read;
 
-/// The least Jaro similarity of a suggestion. clap uses the same.
+/// The least Jaro similarity of a suggested name. clap uses this threshold for its suggestions, too.
 const SIMILAR: f64 = 0.7;
 
 impl Admin {
@@ -22,7 +22,8 @@ impl Admin {
         }
     }
 
-    /// A consumer is known if a process has described it, or if the broker has it or its dead letters.
+    /// Fails if the service has no consumer `name`. A consumer is known if a process has described it, if the broker
+    /// lists it, or if it has dead letters.
     pub(super) async fn check_consumer(&self, name: &str) -> Result<(), AdminError> {
         let processes = self.own_processes().await?.into_iter();
         let described = processes.flat_map(|process| {
@@ -43,14 +44,16 @@ impl Admin {
             .unwrap_or_default();
         known.extend(consumers.into_iter().map(|consumer| consumer.name));
         if outbox_core::internal::check_name(name).is_ok() {
-            let letters = read::list(self.store(), Some(name), 0, 1);
-            let letters = letters.await.unwrap_or_default().into_iter();
-            known.extend(letters.map(|(_, letter)| letter.consumer));
+            let letters = read::list(self.store(), Some(name), 0, 1)
+                .await
+                .unwrap_or_default();
+            known.extend(letters.into_iter().map(|(_, letter)| letter.consumer));
         }
         check_name("consumer", name, known)
     }
 }
 
+/// Fails if `name` is not among the `known` names. The error suggests the most similar known name.
 pub(super) fn check_name(
     kind: &'static str,
     name: &str,
@@ -60,14 +63,16 @@ pub(super) fn check_name(
     if known.contains(name) {
         return Ok(());
     }
-    let scores = known.iter().map(|known| (strsim::jaro(name, known), known));
-    let best = scores.max_by(|a, b| a.0.total_cmp(&b.0));
+    let suggestion = known
+        .iter()
+        .map(|candidate| (strsim::jaro(name, candidate), candidate))
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))
+        .filter(|(similarity, _)| *similarity > SIMILAR)
+        .map(|(_, candidate)| candidate.clone());
     Err(AdminError::UnknownName {
         kind,
         name: one_line(name, 80),
-        suggestion: best
-            .filter(|best| best.0 > SIMILAR)
-            .map(|best| best.1.clone()),
+        suggestion,
         known: known.into_iter().collect(),
     })
 }

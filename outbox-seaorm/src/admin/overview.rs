@@ -1,4 +1,4 @@
-//! The state of a service in all of its processes.
+//! Reads the state of a service in all of its processes, from the tables and from the broker.
 
 use std::{error::Error, time::Duration};
 
@@ -23,10 +23,10 @@ use super::{
     sql::{self, obstacles::DatabaseObstacles, retrying::RetryingMessage},
 };
 
-/// How many of the latest retrying messages an overview reads.
+/// The number of retrying messages that an overview reads. It reads the messages that have failed last.
 const RETRYING: u32 = 1000;
 
-/// After this time without a result, an overview looks for locks.
+/// After this time without a result, an overview checks whether a lock blocks its reads.
 const SLOW: Duration = Duration::from_secs(3);
 
 /// The state of a service. Created with [`Admin::overview`].
@@ -35,17 +35,19 @@ const SLOW: Duration = Duration::from_secs(3);
 pub struct Overview {
     /// The service's name.
     pub service: String,
-    /// Its [environment](crate::BusBuilder::environment), or else its namespace.
+    /// The service's [environment](crate::BusBuilder::environment), or else its namespace in the broker.
     pub environment: Option<String>,
-    /// The broker that its consumers read from, as its runtimes have recorded it. `None` if none has run.
+    /// The broker that the service's consumers read from, as the runtimes have recorded it. `None` if no runtime has
+    /// run.
     pub broker: Option<BrokerInfo>,
-    /// Its outboxes, that of the bus first. Incomplete if the database does not answer, or a table is locked.
+    /// The service's outboxes, beginning with the target of the bus. Incomplete if the database does not answer, or a
+    /// table is locked.
     pub targets: Vec<TargetOverview>,
-    /// Its consumers, by name.
+    /// The service's consumers, sorted by name.
     pub consumers: Vec<ConsumerOverview>,
     /// The number of messages that consumers could not handle. `None` if that is unknown.
     pub dead_messages: Option<u64>,
-    /// Its processes, including those that have ended in the last hour.
+    /// The service's processes, including the ones that have ended in the last hour.
     #[serde(skip)]
     pub processes: Vec<Process>,
     /// The problems, the most urgent first. If all are [notices](Problem::is_notice), no action is needed.
@@ -58,11 +60,11 @@ pub struct Overview {
 pub struct TargetOverview {
     /// The target's name.
     pub name: String,
-    /// The broker that its events go to, as the service's runtimes have recorded it.
+    /// The broker that the target's events go to, as the service's runtimes have recorded it.
     pub broker: Option<BrokerInfo>,
     /// The events that wait, and the leader.
     pub backlog: Backlog,
-    /// The pause of its relay.
+    /// The audit entry that has paused the target's relay. `None` if the relay is not paused.
     pub paused: Option<AuditEntry>,
 }
 
@@ -70,28 +72,28 @@ pub struct TargetOverview {
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct ConsumerOverview {
-    /// Its name.
+    /// The consumer's name.
     pub name: String,
-    /// Its backlog. `None` if that is unknown.
+    /// The consumer's backlog. `None` if the backlog is unknown.
     pub progress: Option<ConsumerProgress>,
-    /// Its handlers and limits in its latest process.
+    /// The consumer's handlers and limits, as its latest process describes them.
     pub description: Option<ConsumerDescription>,
-    /// The number of live processes that run it.
+    /// The number of live processes that run the consumer.
     pub processes: usize,
-    /// Its messages among the 1,000 latest retrying messages of the service.
+    /// The number of the consumer's messages among the 1,000 latest retrying messages of the service.
     pub retrying: u64,
-    /// Its pause.
+    /// The audit entry that has paused the consumer. `None` if the consumer is not paused.
     pub paused: Option<AuditEntry>,
 }
 
 impl Overview {
-    /// The consumer of this name.
+    /// Returns the consumer of this name.
     #[must_use]
     pub fn consumer(&self, name: &str) -> Option<&ConsumerOverview> {
         self.consumers.iter().find(|consumer| consumer.name == name)
     }
 
-    /// The problems of a consumer or a relay, the most urgent first.
+    /// Returns the problems of a consumer or a relay, the most urgent first.
     pub fn problems_of<'a>(
         &'a self,
         component: &'a Component,
@@ -100,30 +102,84 @@ impl Overview {
         problems.filter(move |problem| problem.component().as_ref() == Some(component))
     }
 
+    /// Returns the consumer of this name. A missing consumer is inserted, so that the list stays sorted.
     fn consumer_entry(&mut self, name: &str) -> &mut ConsumerOverview {
-        let place = self
+        let found = self
             .consumers
-            .binary_search_by(|it| it.name.as_str().cmp(name));
-        let place = place.unwrap_or_else(|place| {
-            let name = name.to_owned();
-            self.consumers.insert(
-                place,
-                ConsumerOverview {
-                    name,
-                    ..ConsumerOverview::default()
-                },
-            );
-            place
+            .binary_search_by(|consumer| consumer.name.as_str().cmp(name));
+        let index = found.unwrap_or_else(|index| {
+            let consumer = ConsumerOverview {
+                name: name.to_owned(),
+                ..ConsumerOverview::default()
+            };
+            self.consumers.insert(index, consumer);
+            index
         });
-        &mut self.consumers[place]
+        &mut self.consumers[index]
+    }
+
+    /// Sets the broker and the environment from the latest process that has recorded them.
+    fn set_deployment(&mut self, processes: &[Process]) {
+        let descriptions = || current(processes).rev().map(|process| &process.description);
+        self.broker = descriptions()
+            .find_map(|description| Some(description.targets.first()?.broker.clone()));
+        let recorded = descriptions().find_map(|description| description.environment.clone());
+        let namespace = self
+            .broker
+            .as_ref()
+            // The namespace of RabbitMQ or Kafka is an exchange or a list of topics, which names no environment.
+            .filter(|broker| !broker.is_source)
+            .and_then(|broker| broker.namespace.clone());
+        self.environment = self.environment.take().or(recorded).or(namespace);
+    }
+
+    /// Adds the consumers that `processes` describe, and the consumers that are paused.
+    fn add_consumers(&mut self, processes: &[Process], pauses: Vec<AuditEntry>) {
+        for process in processes {
+            for description in &process.description.consumers {
+                let consumer = self.consumer_entry(&description.name);
+                consumer.description = Some(description.clone());
+                if process.is_live() {
+                    consumer.processes += 1;
+                }
+            }
+        }
+        for entry in pauses {
+            if let Some(Component::Consumer(name)) = Component::parse(&entry.subject) {
+                self.consumer_entry(&name).paused = Some(entry);
+            }
+        }
+    }
+
+    /// Adds a problem for each consumer that a process runs, and that the broker does not list.
+    fn report_unlisted_consumers(&mut self) {
+        for consumer in &self.consumers {
+            if consumer.progress.is_some() || consumer.processes == 0 {
+                continue;
+            }
+            let problem = Problem::unknown(
+                &format!("consumer `{}`", consumer.name),
+                "a process runs it, but the broker does not list it",
+            );
+            // A process that has just started may not have created the consumer in the broker yet.
+            let is_starting = self
+                .processes
+                .iter()
+                .filter(|process| process.is_live() && process.consumer(&consumer.name).is_some())
+                .all(|process| {
+                    process.started_at.elapsed().unwrap_or_default() < Periods::current().failing
+                });
+            self.problems.push(problem.notice_if(is_starting));
+        }
     }
 }
 
 impl Admin {
-    /// Reads the state of the service, and looks for problems. What cannot be read is a problem, too.
+    /// Reads the state of the service, and searches for problems. A part that cannot be read is reported as a problem,
+    /// too.
     ///
-    /// This takes about ten statements, and with NATS some requests per stream and consumer. A large backlog does not slow it
-    /// down, so you can call it every few seconds.
+    /// This takes about ten statements, and with NATS some requests per stream and consumer. A large backlog does not
+    /// slow it down, so you can call it every few seconds.
     pub async fn overview(&self) -> Overview {
         let mut overview = Overview {
             service: self.bus.service().to_owned(),
@@ -146,7 +202,8 @@ impl Admin {
             overview.problems.extend(losses);
             let found = self.find_problems(&mut overview, &retrying).await?;
             overview.problems.extend(found);
-            // A proxy or another server can lack the views. The other problems still show the effects.
+            // A proxy or another server can lack the system views that this query reads. The other problems still show
+            // the effects of a lock, so the error is ignored.
             Ok::<_, StoreError>(sql::obstacles::find(self.store()).await.unwrap_or_default())
         };
         let obstacles = tokio::select! {
@@ -163,7 +220,8 @@ impl Admin {
         overview
     }
 
-    /// A lock on a table would delay the overview until the statement's time-out, and then look like an outage.
+    /// Returns once a lock blocks the reads of outbox's tables. Without this check, the lock would delay the overview
+    /// until the statement's time-out, and then look like an outage.
     async fn until_reads_are_blocked(&self) -> DatabaseObstacles {
         loop {
             sleep(SLOW).await;
@@ -178,6 +236,7 @@ impl Admin {
         }
     }
 
+    /// Fills `overview` with what the tables show. Returns the latest retrying messages.
     async fn read_database(
         &self,
         overview: &mut Overview,
@@ -187,27 +246,15 @@ impl Admin {
         let processes = self.own_processes().await?;
         let pauses = store.pause_entries().await?;
         overview.dead_messages = Some(store.dead_letter_count().await?);
-        let described = || {
+        overview.set_deployment(&processes);
+
+        let broker_of = |name: &str| {
             current(&processes)
                 .rev()
-                .map(|process| &process.description)
-        };
-        let broker_of = |name: &str| {
-            let mut targets = described().flat_map(|it| &it.targets);
-            targets
+                .flat_map(|process| &process.description.targets)
                 .find(|target| target.name == name)
                 .map(|target| target.broker.clone())
         };
-        overview.broker = described().find_map(|it| Some(it.targets.first()?.broker.clone()));
-        let recorded = described().find_map(|it| it.environment.clone());
-        let namespace = overview
-            .broker
-            .as_ref()
-            // An exchange or a list of topics does not name an environment.
-            .filter(|broker| !broker.is_source)
-            .and_then(|broker| broker.namespace.clone());
-        overview.environment = overview.environment.take().or(recorded).or(namespace);
-
         let mut names = store.targets();
         names.sort_by_key(|name| name != self.bus.target());
         for name in names {
@@ -222,22 +269,13 @@ impl Admin {
                 name,
             });
         }
-        for process in &processes {
-            for description in &process.description.consumers {
-                let consumer = overview.consumer_entry(&description.name);
-                consumer.description = Some(description.clone());
-                consumer.processes += usize::from(process.is_live());
-            }
-        }
-        for entry in pauses {
-            if let Some(Component::Consumer(name)) = Component::parse(&entry.subject) {
-                overview.consumer_entry(&name).paused = Some(entry);
-            }
-        }
+        overview.add_consumers(&processes, pauses);
         overview.processes = processes;
         sql::retrying::list(store, None, RETRYING).await
     }
 
+    /// Adds the backlog of each consumer to `overview`, adds new losses to `losses`, and removes stale rows from
+    /// `retrying`.
     async fn read_broker(
         &self,
         overview: &mut Overview,
@@ -255,36 +293,21 @@ impl Admin {
             let consumer = overview.consumer_entry(&progress.name);
             consumer.retrying = retrying
                 .iter()
-                .filter(|it| it.consumer == progress.name)
+                .filter(|message| message.consumer == progress.name)
                 .count() as u64;
             consumer.progress = Some(progress);
         }
-        for consumer in &overview.consumers {
-            if consumer.progress.is_none() && consumer.processes > 0 {
-                let problem = Problem::unknown(
-                    &format!("consumer `{}`", consumer.name),
-                    "a process runs it, but the broker does not list it",
-                );
-                let mut own = overview
-                    .processes
-                    .iter()
-                    .filter(|it| it.is_live() && it.consumer(&consumer.name).is_some());
-                let is_starting = own.all(|it| {
-                    it.started_at.elapsed().unwrap_or_default() < Periods::current().failing
-                });
-                overview.problems.push(problem.notice_if(is_starting));
-            }
-        }
-
+        overview.report_unlisted_consumers();
         Ok(())
     }
 }
 
-/// Names the server that has failed. The error of a broker can come from its queues in the database.
+/// Returns a problem that names the server that has failed. A broker's error can come from its queues in the database,
+/// so the whole chain of sources is searched for a [`StoreError`].
 fn unreadable(error: &(dyn Error + 'static)) -> Problem {
-    let of_store = std::iter::successors(Some(error), |&it| it.source())
-        .find_map(|it| it.downcast_ref::<StoreError>());
-    let problem = match of_store.map(StoreError::kind) {
+    let store_error = std::iter::successors(Some(error), |&cause| cause.source())
+        .find_map(|cause| cause.downcast_ref::<StoreError>());
+    let problem = match store_error.map(StoreError::kind) {
         Some(StoreErrorKind::Schema) => Problem::new(
             ProblemKind::Schema,
             "the tables are missing or have another version",

@@ -1,4 +1,4 @@
-//! The plan of an action: the changes that it will make.
+//! Defines the plan of an action, which lists the changes that the action will make, and the outcome of a plan.
 
 use std::time::SystemTime;
 
@@ -16,45 +16,54 @@ use super::{
 #[must_use = "a plan changes nothing until it is applied"]
 pub struct Plan {
     pub(super) service: String,
-    #[serde(serialize_with = "by_name")]
+    #[serde(serialize_with = "serialize_name")]
     pub(super) action: Action,
     pub(super) subject: String,
     pub(super) messages: Vec<PlannedMessage>,
     pub(super) causes: Vec<DeadLetterCause>,
     pub(super) missing: Vec<MessageRef>,
     pub(super) warnings: Vec<String>,
-    /// The count and the reason of the loss to acknowledge.
     #[serde(skip)]
-    pub(super) loss: (u64, String),
+    pub(super) loss: PlannedLoss,
 }
 
-fn by_name<S: serde::Serializer>(action: &Action, to: S) -> Result<S::Ok, S::Error> {
+/// The loss that the plan of [`Action::AcknowledgeLoss`] has shown to the operator. It is empty in other plans.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PlannedLoss {
+    pub(super) count: u64,
+    pub(super) reason: String,
+}
+
+fn serialize_name<S: serde::Serializer>(action: &Action, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(action.name())
 }
 
 impl Plan {
-    /// The action, with its selection narrowed to the plan: messages that match later are not selected. Store it with the
-    /// [`digest`](Self::digest) to make the same plan again, for example after an operator has confirmed a form.
+    /// Returns the action, with its selection narrowed to the plan: messages that match later are not selected. Store
+    /// the action with the [`digest`](Self::digest) to make the same plan again, for example after an operator has
+    /// confirmed a form.
     #[must_use]
     pub const fn action(&self) -> &Action {
         &self.action
     }
 
-    /// A hash of the service, the action and the messages. Two plans with the same digest make the same changes.
+    /// Returns a hash of the service, the action and the messages. Two plans with the same digest make the same
+    /// changes.
     #[must_use]
     pub fn digest(&self) -> String {
         let messages: Vec<_> = self
             .messages
             .iter()
-            .map(|it| (&it.id, it.message_id))
+            .map(|message| (&message.id, message.message_id))
             .collect();
-        let all = serde_json::to_vec(&(&self.service, &self.action, &self.loss, messages));
-        Uuid::new_v5(&Uuid::NAMESPACE_OID, &all.unwrap_or_default())
+        let loss = (self.loss.count, &self.loss.reason);
+        let json = serde_json::to_vec(&(&self.service, &self.action, loss, messages));
+        Uuid::new_v5(&Uuid::NAMESPACE_OID, &json.unwrap_or_default())
             .simple()
             .to_string()
     }
 
-    /// The plan as an imperative, such as `Discard 2 dead letters` or `Pause consumer shipping`.
+    /// Returns the plan as an imperative, such as `Discard 2 dead letters` or `Pause consumer shipping`.
     #[must_use]
     pub fn question(&self) -> String {
         let object = self
@@ -63,50 +72,51 @@ impl Plan {
             .map(|noun| counted(self.messages.len() as u64, noun));
         format!(
             "{} {}",
-            self.action.words().1,
+            self.action.words().imperative,
             object.as_ref().unwrap_or(&self.subject)
         )
     }
 
-    /// The messages that will be changed.
+    /// Returns the messages that will be changed.
     #[must_use]
     pub fn messages(&self) -> &[PlannedMessage] {
         &self.messages
     }
 
-    /// The causes of those that are, or were, dead letters.
+    /// Returns the causes of the planned messages that are, or were, dead letters.
     #[must_use]
     pub fn causes(&self) -> &[DeadLetterCause] {
         &self.causes
     }
 
-    /// The ids of the selection that name no message to which the action applies.
+    /// Returns the ids of the selection that name no message to which the action applies.
     #[must_use]
     pub fn missing(&self) -> &[MessageRef] {
         &self.missing
     }
 
-    /// Sentences for the operator: what will be lost, and why the action may not help.
+    /// Returns sentences for the operator: what will be lost, and why the action may not help.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Whether the action changes messages, and has none.
+    /// Returns `true` if the action is one that changes messages, and the plan has found no message.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.action.noun().is_some() && self.messages.is_empty()
     }
 
-    /// Whether a tool should ask first: the plan has several messages, or cannot be undone.
+    /// Returns `true` if a tool should ask the operator first: the plan has several messages, cannot be undone, or is
+    /// an edit with warnings.
     #[must_use]
     pub const fn needs_confirmation(&self) -> bool {
-        let is_final = matches!(
+        let is_irreversible = matches!(
             self.action,
             Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_)
         );
-        let is_doubtful = matches!(self.action, Action::Edit(..)) && !self.warnings.is_empty();
-        !self.is_empty() && (self.messages.len() > 1 || is_final || is_doubtful)
+        let is_risky_edit = matches!(self.action, Action::Edit(..)) && !self.warnings.is_empty();
+        !self.is_empty() && (self.messages.len() > 1 || is_irreversible || is_risky_edit)
     }
 }
 
@@ -114,11 +124,11 @@ impl Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct PlannedMessage {
-    /// Its id, as listings show it.
+    /// The message's id as listings show it.
     pub id: MessageRef,
     /// The message's own id, if it could be read.
     pub message_id: Option<Uuid>,
-    /// Its consumer. `None` for an event of the outbox.
+    /// The message's consumer. `None` for an event of the outbox.
     pub consumer: Option<String>,
     /// The event's stable name, if it could be read.
     pub event_type: Option<String>,
@@ -127,21 +137,21 @@ pub struct PlannedMessage {
     #[serde(skip)]
     pub(super) attempt_id: Option<Uuid>,
     #[serde(skip)]
-    pub(super) place: Place,
+    pub(super) place: MessagePlace,
 }
 
-/// Where a planned message is.
+/// The place of a message at the time of the plan. An action skips a message that has left this place.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
-    /// The time changes if a replay fails.
+pub(super) enum MessagePlace {
+    /// The message is a dead letter since this time. A failed replay changes the time.
     Dead(SystemTime),
     Discarded,
-    /// With the target of an event of the outbox.
+    /// The message is retrying or scheduled. An event of the outbox has the name of its target here.
     Pending(Option<String>),
 }
 
 impl PlannedMessage {
-    pub(super) fn of_dead(letter: DeadLetterSummary, place: Place) -> Self {
+    pub(super) fn of_dead(letter: DeadLetterSummary, place: MessagePlace) -> Self {
         Self {
             id: letter.id.into(),
             message_id: letter.message_id,
@@ -161,11 +171,11 @@ impl PlannedMessage {
             event_type: Some(message.event_type),
             key: message.key,
             attempt_id: message.attempt_id,
-            place: Place::Pending(message.target),
+            place: MessagePlace::Pending(message.target),
         }
     }
 
-    /// All ids that select this message.
+    /// Returns all ids that select this message.
     pub(super) fn names(&self) -> impl Iterator<Item = MessageRef> {
         let own = self.message_id.into_iter().flat_map(|id| {
             [None, self.consumer.clone()].map(|consumer| MessageRef::Message { consumer, id })
@@ -184,8 +194,8 @@ pub struct Outcome {
     pub entry: Option<i64>,
     /// The messages that were changed.
     pub changed: Vec<MessageRef>,
-    /// The messages that were gone or in another state, including those that the plan did not find.
+    /// The messages that no longer existed or were in another state, including the ids that the plan did not find.
     pub skipped: Vec<MessageRef>,
-    /// The replay that runs in the background.
+    /// The number of the replay that runs in the background.
     pub replay: Option<i64>,
 }

@@ -9,34 +9,34 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     Broker,
     internal::{counted, one_line},
-    store::Component,
 };
 
 use super::{
     action::Action,
     causes::Causes,
+    discarded::DiscardedMessage,
     edit::check_edit,
     error::AdminError,
-    handle::Admin,
+    handle::{Admin, ConsumerHalt},
     messages::{MessageState, PendingMessage, SEARCHED},
     names::check_name,
-    plan::{Place, Plan, PlannedMessage},
+    plan::{MessagePlace, Plan, PlannedLoss, PlannedMessage},
     selection::{MessageFilter, MessageRef, Selection},
     sql::{self, replays::ReplayState},
     summary::DeadLetterSummary,
 };
 
-/// Collects the messages of a plan.
+/// The messages that a selection has matched so far.
 #[derive(Default)]
-struct Found {
+struct SelectedMessages {
     messages: Vec<PlannedMessage>,
     causes: Causes,
-    /// When the last of them died or was discarded.
+    /// The latest time at which one of the messages became a dead letter or was discarded.
     latest: Option<SystemTime>,
 }
 
-impl Found {
-    fn add(&mut self, letter: DeadLetterSummary, place: Place, at: SystemTime) {
+impl SelectedMessages {
+    fn add(&mut self, letter: DeadLetterSummary, place: MessagePlace, at: SystemTime) {
         self.causes.add(&letter);
         self.latest = self.latest.max(Some(at));
         self.messages.push(PlannedMessage::of_dead(letter, place));
@@ -44,7 +44,20 @@ impl Found {
 
     fn add_dead(&mut self, letter: DeadLetterSummary) {
         let at = letter.dead_at;
-        self.add(letter, Place::Dead(at), at);
+        self.add(letter, MessagePlace::Dead(at), at);
+    }
+
+    fn ids(&self) -> impl Iterator<Item = MessageRef> {
+        self.messages.iter().map(|message| message.id.clone())
+    }
+}
+
+/// Returns the state of the messages that `action` changes, or `None` if the action is not for pending messages.
+const fn pending_state(action: &Action) -> Option<MessageState> {
+    match action {
+        Action::RetryNow(_) | Action::DeadLetterNow(_) => Some(MessageState::Retrying),
+        Action::Reschedule(..) | Action::Cancel(_) => Some(MessageState::Scheduled),
+        _ => None,
     }
 }
 
@@ -54,8 +67,8 @@ impl Admin {
     /// # Errors
     ///
     /// [`AdminError::UnknownName`] for a consumer, target or cause that the service does not have.
-    /// [`AdminError::Refused`] if the action does not fit the state: for example, a live process runs the consumer that is to
-    /// be removed, or the new payload of a JSON message is not JSON. The type describes the other errors.
+    /// [`AdminError::Refused`] if the action does not fit the state: for example, a live process runs the consumer that
+    /// is to be removed, or the new payload of a JSON message is not JSON. The type describes the other errors.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn plan(&self, action: Action) -> BoxFuture<'_, Result<Plan, AdminError>> {
         Box::pin(self.make_plan(action))
@@ -70,13 +83,15 @@ impl Admin {
             causes: Vec::new(),
             missing: Vec::new(),
             warnings: Vec::new(),
-            loss: (0, String::new()),
+            loss: PlannedLoss::default(),
         };
         match &action {
             Action::Pause(component) | Action::Resume(component) => {
                 plan.subject = component.to_string();
                 let pauses = self.store().pause_entries().await?;
-                if !pauses.iter().any(|it| it.subject == plan.subject) {
+                // A paused component needs no check of its name. So a pause can be ended after its consumer has
+                // disappeared.
+                if !pauses.iter().any(|pause| pause.subject == plan.subject) {
                     self.check_component(component).await?;
                     if matches!(action, Action::Resume(_)) {
                         plan.warnings
@@ -87,7 +102,7 @@ impl Admin {
             Action::StopReplay(id) => {
                 plan.subject = format!("replay {id}");
                 let replay = sql::replays::list(self.store(), Some(*id)).await?.pop();
-                if replay.is_none_or(|it| it.state != ReplayState::Running) {
+                if replay.is_none_or(|replay| replay.state != ReplayState::Running) {
                     return Err(AdminError::Refused(format!("replay {id} does not run")));
                 }
             }
@@ -109,7 +124,9 @@ impl Admin {
                             plan.warnings = check_edit(&old, payload)?;
                         }
                     }
-                    several => return Err(ambiguous(id, several.iter().map(|it| &it.id))),
+                    several => {
+                        return Err(ambiguous(id, several.iter().map(|message| &message.id)));
+                    }
                 }
             }
             _ => {
@@ -117,49 +134,19 @@ impl Admin {
                 if let Some(selection) = action.selection_mut() {
                     self.select(&mut plan, selection).await?;
                 }
-                self.warn_of_idle_consumers(&mut plan).await?;
+                self.warn_of_obstacles(&mut plan).await?;
             }
         }
         Ok(plan)
     }
 
-    /// Fills the plan with the selected messages, and narrows its action to them.
+    /// Fills the plan with the selected messages, and narrows the plan's action to these messages.
     async fn select(&self, plan: &mut Plan, selection: &Selection) -> Result<(), AdminError> {
-        let mut found = Found::default();
-        let action = &plan.action;
-        let state = match action {
-            Action::RetryNow(_) | Action::DeadLetterNow(_) => Some(MessageState::Retrying),
-            Action::Reschedule(..) | Action::Cancel(_) => Some(MessageState::Scheduled),
-            _ => None,
-        };
-        // Dead letters need no broker. A wrong one suggests that the operator means another environment.
-        if state == Some(MessageState::Retrying) || matches!(self.broker, Broker::Direct(_)) {
-            self.check_broker().await?;
-        }
-        match state {
-            Some(state) => self.select_pending(state, selection, &mut found).await?,
-            None if matches!(action, Action::Restore(_) | Action::Erase(_)) => {
-                let is_wanted = |letter: &DeadLetterSummary, at| match selection {
-                    Selection::Ids(ids) => ids.iter().any(|id| letter.is_named(id)),
-                    Selection::Matching(filter) => letter.matches(filter, at),
-                };
-                for it in self
-                    .find_discarded(usize::MAX, |it| is_wanted(&it.dead_letter, it.discarded_at))
-                    .await?
-                {
-                    found.add(it.dead_letter, Place::Discarded, it.discarded_at);
-                }
-                if matches!((action, selection), (Action::Erase(_), Selection::Ids(_))) {
-                    self.select_dead(action, selection, &mut found).await?;
-                }
-            }
-            None => self.select_dead(action, selection, &mut found).await?,
-        }
-        let noun = action.noun().unwrap_or_default();
-        let ids = found.messages.iter().map(|it| it.id.clone());
+        let selected = self.find_selected(&plan.action, selection).await?;
+        let noun = plan.action.noun().unwrap_or_default();
         let narrowed = match selection {
             Selection::Ids(wanted) => {
-                let known: HashSet<_> = found
+                let known: HashSet<_> = selected
                     .messages
                     .iter()
                     .flat_map(PlannedMessage::names)
@@ -169,22 +156,27 @@ impl Admin {
                     .filter(|id| !known.contains(id))
                     .cloned()
                     .collect();
-                plan.subject = match found.messages.len() {
-                    ..=3 => ids.clone().map(String::from).collect::<Vec<_>>().join(", "),
+                plan.subject = match selected.messages.len() {
+                    ..=3 => selected
+                        .ids()
+                        .map(String::from)
+                        .collect::<Vec<_>>()
+                        .join(", "),
                     count => counted(count as u64, noun),
                 };
-                Selection::Ids(ids.collect())
+                Selection::Ids(selected.ids().collect())
             }
             Selection::Matching(filter) => {
-                if found.messages.is_empty() {
+                if selected.messages.is_empty() {
                     self.check_filter(filter).await?;
                 }
                 plan.subject = one_line(&format!("{noun}s{}", filter.conditions()), 250);
-                match state {
-                    // These have no time that stays the same.
-                    Some(_) => Selection::Ids(ids.collect()),
+                match pending_state(&plan.action) {
+                    // Pending messages have no stable time that a filter could end at, so the action lists their ids.
+                    Some(_) => Selection::Ids(selected.ids().collect()),
+                    // `until` excludes the dead letters that arrive after the operator has seen the plan.
                     None => Selection::Matching(MessageFilter {
-                        until: found.latest.or(Some(SystemTime::UNIX_EPOCH)),
+                        until: selected.latest.or(Some(SystemTime::UNIX_EPOCH)),
                         ..filter.clone()
                     }),
                 }
@@ -193,7 +185,56 @@ impl Admin {
         if let Some(selection) = plan.action.selection_mut() {
             *selection = narrowed;
         }
-        (plan.messages, plan.causes) = (found.messages, found.causes.finish());
+        plan.messages = selected.messages;
+        plan.causes = selected.causes.finish();
+        Ok(())
+    }
+
+    /// Finds the messages of `selection` that are in a state to which `action` applies.
+    async fn find_selected(
+        &self,
+        action: &Action,
+        selection: &Selection,
+    ) -> Result<SelectedMessages, AdminError> {
+        let state = pending_state(action);
+        // An action on dead letters works without the broker. But a wrong broker suggests that the operator means
+        // another environment, so a broker that was given is checked.
+        if state == Some(MessageState::Retrying) || matches!(self.broker, Broker::Direct(_)) {
+            self.check_broker().await?;
+        }
+        let mut selected = SelectedMessages::default();
+        match state {
+            Some(state) => self.select_pending(state, selection, &mut selected).await?,
+            None if matches!(action, Action::Restore(_) | Action::Erase(_)) => {
+                self.select_discarded(selection, &mut selected).await?;
+                // A dead letter can be erased without a discard, but only by its id.
+                if matches!((action, selection), (Action::Erase(_), Selection::Ids(_))) {
+                    self.select_dead(action, selection, &mut selected).await?;
+                }
+            }
+            None => self.select_dead(action, selection, &mut selected).await?,
+        }
+        Ok(selected)
+    }
+
+    async fn select_discarded(
+        &self,
+        selection: &Selection,
+        selected: &mut SelectedMessages,
+    ) -> Result<(), AdminError> {
+        let is_wanted = |message: &DiscardedMessage| match selection {
+            Selection::Ids(ids) => ids.iter().any(|id| message.dead_letter.is_named(id)),
+            Selection::Matching(filter) => {
+                message.dead_letter.matches(filter, message.discarded_at)
+            }
+        };
+        for message in self.find_discarded(usize::MAX, is_wanted).await? {
+            selected.add(
+                message.dead_letter,
+                MessagePlace::Discarded,
+                message.discarded_at,
+            );
+        }
         Ok(())
     }
 
@@ -201,14 +242,14 @@ impl Admin {
         &self,
         action: &Action,
         selection: &Selection,
-        found: &mut Found,
+        selected: &mut SelectedMessages,
     ) -> Result<(), AdminError> {
         let mut letters = Vec::new();
         let is_release = matches!(action, Action::ReleaseKey(_));
         match selection {
             Selection::Matching(filter) if !is_release => {
                 return self
-                    .scan(filter, usize::MAX, |letter| found.add_dead(letter))
+                    .scan(filter, usize::MAX, |letter| selected.add_dead(letter))
                     .await;
             }
             Selection::Matching(filter) => {
@@ -221,12 +262,12 @@ impl Admin {
                 }
             }
         }
-        // Replays keep the order of the plan.
+        // A replay follows the order of the plan, so the oldest dead letter must come first.
         letters.sort_by_key(|letter| letter.id);
         let mut seen = HashSet::new();
         for letter in letters {
             if seen.insert(letter.id) && (!is_release || self.blocks_its_key(letter.id).await?) {
-                found.add_dead(letter);
+                selected.add_dead(letter);
             }
         }
         Ok(())
@@ -236,31 +277,32 @@ impl Admin {
         &self,
         state: MessageState,
         selection: &Selection,
-        found: &mut Found,
+        selected: &mut SelectedMessages,
     ) -> Result<(), AdminError> {
         let mut messages = match selection {
             Selection::Matching(filter) => self.find_messages(state, filter, usize::MAX).await?,
             Selection::Ids(ids) => {
-                let mut messages = self.of_consumers(state, None, SEARCHED).await?;
+                let mut messages = self.consumer_messages(state, None, SEARCHED).await?;
                 let wanted: HashSet<_> = ids.iter().collect();
-                messages.retain(|it| {
-                    wanted.contains(&it.id) || wanted.contains(&MessageRef::from(it.message_id))
+                messages.retain(|message| {
+                    wanted.contains(&message.id)
+                        || wanted.contains(&MessageRef::from(message.message_id))
                 });
                 for id in ids {
                     let held = self.find_held(id).await?;
                     messages.extend(
                         held.iter()
                             .filter_map(PendingMessage::of_held)
-                            .filter(|it| it.state == state),
+                            .filter(|message| message.state == state),
                     );
                 }
                 messages
             }
         };
-        // A listing's order changes with each failure, and the digest must not.
-        messages.sort_by_cached_key(|it| it.id.to_string());
+        // The order of a listing changes with each failure. Sorting keeps the plan's digest stable.
+        messages.sort_by_cached_key(|message| message.id.to_string());
         messages.dedup_by(|a, b| a.id == b.id && a.attempt_id == b.attempt_id);
-        found
+        selected
             .messages
             .extend(messages.into_iter().map(PlannedMessage::of_pending));
         Ok(())
@@ -275,15 +317,16 @@ impl Admin {
             return Ok(());
         };
         let causes = self.causes(&MessageFilter::default()).await?;
-        // Without any dead letter, the cause was probably right, and is repaired.
+        // If no dead letters are left, the cause was probably right, and somebody has replayed or discarded its
+        // letters.
         if causes.is_empty() || filter.until.is_some() {
             return Ok(());
         }
         check_name("cause", cause, causes.into_iter().map(|cause| cause.id))
     }
 
-    /// These actions only take effect when the messages' consumers run.
-    async fn warn_of_idle_consumers(&self, plan: &mut Plan) -> Result<(), AdminError> {
+    /// Warns if a replay or a retry will not help: the consumer does not run, or the cause still makes dead letters.
+    async fn warn_of_obstacles(&self, plan: &mut Plan) -> Result<(), AdminError> {
         if !matches!(
             plan.action,
             Action::Replay(_)
@@ -293,28 +336,22 @@ impl Admin {
         ) {
             return Ok(());
         }
-        let (processes, pauses) = (
-            self.own_processes().await?,
-            self.store().pause_entries().await?,
-        );
+        let processes = self.own_processes().await?;
+        let pauses = self.store().pause_entries().await?;
         let names: BTreeSet<_> = plan
             .messages
             .iter()
-            .filter_map(|it| it.consumer.clone())
+            .filter_map(|message| message.consumer.clone())
             .collect();
         for name in names {
-            let subject = Component::Consumer(name.clone()).to_string();
-            if pauses.iter().any(|entry| entry.subject == subject) {
-                plan.warnings.push(format!(
+            match ConsumerHalt::of(&name, &processes, &pauses) {
+                Some(ConsumerHalt::Paused) => plan.warnings.push(format!(
                     "Consumer `{name}` is paused. Its messages wait until it is resumed."
-                ));
-            } else if !processes
-                .iter()
-                .any(|it| it.is_live() && it.consumer(&name).is_some())
-            {
-                plan.warnings.push(format!(
+                )),
+                Some(ConsumerHalt::NoProcess) => plan.warnings.push(format!(
                     "No process runs consumer `{name}`. Its messages wait until one does."
-                ));
+                )),
+                None => {}
             }
         }
         for cause in plan.causes.iter().filter(|cause| cause.last_minute > 0) {
@@ -328,13 +365,14 @@ impl Admin {
     }
 }
 
+/// Returns the error for an `id` that names several messages where the action needs exactly one.
 pub(super) fn ambiguous<'a>(
     id: &MessageRef,
-    found: impl Iterator<Item = &'a MessageRef>,
+    matches: impl Iterator<Item = &'a MessageRef>,
 ) -> AdminError {
-    let found: Vec<_> = found.map(ToString::to_string).collect();
+    let names: Vec<_> = matches.map(ToString::to_string).collect();
     AdminError::Refused(format!(
         "{id} names several messages: choose one of {}",
-        found.join(", ")
+        names.join(", ")
     ))
 }

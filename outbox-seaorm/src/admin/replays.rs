@@ -1,6 +1,7 @@
 //! Replays dead letters: at once, or at a rate after a canary.
 //!
-//! The caller runs the canary, and then gives each other letter a due time. Consumers and relays take the letters that are due.
+//! The canary is the first few dead letters, which are replayed as a test. The operator's process waits for their
+//! results, and then gives each other letter a due time. Consumers and relays take the letters that are due.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,9 +20,13 @@ use super::{
     action::ReplayOptions,
     error::AdminError,
     handle::Admin,
-    plan::{Outcome, Place, Plan, PlannedMessage},
+    plan::{MessagePlace, Outcome, Plan, PlannedMessage},
     selection::MessageRef,
-    sql::{self, changes::HeldChange, replays::Replay},
+    sql::{
+        self,
+        changes::HeldChange,
+        replays::{LetterState, Replay, ReplayRow},
+    },
 };
 use crate::{
     audit::entry::{AuditKey, ChangeState},
@@ -31,25 +36,25 @@ use crate::{
     queue::queue_row,
 };
 
-/// How long to wait for the result of the canary.
+/// The longest wait for the result of the canary.
 const CANARY_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(100);
-/// Letters that one transaction schedules.
+const CANARY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of letters that one transaction schedules.
 const PAGE: usize = 100;
 
 /// A dead letter that a replay has replayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ReplayedMessage {
-    /// Its position in the replay's plan, from 1.
+    /// The dead letter's position in the replay's plan, from 1.
     pub position: u64,
-    /// The dead letter that it was.
+    /// The id that the dead letter had.
     pub id: DeadLetterId,
     /// The message's id, if it could be read.
     pub message_id: Option<Uuid>,
-    /// Its consumer. `None` for an event of the outbox.
+    /// The message's consumer. `None` for an event of the outbox.
     pub consumer: Option<String>,
-    /// The result.
+    /// The result of the replay for this message.
     pub outcome: ReplayOutcome,
 }
 
@@ -58,21 +63,30 @@ pub struct ReplayedMessage {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayOutcome {
-    /// It still waits, or its result is not known.
+    /// The message still waits, or its result is not known.
     Unknown,
-    /// The consumer has handled it, or the event was published.
+    /// The consumer has handled the message, or the relay has published the event.
     Done,
-    /// It has failed again, with this error.
+    /// The message has failed again, with this error.
     Failed(String),
 }
 
+/// The way in which [`Admin::schedule_replays`] has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scheduling {
+    Complete,
+    /// An operator has stopped the replay meanwhile. The remaining letters are unchanged.
+    Stopped,
+}
+
 impl Admin {
-    /// The 20 latest replays with a rate, the latest first.
+    /// Lists the 20 latest replays with a rate, the latest first.
     pub async fn replays(&self) -> Result<Vec<Replay>, AdminError> {
         Ok(sql::replays::list(self.store(), None).await?)
     }
 
-    /// The results of a replay's dead letters after a position, up to `limit` of them. The first page is after 0.
+    /// Returns the results of up to `limit` dead letters of the replay `id`, after the position `after`. The first page
+    /// is after 0.
     pub async fn replayed(
         &self,
         id: i64,
@@ -80,22 +94,26 @@ impl Admin {
         limit: u32,
     ) -> Result<Vec<ReplayedMessage>, AdminError> {
         let mut results = Vec::new();
-        for (message, failure) in sql::replays::messages(self.store(), id, after, limit).await? {
+        for ReplayRow {
+            message,
+            last_error,
+        } in sql::replays::messages(self.store(), id, after, limit).await?
+        {
             let Ok(id) = message.reference.parse() else {
                 continue;
             };
             let outcome = match id {
                 DeadLetterId::Outbox(_) => {
-                    self.published(id, message.message_id.unwrap_or_default())
+                    self.event_outcome(id, message.message_id.unwrap_or_default())
                         .await?
                 }
                 DeadLetterId::Consumer(number) => {
                     match sql::replays::letter_state(self.store(), number).await? {
-                        None => ReplayOutcome::Done,
-                        Some((true, _)) => {
-                            failure.map_or(ReplayOutcome::Unknown, ReplayOutcome::Failed)
+                        LetterState::Deleted => ReplayOutcome::Done,
+                        LetterState::Replaying => {
+                            last_error.map_or(ReplayOutcome::Unknown, ReplayOutcome::Failed)
                         }
-                        Some((false, error)) => ReplayOutcome::Failed(error),
+                        LetterState::Failed(error) => ReplayOutcome::Failed(error),
                     }
                 }
             };
@@ -110,13 +128,13 @@ impl Admin {
         Ok(results)
     }
 
-    /// Whether an event of the outbox was published after its replay.
-    async fn published(
+    /// Finds out whether the relay has published a replayed event of the outbox.
+    async fn event_outcome(
         &self,
         letter: DeadLetterId,
         message: Uuid,
     ) -> Result<ReplayOutcome, AdminError> {
-        // It stays in its place until the relay takes it.
+        // A replayed event keeps its held row until the relay takes the event.
         if let DeadLetterId::Outbox(id) = letter
             && let Some(row) = held::row(self.store(), id).await?
             && (row.attempts == 0 || row.reason == HeldReason::Dead)
@@ -130,7 +148,8 @@ impl Admin {
                 row.last_error.clone().unwrap_or_default(),
             )),
             None if trace.waiting.is_none() => {
-                // Behind very many other events, it would not have been found.
+                // The search reads only the start of each outbox, so it can have missed the event in a very large
+                // backlog.
                 for target in self.store().targets() {
                     if self.store().backlog(&target).await?.pending >= Backlog::COUNT_LIMIT {
                         return Ok(ReplayOutcome::Unknown);
@@ -142,76 +161,75 @@ impl Admin {
         }
     }
 
-    /// Replays the plan's messages up to the position `end`, from the first one that `outcome` lacks. `false` if the replay was stopped.
-    pub(super) async fn schedule(
+    /// Gives due times to the plan's dead letters up to the position `end`. Continues after the letters that `outcome`
+    /// already has. With `per_second`, the due times are spread at that rate. Otherwise the letters are due at once.
+    pub(super) async fn schedule_replays(
         &self,
         plan: &Plan,
         entry: i64,
         end: usize,
         per_second: Option<u32>,
         outcome: &mut Outcome,
-    ) -> Result<bool, AdminError> {
-        let (store, began) = (self.store(), Instant::now());
-        let first = outcome.changed.len() + outcome.skipped.len() - plan.missing.len();
-        let messages: Vec<_> = plan
-            .messages
-            .iter()
-            .zip(1..)
-            .take(end)
-            .skip(first)
-            .collect();
-        let mut count = 0;
+    ) -> Result<Scheduling, AdminError> {
+        let store = self.store();
+        let began = Instant::now();
+        // `outcome.skipped` also has the ids that the plan did not find, which are not among the plan's messages.
+        let done = outcome.changed.len() + outcome.skipped.len() - plan.missing.len();
+        let messages: Vec<_> = plan.messages.iter().zip(1..).take(end).skip(done).collect();
+        let mut scheduled = 0;
         for page in messages.chunks(PAGE) {
             let tx = SystemTransaction::begin(store, "replay dead letters").await?;
-            let (mut changed, mut skipped) = (Vec::new(), Vec::new());
+            let mut changed = Vec::new();
+            let mut skipped = Vec::new();
             for &(message, position) in page {
                 let delay = per_second.map(|rate| {
-                    (Duration::from_secs(count) / rate).saturating_sub(began.elapsed())
+                    (Duration::from_secs(scheduled) / rate).saturating_sub(began.elapsed())
                 });
                 let is_changed = match self.replay_statement(message, entry, delay) {
                     Some(statement) => tx.execute(statement).await? > 0,
                     None => false,
                 };
-                let (list, state) = match is_changed {
-                    true => (&mut changed, ChangeState::Changed),
-                    false => (&mut skipped, ChangeState::Skipped),
+                let state = if is_changed {
+                    scheduled += 1;
+                    changed.push(message.id.clone());
+                    ChangeState::Changed
+                } else {
+                    skipped.push(message.id.clone());
+                    ChangeState::Skipped
                 };
-                count += u64::from(is_changed);
-                list.push(message.id.clone());
-                tx.execute(store.change_state(AuditKey { entry, position }, state))
+                tx.execute(store.change_state_statement(AuditKey { entry, position }, state))
                     .await?;
             }
-            if tx
-                .execute(sql::replays::count(store, entry, changed.len()))
-                .await?
-                == 0
-            {
+            let count = sql::replays::count_scheduled(store, entry, changed.len());
+            if tx.execute(count).await? == 0 {
                 tx.rollback().await;
-                return Ok(false);
+                return Ok(Scheduling::Stopped);
             }
             tx.commit().await?;
             outcome.changed.extend(changed);
             outcome.skipped.extend(skipped);
             let consumers: BTreeSet<_> = page
                 .iter()
-                .filter_map(|(it, _)| it.consumer.as_deref())
+                .filter_map(|(message, _)| message.consumer.as_deref())
                 .collect();
             for consumer in consumers {
                 schedule::notify(store, consumer);
             }
             self.bus.notify_relay();
         }
-        Ok(true)
+        Ok(Scheduling::Complete)
     }
 
-    /// The statement that replays a planned dead letter. With a `delay`, the letter also waits for the replay's rate.
+    /// Returns the statement that replays a planned dead letter, or `None` if the message is no dead letter. A `delay`
+    /// is the letter's wait for its turn in a replay with a rate.
     pub(super) fn replay_statement(
         &self,
         message: &PlannedMessage,
         entry: i64,
         delay: Option<Duration>,
     ) -> Option<Statement> {
-        let (MessageRef::Stored(id), Place::Dead(since)) = (&message.id, &message.place) else {
+        let (MessageRef::Stored(id), MessagePlace::Dead(since)) = (&message.id, &message.place)
+        else {
             return None;
         };
         Some(match *id {
@@ -238,14 +256,17 @@ impl Admin {
         options: &ReplayOptions,
         outcome: &mut Outcome,
     ) -> Result<String, AdminError> {
-        let (store, rate, all) = (self.store(), options.per_second.max(1), plan.messages.len());
-        sql::replays::start(store, entry, all, rate).await?;
+        let store = self.store();
+        let rate = options.per_second.max(1);
+        let total = plan.messages.len();
+        sql::replays::start(store, entry, total, rate).await?;
         outcome.replay = Some(entry);
-        // Letters that are gone do not count for the canary.
+        // A letter that no longer exists tests nothing, so further letters are added until the canary has its size.
         let mut end = 0;
-        while outcome.changed.len() < options.canary as usize && end < all {
+        while outcome.changed.len() < options.canary as usize && end < total {
             end += options.canary as usize - outcome.changed.len();
-            self.schedule(plan, entry, end, None, outcome).await?;
+            self.schedule_replays(plan, entry, end, None, outcome)
+                .await?;
         }
         if let Some(failure) = self.await_canary(entry, options.canary).await? {
             store
@@ -253,7 +274,10 @@ impl Admin {
                 .await?;
             return Ok(format!("replay {entry} has stopped: {failure}"));
         }
-        if !self.schedule(plan, entry, all, Some(rate), outcome).await? {
+        let scheduling = self
+            .schedule_replays(plan, entry, total, Some(rate), outcome)
+            .await?;
+        if scheduling == Scheduling::Stopped {
             return Ok(format!("replay {entry} was stopped"));
         }
         let summary = format!("replay {entry} is started");
@@ -263,7 +287,8 @@ impl Admin {
         Ok(summary)
     }
 
-    /// Returns why the replay must not continue.
+    /// Waits for the results of the first `size` letters. Returns the reason why the replay must not continue, or
+    /// `None` if all of these letters have succeeded.
     async fn await_canary(&self, entry: i64, size: u32) -> Result<Option<String>, AdminError> {
         let mut began = Instant::now();
         let mut backlog = None;
@@ -281,29 +306,32 @@ impl Admin {
             let Some((id, consumer)) = unknown else {
                 return Ok(None);
             };
-            // The canary of an ordered consumer waits behind the messages that were in its queue.
+            // The canary of an ordered consumer waits behind the messages that were already in the queue. The time-out
+            // starts again as long as the consumer makes progress through these messages.
             if let Some(consumer) = consumer
-                && let Some(head) =
+                && let Some(queue) =
                     queue_row::get(self.store(), &self.store().service.qualify(&consumer)).await?
             {
-                let left = backlog.get_or_insert(head.delivered_seq..head.last_seq);
-                if !left.is_empty() && head.delivered_seq > left.start {
-                    left.start = head.delivered_seq;
+                let ahead = backlog.get_or_insert(queue.delivered_seq..queue.last_seq);
+                if !ahead.is_empty() && queue.delivered_seq > ahead.start {
+                    ahead.start = queue.delivered_seq;
                     began = Instant::now();
                 }
             }
             if began.elapsed() > CANARY_TIMEOUT {
                 let seconds = CANARY_TIMEOUT.as_secs();
-                let why = format!(
-                    "{id} has no result after {seconds} s. Check that its relay or consumer runs, and that its key is not blocked"
+                let reason = format!(
+                    "{id} has no result after {seconds} s. Check that its relay or consumer runs, \
+                     and that its key is not blocked"
                 );
-                return Ok(Some(why));
+                return Ok(Some(reason));
             }
-            sleep(POLL).await;
+            sleep(CANARY_POLL_INTERVAL).await;
         }
     }
 
-    /// The entry changes first, so that the replay's caller schedules no further letter.
+    /// Stops a replay, and makes dead letters again of the letters that wait for their turn. The audit entry changes
+    /// first, so that the process that has started the replay schedules no further letter.
     pub(super) async fn stop_replay(&self, id: i64, operator: &str) -> Result<(), StoreError> {
         self.store()
             .finish_entry(

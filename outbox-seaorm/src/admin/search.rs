@@ -1,4 +1,4 @@
-//! Messages with an ordering key.
+//! Searches for the messages with an ordering key.
 
 use std::time::SystemTime;
 
@@ -17,20 +17,20 @@ use crate::queue::{broker_error, stream};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct KeyedMessage {
-    /// Its id, for [`Admin::history`].
+    /// The message's id, for [`Admin::history`].
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
-    /// When it was written to this place.
+    /// The time at which the message was written to its place.
     #[serde(with = "outbox_core::serde_time")]
     pub at: SystemTime,
-    /// The place, such as "waits in the outbox".
+    /// The message's place, such as "waits in the outbox".
     pub place: String,
 }
 
 impl Admin {
-    /// Looks for messages with an ordering key: in the outbox, among the held events, among the latest messages of the broker, and
-    /// among the dead letters. Returns them in the order of time.
+    /// Searches for messages with an ordering key: in the outbox, among the held events, among the latest messages of
+    /// the broker, and among the dead letters. Returns the messages in the order of time.
     pub async fn with_key(&self, key: &str) -> Result<Vec<KeyedMessage>, AdminError> {
         self.check_broker().await?;
         let waiting = sql::trace::with_key(self.store(), key).await?;
@@ -83,7 +83,7 @@ impl Admin {
         Ok(found)
     }
 
-    /// Looks for messages in the broker's streams, and in the queues.
+    /// Searches the broker's streams and the queues in the database.
     pub(super) async fn find_published(
         &self,
         wanted: &MessageQuery,

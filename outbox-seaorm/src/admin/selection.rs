@@ -1,4 +1,4 @@
-//! Which messages a listing or an action concerns.
+//! Defines the ids and filters that select the messages of a listing or of an action.
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
@@ -25,7 +25,8 @@ pub enum MessageRef {
     Stored(DeadLetterId),
     /// A message by its own id.
     Message {
-        /// Only the message of this consumer. `None` means that of each consumer, and the event in the outbox.
+        /// The consumer whose copy of the message is meant. `None` means the copy of each consumer, and the event in
+        /// the outbox.
         consumer: Option<String>,
         /// The message's id.
         id: Uuid,
@@ -33,7 +34,7 @@ pub enum MessageRef {
 }
 
 impl MessageRef {
-    /// Whether this is one of the ids of a message.
+    /// Returns `true` if `self` names the message that has the stored id `own`, the id `message`, and this `consumer`.
     pub(super) fn names(&self, own: &Self, message: Option<Uuid>, consumer: Option<&str>) -> bool {
         match self {
             Self::Stored(_) => self == own,
@@ -137,7 +138,7 @@ pub struct MessageFilter {
 }
 
 impl MessageFilter {
-    /// The messages of one consumer. To narrow the filter further, set its fields.
+    /// Creates a filter for the messages of one consumer. To narrow the filter further, set its fields.
     pub fn for_consumer(name: impl Into<String>) -> Self {
         Self {
             consumer: Some(name.into()),
@@ -152,7 +153,7 @@ impl MessageFilter {
         }
     }
 
-    /// All conditions except the cause and the page. `texts` are the error and the key.
+    /// Checks all conditions except `cause` and `after`. `texts` are the texts that the condition `text` searches.
     pub(super) fn admits(
         &self,
         consumer: Option<&str>,
@@ -160,16 +161,17 @@ impl MessageFilter {
         texts: [Option<&str>; 2],
         at: SystemTime,
     ) -> bool {
-        let is = |wanted: &Option<String>, value| wanted.is_none() || wanted.as_deref() == value;
-        let has = |wanted: &str| texts.iter().flatten().any(|text| text.contains(wanted));
-        is(&self.consumer, consumer)
-            && is(&self.event_type, event_type)
-            && self.text.as_deref().is_none_or(has)
+        let equals =
+            |wanted: &Option<String>, value| wanted.is_none() || wanted.as_deref() == value;
+        let contains = |wanted: &str| texts.iter().flatten().any(|text| text.contains(wanted));
+        equals(&self.consumer, consumer)
+            && equals(&self.event_type, event_type)
+            && self.text.as_deref().is_none_or(contains)
             && self.since.is_none_or(|since| at >= since)
             && self.until.is_none_or(|until| at <= until)
     }
 
-    /// Such as ` of shipping with cause 1234abcd`, to follow a noun.
+    /// Describes the conditions in words that can follow a noun, such as ` of shipping with cause 1234abcd`.
     pub(super) fn conditions(&self) -> String {
         let conditions = [
             (" of ", &self.consumer),

@@ -1,4 +1,5 @@
-//! Removes a subject from a consumer. Only this action ends a subscription, because that cannot be undone.
+//! Removes a subject from a consumer. Only an operator can end a subscription, because the messages that the consumer
+//! misses afterwards may be lost to it.
 
 use outbox_core::{
     broker::{Broker, ConsumerSpec, DeadReason, History, StartAt},
@@ -13,12 +14,13 @@ use super::{
     error::AdminError,
     handle::{Admin, current},
     names::check_name,
-    plan::{Place, Plan, PlannedMessage},
+    plan::{MessagePlace, Plan, PlannedMessage},
     selection::MessageFilter,
 };
 use crate::{ingest::source, queue::consumers};
 
 impl Admin {
+    /// Checks that the subject can be removed, and adds the warnings and the dead letters to discard to `plan`.
     pub(super) async fn plan_subject_removal(
         &self,
         removal: &SubjectRemoval,
@@ -39,7 +41,10 @@ impl Admin {
         let letters = self.letters_of_subject(removal, &kept).await?;
         let count = counted(letters.len() as u64, "dead letter");
         if removal.discard {
-            plan.warnings.push(format!("This discards {count} of the subject, and releases their keys. A later handler does not get them."));
+            plan.warnings.push(format!(
+                "This discards {count} of the subject, and releases their keys. \
+                A later handler does not get them."
+            ));
             plan.messages = letters;
         } else if !letters.is_empty() {
             plan.warnings.push(format!("The subject has {count}, which can block keys. They stay, unless you add `--discard`."));
@@ -58,7 +63,8 @@ impl Admin {
     pub(super) async fn remove_subject(&self, removal: &SubjectRemoval) -> Result<(), AdminError> {
         let store = self.store();
         let kept = self.without_subject(removal).await?;
-        // The broker first. After a failure, the queue still has the subject, so the action can be repeated.
+        // The broker changes before the queue. After a failure, the queue still has the subject, so the action can be
+        // repeated.
         if let Some(direct) = self.direct().await?
             && !direct.unsubscribe(&kept, &removal.subject).await?
         {
@@ -73,7 +79,8 @@ impl Admin {
         Ok(consumers::keep_subjects(store, &kept.name, &kept.subjects).await?)
     }
 
-    /// The consumer after the removal. Refuses while a process handles the subject.
+    /// Returns the consumer as it will be after the removal. Fails while a live process handles the subject, if a wider
+    /// subject covers it, or if it is the consumer's only subject.
     async fn without_subject(&self, removal: &SubjectRemoval) -> Result<ConsumerSpec, AdminError> {
         let SubjectRemoval {
             consumer, subject, ..
@@ -83,10 +90,10 @@ impl Admin {
         processes.retain(|process| process.consumer(consumer).is_some());
         self.compare_broker(&processes)?;
 
-        let progress = self.store().consumers(&self.broker).await?.into_iter();
-        let subscribed = progress
-            .filter(|it| it.name == *consumer)
-            .flat_map(|it| it.subjects);
+        let consumers = self.store().consumers(&self.broker).await?.into_iter();
+        let subscribed = consumers
+            .filter(|progress| progress.name == *consumer)
+            .flat_map(|progress| progress.subjects);
         let mut subjects: Vec<_> = subscribed.collect();
         check_name("subject", subject, subjects.clone())?;
 
@@ -102,19 +109,20 @@ impl Admin {
                     process.description.host
                 )));
             }
-            // A build can have a narrower filter, for which the broker has only the wider one.
+            // A build can handle a narrower subject that the broker lists only as a part of the removed subject. The
+            // consumer must keep that narrower subject.
             subjects.extend(described.subjects.iter().cloned());
             ack_wait = described.ack_wait;
         }
         if let Some(wider) = subjects
             .iter()
-            .find(|it| *it != subject && covers(it, subject))
+            .find(|other| *other != subject && covers(other, subject))
         {
             return Err(AdminError::Refused(format!(
                 "consumer `{consumer}` also gets `{subject}` through `{wider}`: remove that subject"
             )));
         }
-        subjects.retain(|it| it != subject);
+        subjects.retain(|other| other != subject);
         if subjects.is_empty() {
             return Err(AdminError::Refused(format!(
                 "`{subject}` is the only subject of consumer `{consumer}`: run `outbox remove-consumer {consumer}`"
@@ -132,7 +140,7 @@ impl Admin {
         })
     }
 
-    /// The dead letters that the subject's missing handler has caused.
+    /// Finds the dead letters that the subject's missing handler has caused.
     async fn letters_of_subject(
         &self,
         removal: &SubjectRemoval,
@@ -140,14 +148,14 @@ impl Admin {
     ) -> Result<Vec<PlannedMessage>, AdminError> {
         let is_removed = |subject: &str| {
             matches(&removal.subject, subject)
-                && !kept.subjects.iter().any(|it| matches(it, subject))
+                && !kept.subjects.iter().any(|filter| matches(filter, subject))
         };
         let mut letters = Vec::new();
         let filter = MessageFilter::for_consumer(&removal.consumer);
         let scan = self.scan(&filter, usize::MAX, |letter| {
             let reason = DeadReason::from_name(&letter.reason);
             if reason.is_some_and(DeadReason::is_missing_handler) && is_removed(&letter.subject) {
-                let place = Place::Dead(letter.dead_at);
+                let place = MessagePlace::Dead(letter.dead_at);
                 letters.push(PlannedMessage::of_dead(letter, place));
             }
         });

@@ -1,4 +1,4 @@
-//! Dead letters as operators see them.
+//! Describes dead events and the dead letters of consumers in one form, as operators see them.
 
 use std::{fmt, time::SystemTime};
 
@@ -20,11 +20,11 @@ use crate::dead_letter::read;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeadLetterSummary {
-    /// Its id.
+    /// The dead letter's id.
     pub id: DeadLetterId,
-    /// The consumer that could not handle it. `None` for an event of the outbox.
+    /// The consumer that could not handle the message. `None` for an event of the outbox.
     pub consumer: Option<String>,
-    /// The target that it could not be published to. `None` for a message of a consumer.
+    /// The target that the event could not be published to. `None` for a message of a consumer.
     pub target: Option<String>,
     /// The message's id, if it could be read.
     pub message_id: Option<Uuid>,
@@ -36,7 +36,7 @@ pub struct DeadLetterSummary {
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
-    /// Why it became a dead letter, such as `out-of-attempts`.
+    /// The reason why the message became a dead letter, such as `out-of-attempts`.
     pub reason: String,
     /// The last error.
     pub error: String,
@@ -44,17 +44,17 @@ pub struct DeadLetterSummary {
     pub first_error: Option<String>,
     /// The number of failed attempts.
     pub attempts: u32,
-    /// How often it was delivered to the consumer. `None` for an event of the outbox.
+    /// The number of deliveries to the consumer. `None` for an event of the outbox.
     pub deliveries: Option<u64>,
-    /// How often it was replayed.
+    /// The number of replays so far.
     pub replays: u32,
-    /// When it failed for the first time, if known.
+    /// The time of the message's first failure, if that is known.
     #[serde(with = "serde_time")]
     pub first_failed_at: Option<SystemTime>,
-    /// When it became a dead letter.
+    /// The time at which the message became a dead letter.
     #[serde(with = "serde_time")]
     pub dead_at: SystemTime,
-    /// Where the original message is stored. `None` for an event of the outbox.
+    /// The position of the original message in its stream. `None` for an event of the outbox.
     pub origin: Option<StreamPosition>,
     /// The payload's size in bytes.
     pub size: usize,
@@ -73,28 +73,29 @@ pub struct MessageContent {
 }
 
 impl MessageContent {
-    /// The media type of the payload, if a header names it.
+    /// Returns the media type of the payload, if a header names it.
     #[must_use]
     pub fn content_type(&self) -> Option<String> {
         content_type(&self.headers)
     }
 
-    /// The payload as text. `None` if it is not UTF-8, or if its content type is a binary format such as Protobuf.
+    /// Returns the payload as text. Returns `None` if the payload is not UTF-8, or if its content type is a binary
+    /// format such as Protobuf.
     #[must_use]
     pub fn text(&self) -> Option<&str> {
         let is_text = self
             .content_type()
-            .is_none_or(|it| media_type::is_text(&it));
+            .is_none_or(|content_type| media_type::is_text(&content_type));
         str::from_utf8(&self.payload).ok().filter(|_| is_text)
     }
 }
 
 fn content_type(headers: &Headers) -> Option<String> {
-    wire::content_type(headers).map(|it| one_line(&it, 80))
+    wire::content_type(headers).map(|content_type| one_line(&content_type, 80))
 }
 
 impl fmt::Debug for MessageContent {
-    /// Shows neither header values nor the payload.
+    /// Omits the values of the headers and the payload, because both can contain personal data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MessageContent")
             .field("headers", &self.headers)
@@ -102,13 +103,14 @@ impl fmt::Debug for MessageContent {
     }
 }
 
-/// A dead letter or a held event, with all that is stored of it.
-pub(crate) enum Stored {
+/// A held event or a consumer's dead letter, with its headers and payload.
+pub(crate) enum LoadedMessage {
     Event(HeldRow),
+    /// A consumer's dead letter, with its number.
     Letter(u64, DeadLetter),
 }
 
-impl Stored {
+impl LoadedMessage {
     pub(super) fn summary(&self) -> DeadLetterSummary {
         match self {
             Self::Event(row) => of_row(row),
@@ -130,14 +132,15 @@ impl Stored {
         }
     }
 
-    /// `source` is the source of the service's events.
+    /// Returns the headers and the payload. `source` is the service's source, which the headers of an event name.
     pub(super) fn content(self, source: &str) -> MessageContent {
         let payload = self.payload().clone();
         let headers = match self {
             Self::Letter(_, letter) => letter.message.headers,
             Self::Event(HeldRow { row, .. }) => match wire::outgoing(&row, source) {
                 Ok(message) => message.headers,
-                // The headers can be the reason why the event cannot be published.
+                // Invalid headers can be the reason why the event was not published, so the operator sees their raw
+                // text.
                 Err(_) => [("as stored".to_owned(), one_line(&row.headers, 1000))]
                     .into_iter()
                     .collect(),
@@ -147,6 +150,7 @@ impl Stored {
     }
 }
 
+/// Summarises a held event of the outbox.
 pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
     DeadLetterSummary {
         id: DeadLetterId::Outbox(held.id),
@@ -175,6 +179,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
     }
 }
 
+/// Summarises the consumer's dead letter with this number.
 pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
     let envelope = read::envelope(letter);
     DeadLetterSummary {

@@ -1,4 +1,4 @@
-//! The audit log: what operators have changed, and with which result.
+//! Defines the entries of the audit log, which say what operators have changed, and with which result.
 
 use std::time::SystemTime;
 
@@ -10,27 +10,27 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct AuditEntry {
-    /// Its number. Later entries have higher ones.
+    /// The entry's number. Later entries have higher numbers.
     pub id: i64,
-    /// When it began, by the database's clock.
+    /// The time at which the action began, by the database's clock.
     #[serde(with = "serde_time")]
     pub at: SystemTime,
     /// The operator's name.
     pub operator: String,
     /// The action's name, such as `pause` or `discard`. `open` means that the operator has read a payload.
     pub action: String,
-    /// Its object, such as `consumer shipping`.
+    /// The object of the action, such as `consumer shipping`.
     pub subject: String,
     /// The operator's reason.
     pub reason: String,
-    /// Whether the action has ended.
+    /// The state of the action.
     pub state: AuditState,
     /// The result or the error, such as `2 dead letters discarded`. Empty until the action has ended.
     pub result: String,
 }
 
 impl AuditEntry {
-    /// Such as `ann: a broken deploy`.
+    /// Returns the operator with the reason, such as `ann: a broken deploy`.
     pub(crate) fn operator_and_reason(&self) -> String {
         match self.reason.as_str() {
             "" => self.operator.clone(),
@@ -39,7 +39,7 @@ impl AuditEntry {
     }
 }
 
-/// Whether an action has ended.
+/// The state of an action in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -64,7 +64,7 @@ pub(crate) struct AuditKey {
 /// A message that an action concerns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AuditedMessage {
-    /// Its place.
+    /// The message's place in the audit log.
     pub(crate) key: AuditKey,
     /// The id that the operator has seen, such as `consumer:42`.
     pub(crate) reference: String,
@@ -72,19 +72,19 @@ pub(crate) struct AuditedMessage {
     pub(crate) message_id: Option<Uuid>,
     /// The key of the message in the attempt log.
     pub(crate) attempt_id: Option<Uuid>,
-    /// Its consumer. `None` for an event of the outbox.
+    /// The message's consumer. `None` for an event of the outbox.
     pub(crate) consumer: Option<String>,
-    /// Whether the action has changed it.
+    /// The action's result for this message.
     pub(crate) state: ChangeState,
 }
 
-/// Whether an action has changed one of its messages.
+/// The result of an action for one of its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChangeState {
-    /// Not yet, or it is not known.
+    /// The action has not reached the message yet, or has ended before it recorded the result.
     Planned,
-    /// It was changed.
+    /// The action has changed the message.
     Changed,
-    /// It was gone, or in another state.
+    /// The message no longer existed, or was in another state.
     Skipped,
 }

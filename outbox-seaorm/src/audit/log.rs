@@ -1,4 +1,5 @@
-//! The audit log, and the pauses.
+//! Writes, reads and prunes the audit log. Also stores the pauses, because each pause refers to the entry that has
+//! caused it.
 
 use std::time::Duration;
 
@@ -20,17 +21,17 @@ const READ: &str = "read the audit log";
 const PAUSED: &str = "look for what is paused";
 const PAUSE: &str = "record a pause";
 const PRUNE: &str = "prune the audit log";
-/// Rows that one statement prunes.
+/// The number of rows that one statement prunes.
 const PAGE: i64 = 1000;
 const RETENTION: Duration = Duration::from_hours(366 * 24);
 
-/// As long as a column allows. PostgreSQL has no NUL character in texts.
-fn short(text: &str, most: usize) -> Value {
+/// Cuts `text` to the `most` characters that its column allows. Also removes NUL characters, which PostgreSQL refuses.
+fn column_text(text: &str, most: usize) -> Value {
     let text = text.chars().filter(|c| *c != '\0');
     text.take(most).collect::<String>().into()
 }
 
-const fn name_of(state: ChangeState) -> &'static str {
+const fn state_name(state: ChangeState) -> &'static str {
     match state {
         ChangeState::Planned => "planned",
         ChangeState::Changed => "changed",
@@ -39,7 +40,8 @@ const fn name_of(state: ChangeState) -> &'static str {
 }
 
 impl SeaOrm {
-    /// The messages of this service's entries, as `m` with their entries as `j`. Conditions can follow.
+    /// Returns the `FROM` clause for the messages of this service's entries. The messages are `m`, and their entries
+    /// are `j`.
     pub(crate) fn own_audited_messages(&self) -> String {
         let tables = self.tables();
         format!(
@@ -58,7 +60,9 @@ impl SeaOrm {
         subject: &str,
         reason: &str,
     ) -> Result<i64, StoreError> {
-        let (table, request) = (&self.tables().audit_log, Uuid::now_v7());
+        let table = &self.tables().audit_log;
+        // This id finds the new row again, and keeps a repeated `INSERT` from adding a second entry.
+        let request = Uuid::now_v7();
         let sql = format!(
             "INSERT INTO {table} (request, service, at, operator, action, subject, reason, state, result) \
              VALUES (?, {}, {}, ?, ?, ?, ?, 'started', '')",
@@ -67,10 +71,10 @@ impl SeaOrm {
         );
         let values = vec![
             request.into(),
-            short(operator, 255),
-            short(action, 64),
-            short(subject, 255),
-            short(reason, 10_000),
+            column_text(operator, 255),
+            column_text(action, 64),
+            column_text(subject, 255),
+            column_text(reason, 10_000),
         ];
         self.insert_new(WRITE, self.sql(&sql, values), "request")
             .await?;
@@ -104,11 +108,11 @@ impl SeaOrm {
             "UPDATE {} SET state = ?, result = ? WHERE id = ?",
             self.tables().audit_log
         );
-        let values = vec![state.into(), short(result, 10_000), entry.into()];
+        let values = vec![state.into(), column_text(result, 10_000), entry.into()];
         self.execute(WRITE, self.sql(&sql, values)).await.map(drop)
     }
 
-    /// The entries below the number `before`, the latest first.
+    /// Lists the entries below the number `before`, the latest first.
     pub(crate) async fn audit_log(
         &self,
         before: i64,
@@ -131,7 +135,8 @@ impl SeaOrm {
     ) -> Result<(), StoreError> {
         let row = format!("(?, ?, ?, ?, ?, ?, ?, {})", self.now());
         while let Some(size) = messages.len().checked_ilog2().map(|log| 1 << log.min(7)) {
-            // Powers of two, because drivers keep a prepared statement for each text.
+            // Each statement inserts a power of two of rows, up to 128. Drivers keep a prepared statement for each
+            // text, so the number of different texts must stay small.
             let (chunk, rest) = messages.split_at(size);
             let sql = format!(
                 "INSERT INTO {} (entry, ordinal, reference, message_id, attempt_id, consumer, state, at) VALUES {}",
@@ -146,11 +151,11 @@ impl SeaOrm {
                 [
                     message.key.entry.into(),
                     message.key.position.into(),
-                    short(&message.reference, 255),
+                    column_text(&message.reference, 255),
                     message.message_id.into(),
                     message.attempt_id.into(),
                     consumer.into(),
-                    name_of(message.state).into(),
+                    state_name(message.state).into(),
                 ]
             });
             self.insert_new(WRITE, self.sql(&sql, values.collect()), "entry, ordinal")
@@ -160,7 +165,7 @@ impl SeaOrm {
         Ok(())
     }
 
-    /// The id of the latest message that had this [reference](AuditedMessage::reference).
+    /// Returns the id of the latest message that had this [reference](AuditedMessage::reference).
     pub(crate) async fn audited_message(
         &self,
         reference: &str,
@@ -181,13 +186,13 @@ impl SeaOrm {
         key: AuditKey,
         state: ChangeState,
     ) -> Result<(), StoreError> {
-        self.execute(WRITE, self.change_state(key, state))
+        self.execute(WRITE, self.change_state_statement(key, state))
             .await
             .map(drop)
     }
 
-    /// The same as a statement.
-    pub(crate) fn change_state(&self, key: AuditKey, state: ChangeState) -> Statement {
+    /// Returns the statement that records whether a message was changed, for use in the caller's transaction.
+    pub(crate) fn change_state_statement(&self, key: AuditKey, state: ChangeState) -> Statement {
         let sql = format!(
             "UPDATE {} SET state = ?, at = {} WHERE entry = ? AND ordinal = ?",
             self.tables().audit_message,
@@ -195,32 +200,24 @@ impl SeaOrm {
         );
         self.sql(
             &sql,
-            vec![name_of(state).into(), key.entry.into(), key.position.into()],
+            vec![
+                state_name(state).into(),
+                key.entry.into(),
+                key.position.into(),
+            ],
         )
     }
 
-    /// Pauses a consumer or a relay because of this entry. `None` resumes it.
-    pub(crate) async fn set_pause(
-        &self,
-        component: &Component,
-        entry: Option<i64>,
-    ) -> Result<(), StoreError> {
-        let (component, service) = match component {
-            Component::Consumer(name) => (
-                Component::Consumer(self.service.qualify(name)),
-                self.service.literal(),
-            ),
-            shared => (shared.clone(), "NULL".to_owned()),
+    /// Pauses a consumer or a relay because of the action with this `entry`.
+    pub(crate) async fn pause(&self, component: &Component, entry: i64) -> Result<(), StoreError> {
+        let table = &self.tables().pause;
+        let key = self.pause_key(component);
+        // All services share a relay, so its pause belongs to no service.
+        let service = match component {
+            Component::Consumer(_) => self.service.literal(),
+            _ => "NULL".to_owned(),
         };
-        let (table, component) = (&self.tables().pause, Value::from(component.to_string()));
-        let Some(entry) = entry else {
-            let sql = format!("DELETE FROM {table} WHERE component = ?");
-            return self
-                .execute(PAUSE, self.sql(&sql, vec![component]))
-                .await
-                .map(drop);
-        };
-        let statement = |sql: String| self.sql(&sql, vec![entry.into(), component.clone()]);
+        let statement = |sql: String| self.sql(&sql, vec![entry.into(), key.clone()]);
         let upsert = Upsert {
             key: "component",
             update: statement(format!("UPDATE {table} SET entry = ? WHERE component = ?")),
@@ -231,7 +228,24 @@ impl SeaOrm {
         self.upsert(PAUSE, &upsert).await.map(drop)
     }
 
-    /// The entries of the current pauses.
+    /// Ends the pause of a consumer or a relay.
+    pub(crate) async fn resume(&self, component: &Component) -> Result<(), StoreError> {
+        let sql = format!("DELETE FROM {} WHERE component = ?", self.tables().pause);
+        let delete = self.sql(&sql, vec![self.pause_key(component)]);
+        self.execute(PAUSE, delete).await.map(drop)
+    }
+
+    /// Returns the key of a component's row in the table of pauses. The key of a consumer includes the service.
+    fn pause_key(&self, component: &Component) -> Value {
+        match component {
+            Component::Consumer(name) => Component::Consumer(self.service.qualify(name))
+                .to_string()
+                .into(),
+            shared => shared.to_string().into(),
+        }
+    }
+
+    /// Lists the entries that have caused the current pauses.
     pub(crate) async fn pause_entries(&self) -> Result<Vec<AuditEntry>, StoreError> {
         let sql = format!(
             "SELECT {} FROM {} AS j JOIN {} AS p ON p.entry = j.id WHERE {} ORDER BY 1",
@@ -243,9 +257,10 @@ impl SeaOrm {
         self.fetch(PAUSED, self.sql(&sql, vec![]), entry).await
     }
 
-    /// Deletes a page of old entries, except those of current pauses.
+    /// Deletes a page of old entries with their messages. The entry of a current pause stays.
     pub(crate) async fn prune_audit_log(&self) -> Result<(), StoreError> {
-        let (log, messages) = (&self.tables().audit_log, &self.tables().audit_message);
+        let log = &self.tables().audit_log;
+        let messages = &self.tables().audit_message;
         let sql = format!(
             "SELECT id FROM {log} WHERE at < {} AND {} AND id NOT IN (SELECT entry FROM {}) ORDER BY at LIMIT ?",
             self.dialect().add_micros(&self.statement_time(), "?"),
@@ -257,13 +272,13 @@ impl SeaOrm {
             .fetch(PRUNE, self.sql(&sql, values), |row| row.get("id"))
             .await?;
         for id in old {
-            // A replay can have a million messages.
-            let last = self.sql(
+            // A replay can have a million messages, so each statement deletes only a page of them.
+            let select_last = self.sql(
                 &format!("SELECT MAX(ordinal) AS ordinal FROM {messages} WHERE entry = ?"),
                 vec![id.into()],
             );
             let last = self
-                .fetch_one(PRUNE, last, |row| row.get::<Option<i64>>("ordinal"))
+                .fetch_one(PRUNE, select_last, |row| row.get::<Option<i64>>("ordinal"))
                 .await?;
             let sql = format!("DELETE FROM {messages} WHERE entry = ? AND ordinal > ?");
             for page in (0..=last.flatten().unwrap_or(0) / PAGE).rev() {
@@ -277,7 +292,7 @@ impl SeaOrm {
     }
 }
 
-/// The columns that [`entry`] reads from the audit log `j`, with `time` as the entry's time.
+/// Returns the columns that [`entry`] reads from the audit log `j`, with `time` as the entry's time.
 pub(crate) fn entry_columns(store: &SeaOrm, time: &str) -> String {
     format!(
         "j.id AS id, {} AS written, j.operator, j.action, j.subject, j.reason, j.state AS entry_state, j.result",

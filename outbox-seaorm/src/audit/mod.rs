@@ -1,4 +1,4 @@
-//! The audit log: the actions of operators, their messages, and the pauses that they have caused.
+//! The audit log stores the actions of operators, the messages of each action, and the pauses that actions have caused.
 
 pub(crate) mod entry;
 pub(crate) mod log;

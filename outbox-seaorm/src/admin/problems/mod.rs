@@ -1,4 +1,5 @@
-//! The problems of an overview. This file reads what the overview itself lacks. The others have the rules, as pure functions.
+//! Finds the problems of an overview. This file reads the facts that the overview itself lacks. [`processes`] and
+//! [`stages`] have the rules, as pure functions.
 
 mod processes;
 mod stages;
@@ -15,6 +16,7 @@ use outbox_core::{
 };
 use tokio::time::timeout;
 
+use self::stages::BacklogVisibility;
 use super::{
     Admin, Overview,
     sql::{obstacles::explain_silence, retrying::RetryingMessage},
@@ -25,8 +27,9 @@ use crate::{
     queue::blocked,
 };
 
-/// How many dead letters are searched for one that blocks its key.
+/// The number of dead events that are searched for one that blocks its key.
 const SEARCHED: u32 = 32;
+/// The longest time to spend on finding out why a process sends no heartbeat.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Admin {
@@ -40,26 +43,43 @@ impl Admin {
         for target in &overview.targets {
             found.extend(stages::of_outbox(target, &overview.processes));
         }
-        let (all, unseen) = (&overview.processes, self.unseen_broker(&overview.processes));
+        let all_processes = &overview.processes;
+        let unseen_broker = self.unseen_broker(all_processes);
         for consumer in &mut overview.consumers {
-            if let Some(broker) = unseen {
-                stages::add_reported_backlog(consumer, broker, all);
-            }
-            let is_counted = unseen.is_none();
-            found.extend(stages::of_consumer(consumer, all, retrying, is_counted));
+            let visibility = match unseen_broker {
+                Some(broker) => {
+                    stages::add_reported_backlog(consumer, broker, all_processes);
+                    BacklogVisibility::Partial
+                }
+                None => BacklogVisibility::Complete,
+            };
+            found.extend(stages::of_consumer(
+                consumer,
+                all_processes,
+                retrying,
+                visibility,
+            ));
         }
         found.extend(processes::reported(overview));
-        found.extend(processes::unknown_targets(all, &self.store().targets()));
+        found.extend(processes::unknown_targets(
+            all_processes,
+            &self.store().targets(),
+        ));
         found.extend(self.late_schedules().await?);
         found.extend(self.stalled_replays(overview).await?);
-        if let Some((id, silence)) = processes::silent(&overview.processes) {
-            let explained = timeout(EXPLAIN_TIMEOUT, explain_silence(self.store(), id)).await;
+        if let Some(silence) = processes::silent(&overview.processes) {
+            let explained = timeout(
+                EXPLAIN_TIMEOUT,
+                explain_silence(self.store(), silence.latest_process),
+            )
+            .await;
             let error = explained.ok().and_then(Result::ok).flatten();
-            found.push(silence.with_error(error.as_deref()));
+            found.push(silence.problem.with_error(error.as_deref()));
         }
         Ok(found)
     }
 
+    /// Reports the consumers' dead letters, and the ordering keys that these dead letters block.
     async fn dead_messages(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let mut problems = Vec::new();
         if let Some(count @ 1..) = overview.dead_messages {
@@ -67,11 +87,16 @@ impl Admin {
             let error = latest.as_ref().map(|(_, letter)| &*letter.error);
             problems.push(dead_letters(count, "message", "handled").with_error(error));
         }
-        for progress in overview.consumers.iter().flat_map(|it| &it.progress) {
-            let (consumer, keys) = (Some(&*progress.name), progress.blocked_keys);
+        for progress in overview
+            .consumers
+            .iter()
+            .flat_map(|consumer| &consumer.progress)
+        {
+            let consumer = Some(&*progress.name);
+            let keys = progress.blocked_keys;
             if keys > 0 {
                 let blocked = blocked::list(self.store(), consumer, 100).await?;
-                let number = blocked.iter().find_map(|it| it.dead_letter);
+                let number = blocked.iter().find_map(|message| message.dead_letter);
                 let letter = number.map(DeadLetterId::Consumer);
                 problems.push(Problem::blocked_keys(consumer, keys, letter));
             }
@@ -79,9 +104,14 @@ impl Admin {
         Ok(problems)
     }
 
+    /// Reports the events that the relay retries or has given up, and the ordering keys that dead events block.
     async fn held_events(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let targets = || overview.targets.iter();
-        let count = |reason| targets().map(|it| it.backlog.held(reason)).sum::<u64>();
+        let count = |reason| {
+            targets()
+                .map(|target| target.backlog.held(reason))
+                .sum::<u64>()
+        };
         let filter = |reason, limit| HeldFilter {
             reasons: vec![reason],
             limit,
@@ -91,19 +121,23 @@ impl Admin {
         let mut problems = Vec::new();
         if count(HeldReason::Retrying) > 0 {
             let mut rows = held::held(self.store(), &filter(HeldReason::Retrying, 1)).await?;
-            // A replay has no attempts.
-            problems.extend(rows.pop().filter(|row| row.attempts > 0).map(|row| {
-                let (subject, age) = (row.row.subject, row.held_at.elapsed().unwrap_or_default());
+            // A replayed event is also retrying, but has no failed attempts yet. It is no problem.
+            if let Some(held) = rows.pop()
+                && held.attempts > 0
+            {
+                let subject = held.row.subject;
+                let age = held.held_at.elapsed().unwrap_or_default();
                 let summary = format!("the relay retries events, such as one for `{subject}`");
-                Problem::new(ProblemKind::Retrying, summary)
-                    .with_error(row.last_error.as_deref())
+                let problem = Problem::new(ProblemKind::Retrying, summary)
+                    .with_error(held.last_error.as_deref())
                     .lasting(age)
-                    .of(Component::Relay(row.target))
-                    .notice_if(age < Periods::current().failing)
-            }));
+                    .of(Component::Relay(held.target))
+                    .notice_if(age < Periods::current().failing);
+                problems.push(problem);
+            }
         }
         if let total @ 1.. = count(HeldReason::Dead) {
-            // Rows that block their keys come first.
+            // The query returns the rows that block their keys first, so a small page finds them.
             let mut rows = held::held(self.store(), &filter(HeldReason::Dead, SEARCHED)).await?;
             let error = rows.first().and_then(|row| row.last_error.as_deref());
             problems.push(dead_letters(total, "event", "published").with_error(error));
@@ -116,11 +150,12 @@ impl Admin {
         Ok(problems)
     }
 
-    /// A consumer that handles its new messages looks healthy, even if it takes none of its replays.
+    /// Reports running consumers that take none of their due replays. Such a consumer looks healthy otherwise, because
+    /// it handles its new messages.
     async fn stalled_replays(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let is_running = |name: &str| {
             let consumer = overview.consumer(name);
-            consumer.is_some_and(|it| it.processes > 0 && it.paused.is_none())
+            consumer.is_some_and(|consumer| consumer.processes > 0 && consumer.paused.is_none())
         };
         let mut stalled = schedule::unattended(self.store()).await?;
         stalled.retain(|(name, overdue)| *overdue > Periods::current().late && is_running(name));
@@ -133,7 +168,8 @@ impl Admin {
         Ok(problems.collect())
     }
 
-    /// The relay of another service can have published the last period, so no backlog shows this.
+    /// Reports schedules whose next period no process has set. No backlog shows this problem, because the relay of
+    /// another service can have published the last period.
     async fn late_schedules(&self) -> Result<Vec<Problem>, StoreError> {
         let mut schedules = self.store().schedules().await?;
         schedules.retain(|schedule| schedule.state == PeriodState::Set);
@@ -141,8 +177,9 @@ impl Admin {
             return Ok(Vec::new());
         }
         let now = self.store().current_time().await?;
-        let late = schedules.iter().filter_map(|it| {
-            let (name, age) = (&it.name, now.duration_since(it.period).ok()?);
+        let late = schedules.iter().filter_map(|schedule| {
+            let name = &schedule.name;
+            let age = now.duration_since(schedule.period).ok()?;
             let summary = format!("no process has set the next period of schedule `{name}`");
             let problem = Problem::new(ProblemKind::NoProcess, summary).about(name);
             (age > Periods::current().late).then(|| problem.lasting(age))

@@ -1,4 +1,4 @@
-//! The rules for what processes report, and for processes that report nothing.
+//! Derives problems from what processes report, and from processes that have stopped reporting.
 
 use std::time::Duration;
 
@@ -11,88 +11,108 @@ use uuid::Uuid;
 
 use crate::admin::{Overview, handle::current};
 
-/// While other processes run, a silent one is reported for so long.
+/// While other processes run, a process without heartbeats is reported for this time.
 const RECENT: Duration = Duration::from_mins(10);
-/// So many processes that fall silent one after the other are a crash loop.
+/// This number of processes that lose their heartbeat one after the other counts as a crash loop.
 const CRASH_LOOP: usize = 3;
 
-/// Whether a process sends its heartbeats.
-pub(super) fn is_heard(process: &Process) -> bool {
+/// Returns `true` if the process runs, and its last heartbeat is recent.
+pub(super) fn sends_heartbeats(process: &Process) -> bool {
     !process.stopped && process.heartbeat_age < Periods::current().silent
 }
 
-/// The problems that only the processes can observe. For the others, the overview has newer facts.
+/// Returns the problems that only the processes can observe. For all other problems, the overview has newer facts than
+/// the processes' heartbeats.
 pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
     use ProblemKind as K;
-    let live = || overview.processes.iter().filter(|it| it.is_live());
+    let live: Vec<_> = overview
+        .processes
+        .iter()
+        .filter(|process| process.is_live())
+        .collect();
     let mut problems = Vec::new();
-    for (process, problem) in
-        live().flat_map(|process| process.status.problems.iter().map(move |it| (process, it)))
-    {
-        let component = problem.component();
-        let consumer = match &component {
-            Some(Component::Consumer(name)) => overview.consumer(name),
-            _ => None,
-        };
-        let is_relay = matches!(component, Some(Component::Relay(_)));
-        match problem.kind() {
-            K::HandlersFailing | K::Retrying if consumer.is_some_and(|it| it.paused.is_some()) => {}
-            K::Retrying if consumer.is_some_and(|it| it.retrying == 0) => {}
-            K::Stalled | K::Behind if is_relay => {}
-            K::MessagesLost | K::DeadLetters | K::MessagesExpiring | K::NoProcess | K::Paused => {}
-            K::Settings | K::Retrying => problems.push(problem.clone()),
-            _ => {
-                let count = live()
-                    .filter(|it| {
-                        it.status
-                            .problems
-                            .iter()
-                            .any(|other| other.is_same(problem))
-                    })
-                    .count();
-                let host = &process.description.host;
-                problems.push(problem.clone().seen_in(
-                    &match consumer.map_or(live().count(), |it| it.processes) {
+    for process in &live {
+        for problem in &process.status.problems {
+            let component = problem.component();
+            let consumer = match &component {
+                Some(Component::Consumer(name)) => overview.consumer(name),
+                _ => None,
+            };
+            let is_relay = matches!(component, Some(Component::Relay(_)));
+            let is_paused = consumer.is_some_and(|consumer| consumer.paused.is_some());
+            match problem.kind() {
+                // A pause, or the end of the retries, has made these reports obsolete.
+                K::HandlersFailing | K::Retrying if is_paused => {}
+                K::Retrying if consumer.is_some_and(|consumer| consumer.retrying == 0) => {}
+                // The overview finds these problems in the tables and in the broker.
+                K::Stalled | K::Behind if is_relay => {}
+                K::MessagesLost
+                | K::DeadLetters
+                | K::MessagesExpiring
+                | K::NoProcess
+                | K::Paused => {}
+                K::Settings | K::Retrying => problems.push(problem.clone()),
+                _ => {
+                    let has_problem = |other: &Process| {
+                        other.status.problems.iter().any(|own| own.is_same(problem))
+                    };
+                    let affected = live.iter().filter(|other| has_problem(other)).count();
+                    let host = &process.description.host;
+                    let place = match consumer.map_or(live.len(), |consumer| consumer.processes) {
                         ..=1 => format!("in `{host}`"),
-                        all => format!("in {count} of {all} processes, such as `{host}`"),
-                    },
-                ));
+                        all => format!("in {affected} of {all} processes, such as `{host}`"),
+                    };
+                    problems.push(problem.clone().seen_in(&place));
+                }
             }
         }
     }
     problems
 }
 
-/// The service's targets that are not among the `known` ones of this tool.
+/// Reports the service's targets that are not among the `known` targets of this tool's store.
 pub(super) fn unknown_targets(processes: &[Process], known: &[String]) -> Vec<Problem> {
     let targets = current(processes)
-        .flat_map(|it| &it.description.targets)
-        .filter(|it| !known.contains(&it.name));
+        .flat_map(|process| &process.description.targets)
+        .filter(|target| !known.contains(&target.name));
     targets
-        .map(|it| {
+        .map(|target| {
             Problem::unknown(
-                &format!("target `{}`", it.name),
+                &format!("target `{}`", target.name),
                 "the service has this target, and the store of this tool does not",
             )
         })
         .collect()
 }
 
-/// The processes that have neither stopped nor sent a heartbeat, with the id of the latest one.
+/// The problem of processes that have neither stopped nor sent a heartbeat.
+pub(super) struct Silence {
+    /// The id of the silent process that has started last.
+    pub(super) latest_process: Uuid,
+    pub(super) problem: Problem,
+}
+
+/// Reports the processes that have neither stopped nor sent a heartbeat.
 ///
-/// Others usually take their work. A person must act if no process reports anything, or if each new process falls silent.
-pub(super) fn silent(processes: &[Process]) -> Option<(Uuid, Problem)> {
-    let last_heard = processes.iter().min_by_key(|it| it.heartbeat_age)?;
-    let is_blind = !last_heard.stopped && last_heard.heartbeat_age >= Periods::current().late;
-    let is_silent = |it: &&Process| {
-        !it.stopped && !is_heard(it) && (it.heartbeat_age < RECENT || it.id == last_heard.id)
+/// Other processes usually take over their work, so the problem is only a notice. A person must act if no process
+/// sends heartbeats any more, or if each new process loses its heartbeat.
+pub(super) fn silent(processes: &[Process]) -> Option<Silence> {
+    let last_seen = processes
+        .iter()
+        .min_by_key(|process| process.heartbeat_age)?;
+    let all_are_silent = !last_seen.stopped && last_seen.heartbeat_age >= Periods::current().late;
+    let is_silent = |process: &&Process| {
+        !process.stopped
+            && !sends_heartbeats(process)
+            && (process.heartbeat_age < RECENT || process.id == last_seen.id)
     };
     let silent: Vec<_> = processes.iter().filter(is_silent).collect();
     let latest = silent.last()?;
-    let follows = |pair: &&[&Process]| {
+    // In a crash loop, each process has started after the last heartbeat of the process before it.
+    let is_restart = |pair: &&[&Process]| {
         pair[1].started_at.elapsed().unwrap_or_default() <= pair[0].heartbeat_age
     };
-    let is_loop = silent.windows(2).filter(follows).count() + 1 >= CRASH_LOOP;
+    let is_crash_loop = silent.windows(2).filter(is_restart).count() + 1 >= CRASH_LOOP;
     let host = &latest.description.host;
     let summary = match silent.len() {
         1 => format!("`{host}` sends no heartbeat, and has not stopped gracefully"),
@@ -100,12 +120,12 @@ pub(super) fn silent(processes: &[Process]) -> Option<(Uuid, Problem)> {
             "{count} processes send no heartbeat, and have not stopped gracefully, such as `{host}`"
         ),
     };
-    Some((
-        latest.id,
-        Problem::new(ProblemKind::NoProcess, summary)
+    Some(Silence {
+        latest_process: latest.id,
+        problem: Problem::new(ProblemKind::NoProcess, summary)
             .lasting(latest.heartbeat_age)
-            .notice_if(!is_blind && !is_loop),
-    ))
+            .notice_if(!all_are_silent && !is_crash_loop),
+    })
 }
 
 #[cfg(test)]
@@ -114,15 +134,15 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A process of the consumer `mails`, with the seconds since its start and since its last heartbeat.
-    pub(in crate::admin::problems) fn process((started, heard): (u64, u64)) -> Process {
+    /// Creates a process of the consumer `mails`, from the seconds since its start and since its last heartbeat.
+    pub(in crate::admin::problems) fn process((started, heartbeat_age): (u64, u64)) -> Process {
         let mut process = Process::new(
             Uuid::new_v4(),
             "shop".to_owned(),
             serde_json::from_str(r#"{"consumers": [{"name": "mails"}]}"#).unwrap(),
             SystemTime::now() - Duration::from_secs(started),
         );
-        process.heartbeat_age = Duration::from_secs(heard);
+        process.heartbeat_age = Duration::from_secs(heartbeat_age);
         process.status = Default::default();
         process
     }
@@ -130,7 +150,8 @@ pub(super) mod tests {
     #[test]
     fn a_killed_process_needs_a_person_only_if_nothing_replaces_it() {
         let needs_a_person = |all: &[(u64, u64)]| {
-            silent(&Vec::from_iter(all.iter().copied().map(process))).map(|(_, it)| !it.is_notice())
+            silent(&Vec::from_iter(all.iter().copied().map(process)))
+                .map(|silence| !silence.problem.is_notice())
         };
         assert_eq!(needs_a_person(&[(900, 20)]), None);
         assert_eq!(needs_a_person(&[(900, 40)]), Some(false));

@@ -1,10 +1,11 @@
-//! The rules for the backlog of each outbox and consumer: whether it has a process, and whether it moves.
+//! Derives problems from the backlog of each outbox and consumer: no process works on the backlog, or the backlog does
+//! not shrink.
 
 use std::time::Duration;
 
 use outbox_core::{
     Problem, ProblemKind,
-    broker::BrokerInfo,
+    broker::{BrokerInfo, ConsumerProgress},
     internal::{
         expiry,
         retries::{self, Retried},
@@ -15,105 +16,165 @@ use outbox_core::{
     store::{Backlog, Component, Process, Sample},
 };
 
-use super::processes::is_heard;
+use super::processes::sends_heartbeats;
 use crate::admin::{AuditEntry, ConsumerOverview, TargetOverview, sql::retrying::RetryingMessage};
 
-/// A pause with waiting work needs a person after this time, because it may be forgotten.
+/// After this time, a pause with waiting messages needs a person, because the pause may have been forgotten.
 const LONG_PAUSE: Duration = Duration::from_hours(1);
-/// A running consumer with fewer unread messages in the database takes all that RabbitMQ or Kafka has.
+/// If a running consumer has fewer unread messages than this in the database, its queue has room for everything that
+/// RabbitMQ or Kafka has. No backlog is then left in the broker.
 const NEARLY_EMPTY: u64 = 1000;
 
+/// The part of a consumer's backlog that this tool can count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BacklogVisibility {
+    Complete,
+    /// More messages can wait in RabbitMQ or Kafka, to which this tool has no connection.
+    Partial,
+}
+
+/// Returns the problem of an outbox whose relay is paused, has no process, is stalled, or falls behind.
 pub(super) fn of_outbox(target: &TargetOverview, processes: &[Process]) -> Option<Problem> {
-    let (component, backlog) = (Component::Relay(target.name.clone()), &target.backlog);
+    let component = Component::Relay(target.name.clone());
+    let backlog = &target.backlog;
     if let Some(pause) = &target.paused {
         return Some(paused(component, pause, backlog.waiting()));
     }
-    let relays = processes.iter().filter(|it| {
-        it.description
+    let relays = processes.iter().filter(|process| {
+        process
+            .description
             .targets
             .iter()
-            .any(|it| it.relay && it.name == target.name)
+            .any(|described| described.relay && described.name == target.name)
     });
-    // One observation does not show whether old events have just been committed. The processes have made several.
-    let is_still = match processes.iter().any(is_heard) {
-        true => report(processes, ProblemKind::Stalled, &component).is_some(),
-        false => backlog
+    // An event can look old although its long transaction has just committed, so one read cannot prove a stall. The
+    // processes have watched the outbox for longer, and their reports are preferred.
+    let is_still = if processes.iter().any(sends_heartbeats) {
+        reported_problem(processes, ProblemKind::Stalled, &component).is_some()
+    } else {
+        backlog
             .relay
             .as_ref()
-            .is_none_or(|leader| leader.per_minute == 0),
+            .is_none_or(|leader| leader.per_minute == 0)
     };
-    let flow = unattended(relays)
-        .filter(|_| backlog.relay.is_none())
-        .unwrap_or(if is_still { Flow::Still } else { Flow::Moving });
+    let flow = match unattended(relays) {
+        Some(flow) if backlog.relay.is_none() => flow,
+        _ if is_still => Flow::Still,
+        _ => Flow::Moving,
+    };
     let mut peaks = peaks(processes, None);
-    for peak in peaks.iter_mut().filter(|it| **it >= Backlog::COUNT_LIMIT) {
+    // Counting stops at the limit, so the real backlog of such a minute can have any size.
+    for peak in peaks
+        .iter_mut()
+        .filter(|peak| **peak >= Backlog::COUNT_LIMIT)
+    {
         *peak = u64::MAX;
     }
     Stage::new(component, backlog.waiting(), backlog.oldest_age?).problem(flow, &peaks)
 }
 
-/// `retrying` has the newest failure first. `is_counted` is `false` if messages can wait in a broker that this tool cannot ask.
+/// Returns the problems of a consumer's subjects, retries and backlog. `retrying` has the newest failure first.
 pub(super) fn of_consumer(
     consumer: &ConsumerOverview,
     processes: &[Process],
     retrying: &[RetryingMessage],
-    is_counted: bool,
+    visibility: BacklogVisibility,
 ) -> Vec<Problem> {
     let progress = consumer.progress.clone().unwrap_or_default();
-    let (name, count) = (&consumer.name, progress.pending + progress.ack_pending);
+    let name = &consumer.name;
+    let count = progress.pending + progress.ack_pending;
     let component = Component::Consumer(name.clone());
-    let retrying = retrying.iter().filter(|it| it.consumer == *name);
-    let error = retrying.clone().find_map(|it| it.error.as_deref());
+    let retrying = retrying.iter().filter(|message| message.consumer == *name);
+    let error = retrying
+        .clone()
+        .find_map(|message| message.error.as_deref());
+
     let mut problems = Vec::from_iter(expiry::expiring(&progress));
-    let live = processes.iter().filter(|it| it.is_live());
-    let handled = Vec::from_iter(
-        live.filter_map(|it| it.consumer(name))
-            .flat_map(|it| &it.subjects),
-    );
-    if !handled.is_empty() {
-        let unhandled = subjects::unhandled(&progress, &handled).into_iter();
-        problems.extend(unhandled.map(|subject| subjects::problem(name, subject)));
-    }
+    problems.extend(unhandled_subjects(name, &progress, processes));
     if let Some(pause) = &consumer.paused {
         problems.push(paused(component, pause, count).with_error(error));
         return problems;
     }
-    let retried = retrying.map(|it| Retried {
-        failures: it.attempts,
-        age: it.failing_for,
-        delay: it.due_in.unwrap_or_default(),
+    let retried = retrying.map(|message| Retried {
+        failures: message.attempts,
+        age: message.failing_for,
+        delay: message.due_in.unwrap_or_default(),
     });
     problems.extend(retries::problem(name, retried, error));
 
-    let own = processes.iter().filter(|it| it.consumer(name).is_some());
-    let is_idle = own
-        .clone()
-        .filter(|it| is_heard(it))
-        .all(|it| it.status.idle.contains(name));
-    let is_ordered = consumer.description.as_ref().is_some_and(|it| it.ordered);
-    let awaits_retry = consumer.retrying > 0 && (is_ordered || progress.pending == 0);
-    let is_explained = awaits_retry || progress.blocked_keys > 0;
-    let flow = match unattended(own) {
-        Some(flow) => flow,
-        // These waits have their own problems.
-        None if is_explained && (is_idle || progress.pending == 0) => return problems,
-        None if is_idle => Flow::Still,
-        None => Flow::Moving,
+    let Some(flow) = consumer_flow(consumer, &progress, processes) else {
+        return problems;
     };
-    // RabbitMQ and Kafka do not tell the age of a message. Another process can know since when messages wait.
-    let is_watched = processes.iter().any(is_heard);
+    // RabbitMQ and Kafka do not report the age of a message. Another process can know since when messages wait.
+    let is_watched = processes.iter().any(sends_heartbeats);
     let oldest = progress.oldest.or_else(|| match flow {
         Flow::Unattended(time) if !is_watched => Some(time),
         Flow::Still => Some(Periods::current().late),
-        _ => report(processes, ProblemKind::NoProcess, &component)?
+        _ => reported_problem(processes, ProblemKind::NoProcess, &component)?
             .since()?
             .elapsed()
             .ok(),
     });
-    let waiting = (is_counted || is_watched || count > 0).then_some(count);
-    let stage = Stage::new(component, waiting, oldest.unwrap_or_default());
+    // A count of zero proves nothing if neither this tool nor a process can see the broker.
+    let is_count_known = visibility == BacklogVisibility::Complete || is_watched || count > 0;
+    let stage = Stage::new(
+        component,
+        is_count_known.then_some(count),
+        oldest.unwrap_or_default(),
+    );
     problems.extend(stage.problem(flow, &peaks(processes, Some(name))));
     problems
+}
+
+/// Reports the subscribed subjects for which no live process of the consumer `name` has a handler.
+fn unhandled_subjects(
+    name: &str,
+    progress: &ConsumerProgress,
+    processes: &[Process],
+) -> Vec<Problem> {
+    let handled: Vec<_> = processes
+        .iter()
+        .filter(|process| process.is_live())
+        .filter_map(|process| process.consumer(name))
+        .flat_map(|described| &described.subjects)
+        .collect();
+    // Without a live process, every subject would look unhandled.
+    if handled.is_empty() {
+        return Vec::new();
+    }
+    let unhandled = subjects::unhandled(progress, &handled).into_iter();
+    unhandled
+        .map(|subject| subjects::problem(name, subject))
+        .collect()
+}
+
+/// Returns how the consumer's backlog moves. Returns `None` if the messages wait for a retry or behind a blocked key,
+/// because these waits are reported as separate problems.
+fn consumer_flow(
+    consumer: &ConsumerOverview,
+    progress: &ConsumerProgress,
+    processes: &[Process],
+) -> Option<Flow> {
+    let name = &consumer.name;
+    let own_processes = processes
+        .iter()
+        .filter(|process| process.consumer(name).is_some());
+    let is_idle = own_processes
+        .clone()
+        .filter(|process| sends_heartbeats(process))
+        .all(|process| process.status.idle.contains(name));
+    let is_ordered = consumer
+        .description
+        .as_ref()
+        .is_some_and(|description| description.ordered);
+    let awaits_retry = consumer.retrying > 0 && (is_ordered || progress.pending == 0);
+    let is_explained = awaits_retry || progress.blocked_keys > 0;
+    match unattended(own_processes) {
+        Some(flow) => Some(flow),
+        None if is_explained && (is_idle || progress.pending == 0) => None,
+        None if is_idle => Some(Flow::Still),
+        None => Some(Flow::Moving),
+    }
 }
 
 fn paused(component: Component, pause: &AuditEntry, waiting: u64) -> Problem {
@@ -124,37 +185,37 @@ fn paused(component: Component, pause: &AuditEntry, waiting: u64) -> Problem {
         .notice_if(is_recent || waiting == 0)
 }
 
-/// `None` if one of these processes is heard.
-fn unattended<'a>(own: impl Iterator<Item = &'a Process> + Clone) -> Option<Flow> {
-    (!own.clone().any(is_heard)).then(|| {
-        Flow::Unattended(
-            own.map(|it| it.heartbeat_age)
-                .min()
-                .unwrap_or(Duration::MAX),
-        )
-    })
+/// Returns [`Flow::Unattended`] with the age of the latest heartbeat, or `None` if one of `processes` sends heartbeats.
+fn unattended<'a>(processes: impl Iterator<Item = &'a Process> + Clone) -> Option<Flow> {
+    if processes.clone().any(sends_heartbeats) {
+        return None;
+    }
+    let latest_heartbeat = processes.map(|process| process.heartbeat_age).min();
+    Some(Flow::Unattended(latest_heartbeat.unwrap_or(Duration::MAX)))
 }
 
-fn report<'a>(
+/// Finds a problem of `component` that a process has reported with a recent heartbeat.
+fn reported_problem<'a>(
     processes: &'a [Process],
     kind: ProblemKind,
     component: &Component,
 ) -> Option<&'a Problem> {
     let mut reports = processes
         .iter()
-        .filter(|it| is_heard(it))
-        .flat_map(|it| &it.status.problems);
-    reports.find(|it| it.kind() == kind && it.component().as_ref() == Some(component))
+        .filter(|process| sends_heartbeats(process))
+        .flat_map(|process| &process.status.problems);
+    reports
+        .find(|problem| problem.kind() == kind && problem.component().as_ref() == Some(component))
 }
 
-/// The largest backlog of each recent minute, of a consumer or of the outbox.
+/// Returns the largest backlog of each recent minute, the current minute last. `None` as `consumer` means the outbox.
 fn peaks<'a>(processes: impl IntoIterator<Item = &'a Process>, consumer: Option<&str>) -> Vec<u64> {
-    let (mut peaks, now) = (vec![0; MINUTES], Sample::current_minute());
-    for sample in processes
+    let mut peaks = vec![0; MINUTES];
+    let now = Sample::current_minute();
+    let samples = processes
         .into_iter()
-        .flat_map(|it| &it.status.samples)
-        .filter(|it| it.consumer.as_deref() == consumer)
-    {
+        .flat_map(|process| &process.status.samples);
+    for sample in samples.filter(|sample| sample.consumer.as_deref() == consumer) {
         let ago = usize::try_from(now.saturating_sub(sample.minute)).unwrap_or(usize::MAX);
         if let Some(peak) = peaks.iter_mut().nth_back(ago) {
             *peak = sample.pending.max(*peak);
@@ -163,7 +224,8 @@ fn peaks<'a>(processes: impl IntoIterator<Item = &'a Process>, consumer: Option<
     peaks
 }
 
-/// Adds the backlog in RabbitMQ or Kafka, for a tool that has only the database. The runtimes report it in their heartbeats.
+/// Adds the backlog in RabbitMQ or Kafka, for a tool that has only the database. The runtimes report it in their
+/// heartbeats.
 pub(super) fn add_reported_backlog(
     consumer: &mut ConsumerOverview,
     broker: &BrokerInfo,
@@ -175,23 +237,17 @@ pub(super) fn add_reported_backlog(
     progress.stream.clone_from(&broker.kind);
     if consumer.processes == 0 || consumer.paused.is_some() || progress.pending >= NEARLY_EMPTY {
         let peaks = peaks(
-            processes.iter().filter(|it| it.is_live()),
+            processes.iter().filter(|process| process.is_live()),
             Some(&consumer.name),
         );
-        progress.pending = progress.pending.max(
-            peaks
-                .into_iter()
-                .rev()
-                .take(2)
-                .find(|peak| *peak > 0)
-                .unwrap_or(0),
-        );
+        // The current minute may have no sample yet, so the minute before it counts, too.
+        let reported = peaks.into_iter().rev().take(2).find(|peak| *peak > 0);
+        progress.pending = progress.pending.max(reported.unwrap_or(0));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use outbox_core::broker::ConsumerProgress;
 
     use super::{super::processes::tests::process, *};
 
@@ -204,9 +260,9 @@ mod tests {
             progress: Some(progress),
             ..Default::default()
         };
-        of_consumer(&consumer, processes, &[], true)
+        of_consumer(&consumer, processes, &[], BacklogVisibility::Complete)
             .iter()
-            .map(|it| (it.code(), !it.is_notice()))
+            .map(|problem| (problem.code(), !problem.is_notice()))
             .collect()
     }
 
@@ -226,7 +282,8 @@ mod tests {
 
     #[test]
     fn another_process_tells_the_age_that_the_broker_does_not_tell() {
-        let (worker, mut web) = (process((900, 800)), process((900, 1)));
+        let worker = process((900, 800));
+        let mut web = process((900, 1));
         web.description.consumers.clear();
         assert_eq!(
             codes(None, &[worker.clone(), web.clone()]),

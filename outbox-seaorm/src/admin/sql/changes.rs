@@ -1,8 +1,7 @@
-//! Operators' changes of held events.
+//! Changes held events on behalf of operators.
 
 use std::time::Duration;
 
-use HeldReason as R;
 use outbox_core::{
     error::StoreError,
     store::{HeldReason, HeldRow},
@@ -32,43 +31,50 @@ pub(crate) enum HeldChange {
     Restore,
     /// Makes a row with this reason due after this time.
     Reschedule(HeldReason, Duration),
-    /// Makes a retrying row dead.
+    /// Makes a retrying row dead. `blocks_key` says whether the target's policy lets dead events block their keys.
     DeadLetter { blocks_key: bool },
 }
 
-/// The statement that changes a row with the right reason, for the action with this `entry` in the audit log.
+impl HeldChange {
+    /// Returns the reason that a row must have for this change.
+    const fn expected_reason(self) -> HeldReason {
+        match self {
+            Self::Replay(_) | Self::ReleaseKey | Self::Discard => HeldReason::Dead,
+            Self::Cancel => HeldReason::Scheduled,
+            Self::Restore => HeldReason::Discarded,
+            Self::Reschedule(reason, _) => reason,
+            Self::DeadLetter { .. } => HeldReason::Retrying,
+        }
+    }
+}
+
+/// Returns the statement that applies `change` to the row `id`, for the action with this `entry` in the audit log. The
+/// statement changes nothing unless the row has the reason that the change expects.
 pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64) -> Statement {
-    let (now, mut values) = (store.now(), Vec::new());
+    let now = store.now();
+    let mut values = Vec::new();
     let mut due = |delay| {
         values.push(duration_micros(delay).into());
         format!("due_at = {}, changed_at = {now}", store.later())
     };
     // `due_at` of a discarded row is the time of the discard.
     let discard = format!("reason = 'discarded', blocks_key = 0, due_at = {now}");
-    let (reason, changes) = match change {
-        HeldChange::Replay(delay) => (
-            R::Dead,
-            format!("reason = 'retrying', attempts = 0, {}", due(delay)),
+    let changes = match change {
+        HeldChange::Replay(delay) => format!("reason = 'retrying', attempts = 0, {}", due(delay)),
+        HeldChange::ReleaseKey => "blocks_key = 0".to_owned(),
+        HeldChange::Discard => discard,
+        HeldChange::Cancel => format!(
+            "{discard}, timer_name = NULL, last_error = 'an operator has cancelled this scheduled event'"
         ),
-        HeldChange::ReleaseKey => (R::Dead, "blocks_key = 0".to_owned()),
-        HeldChange::Discard => (R::Dead, discard),
-        HeldChange::Cancel => (
-            R::Scheduled,
-            format!(
-                "{discard}, timer_name = NULL, last_error = 'an operator has cancelled this scheduled event'"
-            ),
-        ),
-        HeldChange::Restore => (R::Discarded, "reason = 'dead'".to_owned()),
-        HeldChange::Reschedule(reason, delay) => (reason, due(delay)),
-        // A row that later events have passed must not get its place back.
-        HeldChange::DeadLetter { blocks_key } => (
-            R::Retrying,
-            format!(
-                "reason = 'dead', changed_at = {now}, blocks_key = blocks_key * {}",
-                u8::from(blocks_key)
-            ),
+        HeldChange::Restore => "reason = 'dead'".to_owned(),
+        HeldChange::Reschedule(_, delay) => due(delay),
+        // The product can only clear `blocks_key`. A row that later events have passed must not block them again.
+        HeldChange::DeadLetter { blocks_key } => format!(
+            "reason = 'dead', changed_at = {now}, blocks_key = blocks_key * {}",
+            u8::from(blocks_key)
         ),
     };
+    let reason = change.expected_reason();
     let sql = format!(
         "UPDATE {} SET {changes}, entry = ? WHERE id = ? AND reason = '{reason}' AND {}",
         store.tables().held,
@@ -78,18 +84,15 @@ pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64)
     store.sql(&sql, values)
 }
 
-/// Runs [`statement`]. `false` if the row is gone, or has another reason.
+/// Runs [`statement`]. Returns `false` if the row no longer exists, or has another reason.
 pub(crate) async fn change(
     store: &SeaOrm,
     id: i64,
     change: HeldChange,
     entry: i64,
 ) -> Result<bool, StoreError> {
-    Ok(store
-        .execute(CHANGE, statement(store, id, change, entry))
-        .await?
-        .rows_affected()
-        == 1)
+    let update = statement(store, id, change, entry);
+    Ok(store.execute(CHANGE, update).await?.rows_affected() == 1)
 }
 
 /// Discards a scheduled event, and deletes its name.
@@ -100,7 +103,8 @@ pub(crate) async fn cancel(
 ) -> Result<bool, StoreError> {
     let is_cancelled = change(store, timer.id, HeldChange::Cancel, entry).await?;
     if let Some(name) = &timer.name {
-        // A name that a crash leaves behind leads to no scheduled row, and its next use replaces it.
+        // The two statements need no transaction. If a crash leaves the name behind, the name leads to no scheduled
+        // row, and its next use replaces it.
         let key = timer_names::key(store.service.name(), &timer.target, name);
         store
             .execute(CHANGE, timer_names::delete(store, key, timer.id))
@@ -116,29 +120,22 @@ pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreE
         "DELETE FROM {table} WHERE target = ? AND reason = 'superseded' AND message_id = ? AND {}",
         store.service.sees("service")
     );
-    store
-        .execute(
-            CHANGE,
-            store.sql(
-                &edits,
-                vec![held.target.as_str().into(), held.row.id.into()],
-            ),
-        )
-        .await?;
+    let values = vec![held.target.as_str().into(), held.row.id.into()];
+    store.execute(CHANGE, store.sql(&edits, values)).await?;
+
     let sql = format!("DELETE FROM {table} WHERE id = ? AND reason IN ('dead', 'discarded')");
-    Ok(store
-        .execute(CHANGE, store.sql(&sql, vec![held.id.into()]))
-        .await?
-        .rows_affected()
-        == 1)
+    let delete = store.sql(&sql, vec![held.id.into()]);
+    Ok(store.execute(CHANGE, delete).await?.rows_affected() == 1)
 }
 
-/// The statements that replace an event's payload, and keep the old one in another row.
+/// Returns the statements that replace an event's payload, and keep the old payload in a row with the reason
+/// `superseded`.
 pub(crate) fn edit(store: &SeaOrm, id: i64, payload: &[u8], entry: i64) -> [Statement; 2] {
     let table = &store.tables().held;
     let kept = format!("{MESSAGE}, occurred_at, service, target, attempts, held_at, changed_at");
     let keep = format!(
-        "INSERT INTO {table} (entry, reason, blocks_key, due_at, {kept}) SELECT ?, 'superseded', 0, {}, {kept} FROM {table} WHERE id = ?",
+        "INSERT INTO {table} (entry, reason, blocks_key, due_at, {kept}) SELECT ?, 'superseded', 0, {}, {kept} \
+         FROM {table} WHERE id = ?",
         store.now()
     );
     let replace = format!("UPDATE {table} SET payload = ? WHERE id = ?");

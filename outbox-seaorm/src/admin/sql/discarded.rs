@@ -7,7 +7,7 @@ use sea_orm::Value;
 
 use crate::{
     SeaOrm,
-    admin::summary::Stored,
+    admin::summary::LoadedMessage,
     db::rows::signed,
     dead_letter::{read, retention::expired_before},
     outbox::{held, rows},
@@ -15,42 +15,68 @@ use crate::{
 
 const READ: &str = "read the discarded messages";
 
-/// A row that can still be restored or read.
-pub(crate) struct Kept {
-    pub(crate) stored: Stored,
+/// A discarded message or the payload from before an edit, with the action that has set the row aside.
+pub(crate) struct RetainedRow {
+    pub(crate) stored: LoadedMessage,
     pub(crate) operator: String,
     pub(crate) reason: String,
     pub(crate) at: SystemTime,
 }
 
-/// Up to `limit` rows in `state` of the table of `last`, from that id downwards. With an `entry`, only those of that action.
+/// The parts of a query that differ between the table of held events and the table of dead letters.
+struct RetainingTable {
+    columns: String,
+    /// The table and the start of the condition. The text ends with the column that has the row's state.
+    from: String,
+    /// The column that has the row's id.
+    id: &'static str,
+    /// The column that has the time at which the row was set aside.
+    at: &'static str,
+}
+
+impl RetainingTable {
+    fn of(store: &SeaOrm, id: DeadLetterId) -> Self {
+        let tables = store.tables();
+        match id {
+            DeadLetterId::Outbox(_) => Self {
+                columns: held::columns(store),
+                from: format!("{} AS h WHERE {} AND reason", tables.held, held::own(store)),
+                id: "id",
+                at: "due_at",
+            },
+            DeadLetterId::Consumer(_) => Self {
+                columns: read::columns(store),
+                from: format!(
+                    "{} AS h WHERE {} AND state",
+                    tables.dead_letter,
+                    store.service.owns("service")
+                ),
+                id: "number",
+                at: "discarded_at",
+            },
+        }
+    }
+}
+
+/// Reads up to `limit` rows in `state`, from the id `last` downwards. The variant of `last` chooses the table: held
+/// events or the consumers' dead letters. With an `entry`, reads only the rows of that action.
 pub(crate) async fn page(
     store: &SeaOrm,
     state: &str,
     last: DeadLetterId,
     entry: Option<i64>,
     limit: u32,
-) -> Result<Vec<Kept>, StoreError> {
+) -> Result<Vec<RetainedRow>, StoreError> {
     let tables = store.tables();
-    let (columns, from, id, at, number) = match last {
-        DeadLetterId::Outbox(id) => (
-            held::columns(store),
-            format!("{} AS h WHERE {} AND reason", tables.held, held::own(store)),
-            "id",
-            "due_at",
-            id.into(),
-        ),
-        DeadLetterId::Consumer(number) => (
-            read::columns(store),
-            format!(
-                "{} AS h WHERE {} AND state",
-                tables.dead_letter,
-                store.service.owns("service")
-            ),
-            "number",
-            "discarded_at",
-            signed(number),
-        ),
+    let RetainingTable {
+        columns,
+        from,
+        id,
+        at,
+    } = RetainingTable::of(store, last);
+    let number = match last {
+        DeadLetterId::Outbox(id) => id.into(),
+        DeadLetterId::Consumer(number) => signed(number),
     };
     let of_action = |column| {
         format!(
@@ -59,7 +85,8 @@ pub(crate) async fn page(
         )
     };
     let sql = format!(
-        "SELECT {columns}, {}, {}, {} AS kept_at FROM {from} = '{state}' AND {at} > {} AND {id} <= ?{} ORDER BY {id} DESC LIMIT {limit}",
+        "SELECT {columns}, {}, {}, {} AS kept_at FROM {from} = '{state}' AND {at} > {} AND {id} <= ?{} \
+         ORDER BY {id} DESC LIMIT {limit}",
         of_action("operator"),
         of_action("reason"),
         store.micros(at),
@@ -70,12 +97,11 @@ pub(crate) async fn page(
     store
         .fetch(READ, store.sql(&sql, values), |row| {
             let stored = match last {
-                DeadLetterId::Outbox(_) => Stored::Event(rows::held(row)?),
-                DeadLetterId::Consumer(_) => {
-                    read::letter(store, row).map(|(number, it)| Stored::Letter(number, it))?
-                }
+                DeadLetterId::Outbox(_) => LoadedMessage::Event(rows::held(row)?),
+                DeadLetterId::Consumer(_) => read::letter(store, row)
+                    .map(|(number, letter)| LoadedMessage::Letter(number, letter))?,
             };
-            Ok(Kept {
+            Ok(RetainedRow {
                 stored,
                 operator: row.get("action_operator")?,
                 reason: row.get("action_reason")?,
@@ -85,8 +111,8 @@ pub(crate) async fn page(
         .await
 }
 
-/// The highest id of each table.
-pub(crate) const ENDS: [DeadLetterId; 2] = [
+/// The highest possible id of each table, at which [`page`] begins to read that table.
+pub(crate) const HIGHEST_IDS: [DeadLetterId; 2] = [
     DeadLetterId::Outbox(i64::MAX),
     DeadLetterId::Consumer(u64::MAX),
 ];

@@ -1,4 +1,4 @@
-//! When consumers have handled messages, as the inbox shows.
+//! Counts the messages that consumers have handled per minute, from the rows of the inbox.
 
 use outbox_core::{error::StoreError, store::RuntimeStore};
 
@@ -6,6 +6,8 @@ use crate::{SeaOrm, db::clock::time_micros, state::handled_counts::BUCKET};
 
 const HANDLED: &str = "look for handled messages";
 
+/// Returns the throughput of the service's consumers in the last hour. The store remembers earlier counts, so each call
+/// reads only the recent rows.
 pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
     let now = time_micros(store.current_time().await?);
     let since = store.inner.handled.lock().incomplete_since(now);
@@ -21,14 +23,13 @@ pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreEr
         time = store.time_parameter(),
     );
     let statement = store.sql(&sql, vec![since.into(), now.into()]);
-    let read = store.fetch(HANDLED, statement, |row| {
-        Ok((
-            (row.get("consumer")?, row.get("bucket")?),
-            row.get("count")?,
-        ))
-    });
-    let read = read.await?;
-    let minutes = store.inner.handled.lock().update(now, read);
+    let counts = store
+        .fetch(HANDLED, statement, |row| {
+            let key = (row.get("consumer")?, row.get("bucket")?);
+            Ok((key, row.get("count")?))
+        })
+        .await?;
+    let minutes = store.inner.handled.lock().update(now, counts);
     let own = minutes.into_iter().filter_map(|((consumer, ago), count)| {
         Some(Throughput {
             consumer: store.service.unqualify(&consumer)?.to_owned(),
@@ -39,18 +40,18 @@ pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreEr
     Ok(own.collect())
 }
 
-/// How many messages a consumer has handled within one minute.
+/// The number of messages that a consumer has handled within one minute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Throughput {
     /// The name of the consumer.
     pub(crate) consumer: String,
-    /// How many whole minutes ago. 0 stands for the last sixty seconds.
+    /// The age of the minute, in whole minutes. 0 stands for the last sixty seconds.
     pub(crate) minutes_ago: u32,
     /// The number of messages.
     pub(crate) count: u64,
 }
 
 impl Throughput {
-    /// One call reads at most so many messages, the latest ones.
+    /// The most inbox rows that one call of [`by_minute`] reads. The call reads the latest rows.
     pub(crate) const LIMIT: u64 = 100_000;
 }

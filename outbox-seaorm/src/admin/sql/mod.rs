@@ -1,4 +1,4 @@
-//! The statements that only operators need.
+//! Contains the statements that only the administration API runs.
 
 pub(crate) mod changes;
 pub(crate) mod discarded;

@@ -1,9 +1,10 @@
-//! The progress of replays with a rate. It follows from their entries in the audit log, and from the rows that still wait.
+//! Records and reads the progress of replays with a rate. The progress follows from a replay's entry in the audit log,
+//! and from the rows that still wait for their turn.
 
 use std::time::{Duration, SystemTime};
 
 use outbox_core::{error::StoreError, serde_time};
-use sea_orm::{Statement, Value};
+use sea_orm::{DbErr, Statement, Value};
 use serde::Serialize;
 
 use crate::{
@@ -13,8 +14,9 @@ use crate::{
     db::{
         clock::Clock,
         dialect::{binds, padded},
-        rows::signed,
+        rows::{Row, signed},
         system_transaction::SystemTransaction,
+        tables::Table,
     },
     dead_letter::replay::schedule,
     outbox::held,
@@ -24,61 +26,62 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Replay {
-    /// Its number: that of its entry in the audit log.
+    /// The replay's number, which is the number of its entry in the audit log.
     pub id: i64,
-    /// The operator who started it.
+    /// The operator who started the replay.
     pub operator: String,
     /// The operator's reason.
     pub reason: String,
-    /// Its dead letters, such as `dead letters of shipping`.
+    /// A description of the replay's dead letters, such as `dead letters of shipping`.
     pub subject: String,
-    /// When it was started.
+    /// The time at which the replay was started.
     #[serde(with = "serde_time")]
     pub started_at: SystemTime,
     /// The most dead letters that are replayed per second.
     pub per_second: u32,
-    /// The number of dead letters in its plan.
+    /// The number of dead letters in the replay's plan.
     pub planned: u64,
-    /// How many were replayed.
+    /// The number of dead letters that were replayed.
     pub replayed: u64,
-    /// How many were gone when it started.
+    /// The number of planned dead letters that no longer existed when the replay started.
     pub skipped: u64,
-    /// Whether it runs.
+    /// The state of the replay.
     pub state: ReplayState,
-    /// How long ago it last replayed a dead letter, or was started.
+    /// The time since the replay last replayed a dead letter, or since its start.
     #[serde(with = "serde_time")]
     pub idle: Duration,
 }
 
 impl Replay {
-    /// How many dead letters have had their turn.
+    /// Returns the number of dead letters that have been replayed or skipped.
     #[must_use]
     pub const fn position(&self) -> u64 {
         self.replayed + self.skipped
     }
 }
 
-/// Whether a replay runs.
+/// The state of a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayState {
-    /// Its canary runs, or dead letters wait for their turn.
+    /// The canary runs, or dead letters wait for their turn.
     Running,
     /// All dead letters have had their turn.
     Done,
-    /// It has stopped for this reason. The other dead letters are unchanged.
+    /// The replay has stopped for this reason. The remaining dead letters are unchanged.
     Stopped(String),
 }
 
 const READ: &str = "read the replays";
 const WRITE: &str = "record a replay";
-/// How many of the latest replays are listed.
+/// The number of replays that [`list`] returns.
 const LISTED: usize = 20;
-/// The caller of a replay has ended if it has not scheduled a letter for so long.
+/// A replay that is still being started after this idle time counts as interrupted: the operator's process has ended
+/// before it has scheduled all letters.
 const ABANDONED: Duration = Duration::from_secs(60);
 
-/// Makes an entry that of a replay.
+/// Marks an audit entry as a replay, with the number of planned letters and the rate.
 pub(crate) async fn start(
     store: &SeaOrm,
     entry: i64,
@@ -90,24 +93,20 @@ pub(crate) async fn start(
         store.tables().audit_log,
         store.dialect().now(&Clock::Database)
     );
+    let values = vec![
+        signed(planned as u64),
+        signed(per_second.into()),
+        entry.into(),
+    ];
     store
-        .execute(
-            WRITE,
-            store.sql(
-                &sql,
-                vec![
-                    signed(planned as u64),
-                    signed(per_second.into()),
-                    entry.into(),
-                ],
-            ),
-        )
+        .execute(WRITE, store.sql(&sql, values))
         .await
         .map(drop)
 }
 
-/// The statement that counts scheduled letters. It changes no row if the replay was stopped.
-pub(crate) fn count(store: &SeaOrm, entry: i64, scheduled: usize) -> Statement {
+/// Returns the statement that adds to the number of scheduled letters. The statement changes no row if the replay was
+/// stopped.
+pub(crate) fn count_scheduled(store: &SeaOrm, entry: i64, scheduled: usize) -> Statement {
     let sql = format!(
         "UPDATE {} SET scheduled = scheduled + ? WHERE id = ? AND state = 'started'",
         store.tables().audit_log
@@ -115,22 +114,26 @@ pub(crate) fn count(store: &SeaOrm, entry: i64, scheduled: usize) -> Statement {
     store.sql(&sql, vec![signed(scheduled as u64), entry.into()])
 }
 
-/// The conditions for the letters and for the events that wait for their turn in the replay `entry`.
-fn waiting(store: &SeaOrm, entry: &str) -> [String; 2] {
-    [
-        format!("paced_by = {entry}"),
-        format!(
-            "{} AND reason = 'retrying' AND due_at > {} AND entry = {entry}",
-            held::own(store),
-            store.statement_time()
-        ),
-    ]
+/// Returns the condition for the consumers' dead letters that wait for their turn in the replay `entry`.
+fn waiting_letters(entry: &str) -> String {
+    format!("paced_by = {entry}")
 }
 
-/// The latest replays, or the one with this number.
+/// Returns the condition for the held events that wait for their turn in the replay `entry`.
+fn waiting_events(store: &SeaOrm, entry: &str) -> String {
+    format!(
+        "{} AND reason = 'retrying' AND due_at > {} AND entry = {entry}",
+        held::own(store),
+        store.statement_time()
+    )
+}
+
+/// Lists the latest replays, or only the replay with this number.
 pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>, StoreError> {
-    let (tables, dialect, [letters, events]) =
-        (store.tables(), store.dialect(), waiting(store, "j.id"));
+    let tables = store.tables();
+    let dialect = store.dialect();
+    let letters = waiting_letters("j.id");
+    let events = waiting_events(store, "j.id");
     let sql = format!(
         "SELECT {}, per_second, planned, scheduled, {} - {} AS idle, \
          (SELECT COUNT(*) FROM {} WHERE {letters}) + (SELECT COUNT(*) FROM {} WHERE {events}) AS waiting \
@@ -144,108 +147,144 @@ pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>,
         store.service.owns("j.service"),
         id.map_or("", |_| " AND j.id = ?")
     );
-    store
-        .fetch(
-            READ,
-            store.sql(&sql, Vec::from_iter(id.map(Value::from))),
-            |row| {
-                let (entry, idle) = (log::entry(row)?, row.get("idle")?);
-                let [planned, scheduled, waiting]: [u64; 3] = [
-                    row.get("planned")?,
-                    row.get("scheduled")?,
-                    row.get("waiting")?,
-                ];
-                Ok(Replay {
-                    id: entry.id,
-                    operator: entry.operator,
-                    reason: entry.reason,
-                    subject: entry.subject,
-                    started_at: entry.at,
-                    per_second: row.get("per_second")?,
-                    planned,
-                    replayed: scheduled.saturating_sub(waiting),
-                    skipped: match entry.state {
-                        AuditState::Done => planned.saturating_sub(scheduled),
-                        _ => 0,
-                    },
-                    state: match entry.state {
-                        _ if waiting > 0 => ReplayState::Running,
-                        AuditState::Done => ReplayState::Done,
-                        AuditState::Failed => ReplayState::Stopped(entry.result),
-                        AuditState::Started if idle < ABANDONED => ReplayState::Running,
-                        AuditState::Started => {
-                            ReplayState::Stopped("it was interrupted: start it again".to_owned())
-                        }
-                    },
-                    idle,
-                })
-            },
-        )
-        .await
+    let statement = store.sql(&sql, Vec::from_iter(id.map(Value::from)));
+    store.fetch(READ, statement, read_replay).await
 }
 
-/// Makes dead letters of the rows that wait for their turn.
-pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreError> {
-    let (tables, [letters, events]) = (store.tables(), waiting(store, "?"));
-    let kinds = [
-        (
-            &tables.dead_letter,
-            "number",
-            letters,
-            schedule::WITHDRAW,
-            "consumer",
-        ),
-        (&tables.held, "id", events, "reason = 'dead'", "outbox"),
-    ];
-    for (table, id, condition, changes, prefix) in kinds {
-        let select = format!(
-            "SELECT {id} FROM {table} WHERE {condition} LIMIT 512{}",
-            store.dialect().for_update()
-        );
-        loop {
-            let tx = SystemTransaction::begin(store, WRITE).await?;
-            let ids: Vec<i64> = tx
-                .fetch(store.sql(&select, vec![entry.into()]), |row| row.get(id))
-                .await?;
-            if ids.is_empty() {
-                tx.rollback().await;
-                break;
+fn read_replay(row: Row<'_>) -> Result<Replay, DbErr> {
+    let entry = log::entry(row)?;
+    let idle = row.get("idle")?;
+    let planned: u64 = row.get("planned")?;
+    let scheduled: u64 = row.get("scheduled")?;
+    let waiting: u64 = row.get("waiting")?;
+    Ok(Replay {
+        id: entry.id,
+        operator: entry.operator,
+        reason: entry.reason,
+        subject: entry.subject,
+        started_at: entry.at,
+        per_second: row.get("per_second")?,
+        planned,
+        replayed: scheduled.saturating_sub(waiting),
+        skipped: match entry.state {
+            AuditState::Done => planned.saturating_sub(scheduled),
+            _ => 0,
+        },
+        state: match entry.state {
+            // The audit entry is done once all letters have due times. The replay runs until the last one is taken.
+            _ if waiting > 0 => ReplayState::Running,
+            AuditState::Done => ReplayState::Done,
+            AuditState::Failed => ReplayState::Stopped(entry.result),
+            AuditState::Started if idle < ABANDONED => ReplayState::Running,
+            AuditState::Started => {
+                ReplayState::Stopped("it was interrupted: start it again".to_owned())
             }
-            let list = binds(padded(&ids).count());
-            let references = padded(&ids)
-                .map(|id| format!("{prefix}:{id}").into())
-                .chain([entry.into()])
-                .collect();
-            let rows = format!("UPDATE {table} SET {changes} WHERE {id} IN ({list})");
-            let messages = format!(
-                "UPDATE {} SET state = 'skipped' WHERE reference IN ({list}) AND entry = ?",
-                tables.audit_message
-            );
-            let count = format!(
-                "UPDATE {} SET scheduled = scheduled - ? WHERE id = ?",
-                tables.audit_log
-            );
-            let statements = vec![
-                store.sql(&rows, padded(&ids).map(|id| (*id).into()).collect()),
-                store.sql(&messages, references),
-                store.sql(&count, vec![signed(ids.len() as u64), entry.into()]),
-            ];
-            tx.execute_all(statements).await?;
-            tx.commit().await?;
-        }
-    }
-    Ok(())
+        },
+        idle,
+    })
 }
 
-/// The messages of a replay after a position, each with the error of its failed attempts.
+/// The rows of one table that wait for their turn in a replay, and the way to make them dead letters again.
+struct Withdrawal<'a> {
+    table: &'a Table,
+    /// The column that has the row's id.
+    id: &'static str,
+    condition: String,
+    /// The assignments that make a row a dead letter again.
+    changes: &'static str,
+    /// The start of a row's id in the audit log, such as `consumer` in `consumer:42`.
+    prefix: &'static str,
+}
+
+/// Makes dead letters again of the rows that wait for their turn in the replay `entry`.
+pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreError> {
+    let tables = store.tables();
+    let letters = Withdrawal {
+        table: &tables.dead_letter,
+        id: "number",
+        condition: waiting_letters("?"),
+        changes: schedule::WITHDRAW,
+        prefix: "consumer",
+    };
+    let events = Withdrawal {
+        table: &tables.held,
+        id: "id",
+        condition: waiting_events(store, "?"),
+        changes: "reason = 'dead'",
+        prefix: "outbox",
+    };
+    withdraw_rows(store, entry, letters).await?;
+    withdraw_rows(store, entry, events).await
+}
+
+/// Withdraws a page of rows per transaction. Each transaction also records its rows as skipped in the audit log.
+async fn withdraw_rows(
+    store: &SeaOrm,
+    entry: i64,
+    withdrawal: Withdrawal<'_>,
+) -> Result<(), StoreError> {
+    let Withdrawal {
+        table,
+        id,
+        condition,
+        changes,
+        prefix,
+    } = withdrawal;
+    let tables = store.tables();
+    let select = format!(
+        "SELECT {id} FROM {table} WHERE {condition} LIMIT 512{}",
+        store.dialect().for_update()
+    );
+    loop {
+        let tx = SystemTransaction::begin(store, WRITE).await?;
+        let ids: Vec<i64> = tx
+            .fetch(store.sql(&select, vec![entry.into()]), |row| row.get(id))
+            .await?;
+        if ids.is_empty() {
+            tx.rollback().await;
+            return Ok(());
+        }
+        let list = binds(padded(&ids).count());
+        let references = padded(&ids)
+            .map(|id| format!("{prefix}:{id}").into())
+            .chain([entry.into()])
+            .collect();
+        let rows = format!("UPDATE {table} SET {changes} WHERE {id} IN ({list})");
+        let messages = format!(
+            "UPDATE {} SET state = 'skipped' WHERE reference IN ({list}) AND entry = ?",
+            tables.audit_message
+        );
+        let count = format!(
+            "UPDATE {} SET scheduled = scheduled - ? WHERE id = ?",
+            tables.audit_log
+        );
+        let statements = vec![
+            store.sql(&rows, padded(&ids).map(|id| (*id).into()).collect()),
+            store.sql(&messages, references),
+            store.sql(&count, vec![signed(ids.len() as u64), entry.into()]),
+        ];
+        tx.execute_all(statements).await?;
+        tx.commit().await?;
+    }
+}
+
+/// A message that a replay has scheduled.
+pub(crate) struct ReplayRow {
+    pub(crate) message: AuditedMessage,
+    /// The error in the attempt log, if an attempt of the message has failed.
+    pub(crate) last_error: Option<String>,
+}
+
+/// Lists up to `limit` scheduled messages of the replay `entry`, after the position `after`.
 pub(crate) async fn messages(
     store: &SeaOrm,
     entry: i64,
     after: u64,
     limit: u32,
-) -> Result<Vec<(AuditedMessage, Option<String>)>, StoreError> {
+) -> Result<Vec<ReplayRow>, StoreError> {
     let sql = format!(
-        "SELECT {}, a.last_error FROM {} LEFT JOIN {} AS a ON a.message_id = m.attempt_id AND a.consumer = m.consumer AND a.attempts > 0 \
+        "SELECT {}, a.last_error FROM {} LEFT JOIN {} AS a ON a.message_id = m.attempt_id \
+         AND a.consumer = m.consumer AND a.attempts > 0 \
          WHERE m.entry = ? AND m.ordinal > ? AND m.state = 'changed' ORDER BY m.ordinal LIMIT ?",
         log::MESSAGE_COLUMNS,
         store.own_audited_messages(),
@@ -257,26 +296,38 @@ pub(crate) async fn messages(
     );
     store
         .fetch(READ, statement, |row| {
-            Ok((log::message(store, row)?, row.get("last_error")?))
+            Ok(ReplayRow {
+                message: log::message(store, row)?,
+                last_error: row.get("last_error")?,
+            })
         })
         .await
 }
 
-/// Whether a letter is replaying, and its last error. `None` if it was deleted.
-pub(crate) async fn letter_state(
-    store: &SeaOrm,
-    number: u64,
-) -> Result<Option<(bool, String)>, StoreError> {
+/// The state of a consumer's dead letter after its replay was scheduled.
+pub(crate) enum LetterState {
+    /// The letter was deleted, as it is when the handler succeeds.
+    Deleted,
+    Replaying,
+    /// The letter is no longer replaying, and has this error.
+    Failed(String),
+}
+
+pub(crate) async fn letter_state(store: &SeaOrm, number: u64) -> Result<LetterState, StoreError> {
     let sql = format!(
         "SELECT state, error FROM {} WHERE number = ? AND state <> 'deleted'",
         store.tables().dead_letter
     );
-    store
+    let state = store
         .fetch_one(READ, store.sql(&sql, vec![signed(number)]), |row| {
-            Ok((
-                row.get::<String>("state")? == "replaying",
-                row.get("error")?,
-            ))
+            let is_replaying = row.get::<String>("state")? == "replaying";
+            let error = row.get("error")?;
+            Ok(if is_replaying {
+                LetterState::Replaying
+            } else {
+                LetterState::Failed(error)
+            })
         })
-        .await
+        .await?;
+    Ok(state.unwrap_or(LetterState::Deleted))
 }

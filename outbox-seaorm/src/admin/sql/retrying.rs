@@ -1,4 +1,4 @@
-//! The messages in the attempt log that wait for a retry.
+//! Lists the messages in the attempt log that wait for a retry, and records an operator's request for such a message.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::SeaOrm;
 const LIST: &str = "list the messages that wait for a retry";
 const REQUEST: &str = "request the next delivery of a message";
 
+/// Lists the retrying messages of one consumer or of the whole service, the latest failure first.
 pub(crate) async fn list(
     store: &SeaOrm,
     consumer: Option<&str>,
@@ -52,62 +53,74 @@ pub(crate) async fn list(
         .await
 }
 
+/// The state of the message for which [`request`] was called.
+pub(crate) enum RequestOutcome {
+    /// The message waits for its retry. The caller ends the delay with this receipt.
+    Delayed { receipt: String },
+    /// The message has no delay to end: an attempt is running, or the request has already had its effect.
+    NotDelayed,
+    /// The attempt log has no row for the message.
+    NotFound,
+}
+
+/// Records an operator's request in the attempt log. The message's next delivery finds the request, and carries it out.
 pub(crate) async fn request(
     store: &SeaOrm,
     consumer: &str,
     id: Uuid,
     request: OperatorRequest,
-) -> Result<Option<Option<String>>, StoreError> {
-    let (table, this) = (&store.tables().attempt, "message_id = ? AND consumer = ?");
+) -> Result<RequestOutcome, StoreError> {
+    let table = &store.tables().attempt;
+    let condition = "message_id = ? AND consumer = ?";
     let request = match request {
         OperatorRequest::Retry => "retry",
         OperatorRequest::DeadLetter => "dead-letter",
     };
     let values: Vec<Value> = vec![id.into(), store.service.qualify(consumer).into()];
     let select = store.sql(
-        &format!("SELECT receipt FROM {table} WHERE {this}"),
+        &format!("SELECT receipt FROM {table} WHERE {condition}"),
         values.clone(),
     );
     let sql = format!(
-        "UPDATE {table} SET request = '{request}', next_attempt_at = CASE WHEN next_attempt_at IS NOT NULL THEN {} END WHERE {this}",
+        "UPDATE {table} SET request = '{request}', next_attempt_at = CASE WHEN next_attempt_at IS NOT NULL THEN {} \
+         END WHERE {condition}",
         store.now()
     );
-    if store
-        .execute(REQUEST, store.sql(&sql, values))
-        .await?
-        .rows_affected()
-        == 0
-    {
-        return Ok(None);
+    let updated = store.execute(REQUEST, store.sql(&sql, values)).await?;
+    if updated.rows_affected() == 0 {
+        return Ok(RequestOutcome::NotFound);
     }
-    // The row can be gone because the request has had its effect.
+    // The row can already be deleted, because the request has had its effect.
     let receipt = store
         .fetch_one(REQUEST, select, |row| row.get("receipt"))
         .await?;
-    Ok(Some(receipt.flatten()))
+    Ok(match receipt.flatten() {
+        Some(receipt) => RequestOutcome::Delayed { receipt },
+        None => RequestOutcome::NotDelayed,
+    })
 }
 
 /// A message in the attempt log that has failed, and is neither handled nor dead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RetryingMessage {
-    /// Its consumer.
+    /// The message's consumer.
     pub(crate) consumer: String,
-    /// Its [key](MessageKey::id_in_source) in the attempt log.
+    /// The id under which the attempt log knows the message. This id depends on the message's source and on its own id.
     pub(crate) attempt_id: Uuid,
-    /// Its id.
+    /// The message's own id.
     pub(crate) message_id: Uuid,
     /// The event's stable name.
     pub(crate) event_type: String,
     /// The ordering key.
     pub(crate) key: Option<String>,
-    /// Counted failures.
+    /// The number of failures that count as attempts.
     pub(crate) attempts: u32,
-    /// Failures that do not count, because the handler waits for something.
+    /// The number of failures that do not count as attempts, because the handler waits for something.
     pub(crate) waits: u32,
     /// The last error.
     pub(crate) error: Option<String>,
-    /// How long ago it first failed.
+    /// The time since the message's first failure.
     pub(crate) failing_for: Duration,
-    /// The time until its redelivery. `None` while an attempt runs.
+    /// The time until the message's redelivery. `None` while an attempt runs.
     pub(crate) due_in: Option<Duration>,
 }

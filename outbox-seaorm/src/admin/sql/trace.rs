@@ -1,4 +1,4 @@
-//! Looking for a message by its id.
+//! Searches the tables for a message, by its id or by its ordering key.
 
 use std::time::SystemTime;
 
@@ -20,9 +20,19 @@ use crate::{
 
 const TRACE: &str = "look for a message";
 
-/// Selects the events that meet `condition` from each outbox, and from `held`, which selects rows of the held table. Neither has
-/// an index on ids. One statement reads all, because rows move between them.
-fn waiting(store: &SeaOrm, condition: &str, held: &str) -> (String, usize) {
+/// A `UNION` of one `SELECT` per table.
+struct UnionQuery {
+    sql: String,
+    /// The number of tables. The caller binds the parameters of its condition once per table.
+    tables: usize,
+}
+
+/// Returns the query for the events that meet `condition`, in the held table and in each outbox. `held` is a clause that
+/// chooses the held rows to search.
+///
+/// No table has an index on message ids, so the query limits the rows that it searches. One statement reads all tables,
+/// because separate statements could miss a row that moves between two tables.
+fn waiting_events(store: &SeaOrm, condition: &str, held: &str) -> UnionQuery {
     const COLUMNS: &str = "message_id, event_type, ordering_key, occurred_at, service";
     let select = |own: &str, rows: String| {
         format!(
@@ -41,7 +51,10 @@ fn waiting(store: &SeaOrm, condition: &str, held: &str) -> (String, usize) {
         .extend(outboxes.map(|(_, table)| {
             select("NULL, NULL", format!("{COLUMNS} FROM {table} ORDER BY seq"))
         }));
-    (parts.join(" UNION ALL "), parts.len())
+    UnionQuery {
+        sql: parts.join(" UNION ALL "),
+        tables: parts.len(),
+    }
 }
 
 fn read_waiting(row: Row<'_>) -> Result<WaitingMessage, DbErr> {
@@ -55,6 +68,7 @@ fn read_waiting(row: Row<'_>) -> Result<WaitingMessage, DbErr> {
     })
 }
 
+/// Reads the rows of the message `id` in the outboxes, the queues, the audit log and the inbox.
 pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, StoreError> {
     let Tables {
         queue,
@@ -63,7 +77,7 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
         ..
     } = store.tables();
     let mut found = MessageTrace::default();
-    let (sql, tables) = waiting(store, "message_id = ?", "ORDER BY id DESC");
+    let UnionQuery { sql, tables } = waiting_events(store, "message_id = ?", "ORDER BY id DESC");
     let statement = store.sql(&sql, vec![id.into(); tables]);
     let places = store.fetch(TRACE, statement, |row| {
         Ok((row.get("id")?, read_waiting(row)?))
@@ -75,7 +89,7 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
         }
     }
 
-    // Rather few messages wait, and there is no index on ids here either.
+    // The queues have no index on message ids. Usually few messages wait, and the limit bounds the search.
     let sql = format!(
         "SELECT consumer, {} AS since FROM (\
            SELECT q.consumer, m.stored_at, m.message_id FROM {queue} AS q JOIN {queue_message} AS m ON m.queue = q.name \
@@ -85,13 +99,19 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
         store.service.owns("q.service")
     );
     let queued = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
-        Ok((row.get("consumer")?, row.get("since")?))
+        Ok(ConsumerWait {
+            consumer: row.get("consumer")?,
+            since: row.get("since")?,
+        })
     });
     found.queued = queued.await?;
     let replays = read::select(store, "replaying", "message_id = ?", vec![id.into()]).await?;
     found
         .queued
-        .extend(replays.into_iter().map(|(_, it)| (it.consumer, it.dead_at)));
+        .extend(replays.into_iter().map(|(_, letter)| ConsumerWait {
+            consumer: letter.consumer,
+            since: letter.dead_at,
+        }));
 
     let sql = format!(
         "SELECT {} FROM {} WHERE m.message_id = ? AND m.state = 'changed' ORDER BY j.id",
@@ -107,7 +127,8 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
         store.micros("processed_at")
     );
     let handled = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
-        let (consumer, handled_at) = (row.get::<String>("consumer")?, row.get("handled_at")?);
+        let consumer: String = row.get("consumer")?;
+        let handled_at = row.get("handled_at")?;
         let own = store.service.unqualify(&consumer).map(str::to_owned);
         Ok(own.map(|consumer| ConsumerTrace {
             consumer,
@@ -118,7 +139,8 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
     Ok(found)
 }
 
-/// Only the held table has an index on keys.
+/// Finds the events with this ordering key that are held or wait in an outbox. Only the held table has an index on
+/// keys, so only its rows are narrowed before the limit applies.
 pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMessage>, StoreError> {
     let targets = store.tables().outboxes();
     let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
@@ -127,7 +149,7 @@ pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMes
         "WHERE target IN ({}) AND blocks_key IN (0, 1) AND reason NOT IN ('discarded', 'superseded') AND {has_key}",
         binds(values.len())
     );
-    let (sql, tables) = waiting(store, &has_key, &held);
+    let UnionQuery { sql, tables } = waiting_events(store, &has_key, &held);
     values.extend(vec![Value::from(key); 1 + tables]);
     store
         .fetch(
@@ -141,16 +163,23 @@ pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMes
 /// The rows of a message in a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MessageTrace {
-    /// Its row in an outbox.
+    /// The message's row in an outbox.
     pub(crate) waiting: Option<WaitingMessage>,
-    /// Its held rows.
+    /// The message's held rows.
     pub(crate) held: Vec<HeldRow>,
-    /// The consumers for which it waits in this database, and since when.
-    pub(crate) queued: Vec<(String, SystemTime)>,
+    /// The consumers for which the message waits in a queue or as a replay.
+    pub(crate) queued: Vec<ConsumerWait>,
     /// The result of each consumer.
     pub(crate) consumers: Vec<ConsumerTrace>,
-    /// The actions of operators that have changed or read it.
+    /// The actions of operators that have changed or read the message.
     pub(crate) changes: Vec<AuditEntry>,
+}
+
+/// The wait of a message for one consumer in this database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ConsumerWait {
+    pub(crate) consumer: String,
+    pub(crate) since: SystemTime,
 }
 
 /// The result of one consumer for a message.
@@ -158,21 +187,21 @@ pub(crate) struct MessageTrace {
 pub(crate) struct ConsumerTrace {
     /// The consumer.
     pub(crate) consumer: String,
-    /// When it handled the message.
+    /// The time at which the consumer handled the message.
     pub(crate) handled_at: Option<SystemTime>,
 }
 
 /// A message in the outbox, or a held one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WaitingMessage {
-    /// Its id.
+    /// The message's id.
     pub(crate) id: Uuid,
     /// The event's stable name.
     pub(crate) event_type: String,
     /// The ordering key.
     pub(crate) key: Option<String>,
-    /// When it was written.
+    /// The time at which the event was written to the outbox.
     pub(crate) since: SystemTime,
-    /// Why it is held. `None` if it is in the outbox.
+    /// The reason why the event is held. `None` if the event is in the outbox.
     pub(crate) held: Option<HeldReason>,
 }
