@@ -72,14 +72,14 @@ impl Test {
                 if let Some(jump) = jump {
                     // The clock counts whole microseconds.
                     self.clock.advance(jump.max(Duration::from_micros(1)));
-                    store.look();
+                    store.wake_consumers();
                     jumped_at = Instant::now();
                     if end.is_some() {
                         progress_at = jumped_at;
                     }
                 }
             } else if !left.running && woken_at.elapsed() > WAKE_EVERY {
-                store.look();
+                store.wake_consumers();
                 woken_at = Instant::now();
             }
             if progress_at.elapsed() > Periods::current().settle || jumped_at.elapsed() > LONGEST {

@@ -45,7 +45,7 @@ async fn deleted_rows_are_made_again(database: Database) {
             empty(&world, tables).await;
             world.publish(&of_one_key([number])).await;
             // Without notifications, the consumer looks only every few seconds.
-            world.bus.store().look();
+            world.bus.store().wake_consumers();
             world.until_effects(number).await;
             world.settle(&running).await;
         }

@@ -194,7 +194,7 @@ impl World {
 
     pub(super) async fn advance(&self, time: Duration) {
         self.clock.advance(time + Duration::from_millis(1));
-        self.bus.store().look();
+        self.bus.store().wake_consumers();
         if let Some(nats) = &self.nats {
             nats.delayed.redeliver_until(self.clock.now()).await;
         }

@@ -1,5 +1,5 @@
-//! A test's view of a store, and the faults that it can cause. No part of the public interface: the module `testing` of the
-//! crate `outbox` is.
+//! Lets tests inspect a store and cause faults in it. This module is no part of the public interface. Users have the
+//! module `testing` of the crate `outbox`.
 
 use std::time::Duration;
 
@@ -25,30 +25,31 @@ pub use crate::{
     state::faults::Faults,
 };
 
-const LOOK: &str = "look for unfinished work";
+const FIND_UNFINISHED: &str = "look for unfinished work";
 
 /// The work that is not done yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
-    /// Events in the outboxes.
+    /// The number of events in the outboxes.
     pub events: i64,
-    /// Events that are held, except dead ones, those that wait for a dead one, and periods of schedules that are not due.
+    /// The number of held events. Dead events, events that wait for a dead event, and periods of schedules that are not
+    /// due do not count.
     pub held: i64,
-    /// Messages that wait for their consumers, except those that wait for a dead one.
+    /// The number of messages that wait for their consumers. Messages that wait for a dead letter do not count.
     pub messages: i64,
-    /// Whether a message was in flight during the statement.
+    /// `true` if a message was in flight during the statement.
     pub running: bool,
-    /// Whether something can continue without the clock.
+    /// `true` if some work can continue without an advance of the clock.
     pub has_work: bool,
-    /// How long until the next delayed event or retry is due.
+    /// The time until the next delayed event or retry is due.
     pub next_due: Option<Duration>,
-    /// How long until the next period of a schedule. Zero until the timer of the following period is set.
+    /// The time until the next period of a schedule. The time is zero until the timer of the following period is set.
     pub next_period: Option<Duration>,
 }
 
 #[doc(hidden)]
 impl SeaOrm {
-    /// A store whose tables have a random prefix. They are dropped with its last clone.
+    /// Creates a store whose tables have a random prefix. The tables are dropped with the store's last clone.
     ///
     /// # Errors
     ///
@@ -69,50 +70,104 @@ impl SeaOrm {
         Ok(store)
     }
 
-    /// The prefix of the tables.
+    /// Returns the prefix of the tables.
     #[must_use]
     pub fn table_prefix(&self) -> &str {
         let held = &self.tables().held;
         held.name.trim_end_matches(held.kind)
     }
 
-    /// The faults that a test has caused.
+    /// Returns the switches with which a test causes faults.
     #[must_use]
     pub fn faults(&self) -> &Faults {
         &self.inner.faults
     }
 
-    /// Reads with one statement, since events move from one table to the next.
+    /// Counts the work that is not done yet. One statement reads all tables, because separate statements could miss an
+    /// event that moves from one table to the next.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
         let idle = self.inner.in_flight.idle();
-        // Before the statement, which then sees what their handlers have published.
-        let tails = self.inner.subscriptions.broadcasts();
-        let read_seq = tails.iter().map(|tail| tail.read_seq()).min();
-        let backlogs: Vec<_> = tails.iter().map(|tail| tail.backlog()).collect();
-        let in_memory: u64 = backlogs.iter().map(|it| it.pending + it.ack_pending).sum();
+        // The consumers' backlogs in memory are read before the statement. The statement then sees what their finished
+        // handlers have published.
+        let broadcasts = self.inner.subscriptions.broadcasts();
+        let read_seq = broadcasts
+            .iter()
+            .map(|broadcast| broadcast.read_seq())
+            .min();
+        let backlogs: Vec<_> = broadcasts
+            .iter()
+            .map(|broadcast| broadcast.backlog())
+            .collect();
+        let in_memory: u64 = backlogs
+            .iter()
+            .map(|backlog| backlog.pending + backlog.ack_pending)
+            .sum();
+        let sql = self.unfinished_query(read_seq);
+        let rows = self.query(FIND_UNFINISHED, self.sql(&sql, vec![])).await?;
+        let read_row = |row: Row<'_>| {
+            let retries = broadcasts
+                .iter()
+                .filter_map(|broadcast| broadcast.next_due());
+            let next_due = retries
+                .chain(row.get::<Option<Duration>>("next_due")?)
+                .min();
+            let next_period = row.get("next_period")?;
+            let events = row.get("events")?;
+            let unread: i64 = row.get("unread")?;
+            // The two calls of `idle` return the same number only if no message was in flight between them.
+            let running = idle.is_none() || idle != self.inner.in_flight.idle();
+            Ok(Unfinished {
+                events,
+                held: row.get("held")?,
+                messages: row.get::<i64>("messages")?
+                    + unread
+                    + i64::try_from(in_memory).unwrap_or_default(),
+                running,
+                has_work: running
+                    || events + unread + row.get::<i64>("ready")? > 0
+                    || backlogs.iter().any(|backlog| backlog.pending > 0)
+                    || [next_due, next_period].contains(&Some(Duration::ZERO)),
+                next_due,
+                next_period,
+            })
+        };
+        let row = rows
+            .first()
+            .map(Row)
+            .ok_or(DbErr::RecordNotFound(String::new()));
+        row.and_then(read_row)
+            .map_err(|error| failed(FIND_UNFINISHED, &error))
+    }
+
+    /// Returns the query of [`unfinished`](Self::unfinished). The consumers that run on every instance have read the
+    /// stream up to `read_seq`.
+    fn unfinished_query(&self, read_seq: Option<i64>) -> String {
         let tables = self.tables();
         let outboxes: Vec<_> = tables
             .outboxes()
             .map(|(_, table)| format!("(SELECT COUNT(*) FROM {table})"))
             .collect();
-        let counts = format!(
+        // A schedule always has a next period, so a period counts as work only once it is due.
+        let is_relevant = format!(
             "(timer_name IS NULL OR SUBSTR(timer_name, 1, {}) <> '{SCHEDULE_PREFIX}' OR due_at <= {})",
             SCHEDULE_PREFIX.len(),
             self.now()
         );
-        let sql = format!(
-            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', 'scheduled') AND {counts} AND NOT EXISTS (\
+        format!(
+            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', \
+             'scheduled') AND {is_relevant} AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
                AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
-               WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0 AND replay_at IS NOT NULL) AS messages, \
+               WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0 \
+               AND replay_at IS NOT NULL) AS messages, \
              (SELECT -MAX({}) FROM (\
-               SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {counts} \
+               SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {is_relevant} \
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0 \
                UNION ALL SELECT replay_at FROM {letters} WHERE paced_by >= 0) AS d) AS next_due, \
              (SELECT -MAX({period_age}) FROM {schedule} \
@@ -137,39 +192,10 @@ impl SeaOrm {
             letters = tables.dead_letter,
             queue = tables.queue,
             claim = tables.queue_claim,
-        );
-        let found = self.query(LOOK, self.sql(&sql, vec![])).await?;
-        let unfinished = found
-            .first()
-            .map(Row)
-            .ok_or(DbErr::RecordNotFound(String::new()))
-            .and_then(|row| {
-                let retries = tails.iter().filter_map(|tail| tail.next_due());
-                let next_due = retries
-                    .chain(row.get::<Option<Duration>>("next_due")?)
-                    .min();
-                let next_period = row.get("next_period")?;
-                let (events, unread) = (row.get("events")?, row.get::<i64>("unread")?);
-                let running = idle.is_none() || idle != self.inner.in_flight.idle();
-                Ok(Unfinished {
-                    events,
-                    held: row.get("held")?,
-                    messages: row.get::<i64>("messages")?
-                        + unread
-                        + i64::try_from(in_memory).unwrap_or_default(),
-                    running,
-                    has_work: running
-                        || events + unread + row.get::<i64>("ready")? > 0
-                        || backlogs.iter().any(|it| it.pending > 0)
-                        || [next_due, next_period].contains(&Some(Duration::ZERO)),
-                    next_due,
-                    next_period,
-                })
-            });
-        unfinished.map_err(|error| failed(LOOK, &error))
+        )
     }
 
-    /// Migrates as a later release would that has these upgrades.
+    /// Migrates the tables as a later release with these upgrades would.
     ///
     /// # Errors
     ///
@@ -178,7 +204,7 @@ impl SeaOrm {
         self.migrate_to(upgrades).await
     }
 
-    /// The latest error of a handler whose message is not given up.
+    /// Returns the latest error of a handler whose message is still in the attempt log.
     ///
     /// # Errors
     ///
@@ -188,11 +214,13 @@ impl SeaOrm {
             "SELECT last_error FROM {} WHERE last_error IS NOT NULL ORDER BY last_failed_at DESC LIMIT 1",
             self.tables().attempt
         );
-        self.fetch_one(LOOK, self.sql(&sql, vec![]), |row| row.get("last_error"))
-            .await
+        self.fetch_one(FIND_UNFINISHED, self.sql(&sql, vec![]), |row| {
+            row.get("last_error")
+        })
+        .await
     }
 
-    /// All messages that the broker in the database has stored, in their order.
+    /// Returns all messages that the broker in the database has stored, in their order.
     ///
     /// # Errors
     ///
@@ -201,12 +229,12 @@ impl SeaOrm {
         queue::all(self).await
     }
 
-    /// Lets all consumers look for messages now, because the clock was changed.
-    pub fn look(&self) {
+    /// Makes all consumers fetch now. A test calls this method after it has advanced the clock.
+    pub fn wake_consumers(&self) {
         self.inner.subscriptions.wake_all();
     }
 
-    /// The held rows that match.
+    /// Returns the held rows that match `filter`.
     ///
     /// # Errors
     ///
@@ -215,7 +243,7 @@ impl SeaOrm {
         held::held(self, filter).await
     }
 
-    /// One held row.
+    /// Returns the held row with this id.
     ///
     /// # Errors
     ///
@@ -224,7 +252,8 @@ impl SeaOrm {
         held::row(self, id).await
     }
 
-    /// The throughput of the last hour: the consumer, how many minutes ago, and the number of messages.
+    /// Returns the throughput of the last hour. Each item has the consumer, the age in minutes, and the number of
+    /// messages.
     ///
     /// # Errors
     ///
@@ -232,7 +261,13 @@ impl SeaOrm {
     pub async fn handled_by_minute(&self) -> Result<Vec<(String, u32, u64)>, StoreError> {
         let minutes = handled::by_minute(self).await?.into_iter();
         Ok(minutes
-            .map(|it| (it.consumer, it.minutes_ago, it.count))
+            .map(|throughput| {
+                (
+                    throughput.consumer,
+                    throughput.minutes_ago,
+                    throughput.count,
+                )
+            })
             .collect())
     }
 }
