@@ -115,20 +115,7 @@ impl Admin {
                     self.ended_processes(None).await?;
                 }
             }
-            Action::Edit(id, payload) => {
-                self.select(&mut plan, &id.clone().into()).await?;
-                match plan.messages.as_slice() {
-                    [] => {}
-                    [one] => {
-                        if let Some(old) = self.load_planned(one).await? {
-                            plan.warnings = check_edit(&old, payload)?;
-                        }
-                    }
-                    several => {
-                        return Err(ambiguous(id, several.iter().map(|message| &message.id)));
-                    }
-                }
-            }
+            Action::Edit(id, payload) => self.plan_edit(id, payload, &mut plan).await?,
             _ => {
                 let mut action = action.clone();
                 if let Some(selection) = action.selection_mut() {
@@ -138,6 +125,26 @@ impl Admin {
             }
         }
         Ok(plan)
+    }
+
+    /// Selects the one dead letter that `id` names, and warns about fields that the new `payload` lacks or changes.
+    async fn plan_edit(
+        &self,
+        id: &MessageRef,
+        payload: &[u8],
+        plan: &mut Plan,
+    ) -> Result<(), AdminError> {
+        self.select(plan, &id.clone().into()).await?;
+        match plan.messages.as_slice() {
+            [] => {}
+            [one] => {
+                if let Some(old) = self.load_planned(one).await? {
+                    plan.warnings = check_edit(&old, payload)?;
+                }
+            }
+            several => return Err(ambiguous(id, several.iter().map(|message| &message.id))),
+        }
+        Ok(())
     }
 
     /// Fills the plan with the selected messages, and narrows the plan's action to these messages.

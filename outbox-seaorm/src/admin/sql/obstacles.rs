@@ -1,4 +1,5 @@
-//! Finds what keeps a database that answers from doing the service's work: read-only mode, locks, and limits.
+//! Finds out why a database that responds cannot do the service's work: it is read-only, a lock is held, or a limit is
+//! reached.
 
 use std::time::Duration;
 
@@ -15,16 +16,16 @@ use crate::{
     },
 };
 
-const LOOK: &str = "look for locks";
+const FIND_LOCKS: &str = "look for locks";
 
-/// Reads only the server's own views, so that no lock on a table delays it.
+/// Finds the current obstacles. Reads only the server's own views, so that no lock on a table can delay the query.
 pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError> {
     let Some(sql) = store.dialect().obstacles_query(store.tables()) else {
         return Ok(DatabaseObstacles::default());
     };
-    let found = store.fetch_one(LOOK, store.sql(&sql, vec![]), |row| {
+    let found = store.fetch_one(FIND_LOCKS, store.sql(&sql, vec![]), |row| {
         let wait = match row.get::<Option<i64>>("waited")? {
-            Some(waited) => Some(Wait {
+            Some(waited) => Some(SessionWait {
                 description: row.get("description")?,
                 blocks_reads: row.get("blocks_reads")?,
                 in_application: row.get("in_application")?,
@@ -38,13 +39,14 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
     Ok(found.await?.unwrap_or_default())
 }
 
-/// What the database says of why a process cannot write its heartbeat.
+/// Asks the database why `process` cannot write its heartbeat. If the server's views show no reason, tries to write the
+/// process's row.
 pub(crate) async fn explain_silence(
     store: &SeaOrm,
     process: Uuid,
 ) -> Result<Option<String>, StoreError> {
     for sql in store.dialect().silence_queries(store.tables()) {
-        let reason = store.fetch_one(LOOK, store.sql(&sql, vec![]), |row| row.get("reason"));
+        let reason = store.fetch_one(FIND_LOCKS, store.sql(&sql, vec![]), |row| row.get("reason"));
         if let Some(reason) = reason.await? {
             return Ok(Some(reason));
         }
@@ -54,7 +56,7 @@ pub(crate) async fn explain_silence(
         .execute("write", store.sql(&sql, vec![process.into()]))
         .await;
     let failure = written.as_ref().err().and_then(cause);
-    // An operator's own user may only be allowed to read.
+    // An operator's own user may only be allowed to read. Such a refusal says nothing about the service's user.
     let is_denied = |error: &&DatabaseError| matches!(error.code(), Some("42501" | "1142" | "8"));
     Ok(failure
         .filter(|error| !is_denied(error))
@@ -64,54 +66,68 @@ pub(crate) async fn explain_silence(
 /// Obstacles to the service's work in a database that responds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DatabaseObstacles {
-    /// The database refuses writes.
+    /// `true` if the database refuses writes.
     pub(crate) read_only: bool,
     /// The longest wait, if it has lasted for some seconds.
-    pub(crate) wait: Option<Wait>,
+    pub(crate) wait: Option<SessionWait>,
 }
 
 /// A session that waits for a lock or a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wait {
-    /// What the server says of the wait, such as `a lock that session 17 (psql, user bob, idle in transaction) has`.
+pub(crate) struct SessionWait {
+    /// The server's description of the wait, such as `a lock that session 17 (psql, user bob, idle in transaction)
+    /// has`.
     pub(crate) description: String,
-    /// Whether the lock can delay reads of outbox's tables.
+    /// `true` if the lock can delay reads of outbox's tables.
     pub(crate) blocks_reads: bool,
-    /// Whether the waiting session belongs to the application, and the lock is not on a table of outbox. A handler may be using that session.
+    /// `true` if the waiting session belongs to the application, and the lock is not on a table of outbox. A handler
+    /// may be using that session.
     pub(crate) in_application: bool,
-    /// How long the session has waited.
+    /// The time for which the session has waited.
     pub(crate) waited: Duration,
 }
 
 impl DatabaseObstacles {
-    /// A short wait needs a person only together with one of the `others`. A wait of the application counts only if a consumer has a problem.
+    /// Returns the obstacles as problems. `others` are the problems that the overview has found so far.
     pub(crate) fn problems(self, others: &[Problem]) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(self.wait.and_then(|wait| wait.problem(others)));
+        if self.read_only {
+            problems.push(
+                Problem::failure("the database takes no writes", "it is read-only").about("writes"),
+            );
+        }
+        problems
+    }
+}
+
+impl SessionWait {
+    fn problem(self, others: &[Problem]) -> Option<Problem> {
+        // A wait of the application concerns outbox only if it can explain the problem of a consumer.
         let concerns_consumer = others
             .iter()
-            .any(|it| matches!(it.component(), Some(Component::Consumer(_))));
-        let wait = self
-            .wait
-            .filter(|it| !it.in_application || concerns_consumer)
-            .map(|wait| {
-                let who = if wait.in_application {
-                    "a statement of the application"
-                } else {
-                    "a statement"
-                };
-                let is_long = wait.waited >= Periods::current().late && !wait.in_application;
-                let has_effect =
-                    wait.blocks_reads || others.iter().any(|it| it.severity() == Severity::Error);
-                Problem::new(
-                    ProblemKind::DatabaseWait,
-                    format!("{who} waits for {}", wait.description),
-                )
-                .lasting(wait.waited)
-                .notice_if(!is_long && !has_effect)
-            });
-        let read_only =
-            Problem::failure("the database takes no writes", "it is read-only").about("writes");
-        wait.into_iter()
-            .chain(self.read_only.then_some(read_only))
-            .collect()
+            .any(|other| matches!(other.component(), Some(Component::Consumer(_))));
+        if self.in_application && !concerns_consumer {
+            return None;
+        }
+        let waiter = if self.in_application {
+            "a statement of the application"
+        } else {
+            "a statement"
+        };
+        // A short wait needs a person only if it blocks reads, or if another problem shows its effect.
+        let is_long = self.waited >= Periods::current().late && !self.in_application;
+        let has_effect = self.blocks_reads
+            || others
+                .iter()
+                .any(|other| other.severity() == Severity::Error);
+        let problem = Problem::new(
+            ProblemKind::DatabaseWait,
+            format!("{waiter} waits for {}", self.description),
+        );
+        Some(
+            problem
+                .lasting(self.waited)
+                .notice_if(!is_long && !has_effect),
+        )
     }
 }

@@ -1,4 +1,4 @@
-//! The version of the database server, and warnings about its settings.
+//! Reads the version of the database server, and checks its settings, its clock and the user's permissions.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,22 +18,23 @@ use crate::{
 
 const SERVER: &str = "read the database's settings";
 
-/// By how much the clocks may differ. With more, the order of a trace's steps can be wrong.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(5);
+/// The largest difference between the clocks that causes no warning. With a larger difference, the steps of a message's
+/// history can appear in the wrong order.
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
     let version = store.sql(store.dialect().version_query(), vec![]);
     let version = store
         .fetch_one(SERVER, version, |row| row.get("value"))
         .await?;
-    let mut warnings = settings(store).await?;
-    warnings.extend(clock(store).await?);
+    let mut warnings = durability_warnings(store).await?;
+    warnings.extend(clock_warning(store).await?);
     warnings.extend(public_access::warnings(store).await?);
     Ok(ServerInfo::new(version.unwrap_or_default(), warnings))
 }
 
-/// Settings with which a crash of the server loses commits.
-async fn settings(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
+/// Returns a warning for each setting with which a crash of the server loses commits.
+async fn durability_warnings(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     let mut warnings = Vec::new();
     for check in store.dialect().durability_checks() {
         let value = store
@@ -49,23 +50,24 @@ async fn settings(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     Ok(warnings)
 }
 
-/// Compares this host's clock with the database's.
-async fn clock(store: &SeaOrm) -> Result<Option<String>, StoreError> {
-    let question = format!("SELECT {} AS value", store.dialect().micros(&store.now()));
+/// Returns a warning if this host's clock differs from the database's clock.
+async fn clock_warning(store: &SeaOrm) -> Result<Option<String>, StoreError> {
+    let query = format!("SELECT {} AS value", store.dialect().micros(&store.now()));
     let asked = time_micros(SystemTime::now());
     let found = store
-        .fetch_one(SERVER, store.sql(&question, vec![]), |row| {
+        .fetch_one(SERVER, store.sql(&query, vec![]), |row| {
             row.get::<i64>("value")
         })
         .await?;
     let answered = time_micros(SystemTime::now());
-    let Some(theirs) = found else {
+    let Some(database_time) = found else {
         return Ok(None);
     };
-    // The answer was made between the two.
-    let difference = (asked - theirs).max(theirs - answered);
+    // The database has read its clock between `asked` and `answered`, so only a time outside that interval is a
+    // difference.
+    let difference = (asked - database_time).max(database_time - answered);
     let difference = Duration::from_micros(difference.try_into().unwrap_or_default());
-    Ok((difference > CLOCKS_DIFFER).then(|| {
+    Ok((difference > MAX_CLOCK_DIFFERENCE).then(|| {
         format!(
             "the clocks of this host and of the database differ by {} seconds: no event is lost, but times that operators see \
              can be wrong. Synchronise the clocks",
@@ -74,7 +76,8 @@ async fn clock(store: &SeaOrm) -> Result<Option<String>, StoreError> {
     }))
 }
 
-/// `EXPLAIN` needs the right to run a statement, but does not run it.
+/// Returns a sentence for each right that the user lacks. The check changes no row: `EXPLAIN` needs the right to run a
+/// statement, but does not run it.
 pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     if !store.dialect().has_privileges() {
         return Ok(Vec::new());
@@ -84,7 +87,7 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
     for right in ["INSERT", "UPDATE", "DELETE"] {
         let mut refused = Vec::new();
         for (table, column) in tables.all() {
-            // Only migrations write to these.
+            // Only migrations write to these two tables, and migrations can have another user.
             if table == &tables.migration || table == &tables.installation {
                 continue;
             }
@@ -97,7 +100,7 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
             match store.query(SERVER, statement).await {
                 Ok(_) => {}
                 Err(error) if is_denied(&error) => refused.push(format!("`{}`", table.name)),
-                // The check of the tables reports it.
+                // A missing table is no missing permission. The check of the schema reports that table.
                 Err(error) if error.kind() == StoreErrorKind::Schema => {}
                 Err(error) => return Err(error),
             }

@@ -70,12 +70,6 @@ fn read_waiting(row: Row<'_>) -> Result<WaitingMessage, DbErr> {
 
 /// Reads the rows of the message `id` in the outboxes, the queues, the audit log and the inbox.
 pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, StoreError> {
-    let Tables {
-        queue,
-        queue_message,
-        inbox,
-        ..
-    } = store.tables();
     let mut found = MessageTrace::default();
     let UnionQuery { sql, tables } = waiting_events(store, "message_id = ?", "ORDER BY id DESC");
     let statement = store.sql(&sql, vec![id.into(); tables]);
@@ -89,6 +83,19 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
         }
     }
 
+    found.queued = consumer_waits(store, id).await?;
+    found.changes = operator_actions(store, id).await?;
+    found.consumers = consumer_results(store, id).await?;
+    Ok(found)
+}
+
+/// Finds the consumers for which the message `id` waits in a queue or as a replay.
+async fn consumer_waits(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerWait>, StoreError> {
+    let Tables {
+        queue,
+        queue_message,
+        ..
+    } = store.tables();
     // The queues have no index on message ids. Usually few messages wait, and the limit bounds the search.
     let sql = format!(
         "SELECT consumer, {} AS since FROM (\
@@ -104,23 +111,30 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
             since: row.get("since")?,
         })
     });
-    found.queued = queued.await?;
+    let mut waits = queued.await?;
     let replays = read::select(store, "replaying", "message_id = ?", vec![id.into()]).await?;
-    found
-        .queued
-        .extend(replays.into_iter().map(|(_, letter)| ConsumerWait {
-            consumer: letter.consumer,
-            since: letter.dead_at,
-        }));
+    waits.extend(replays.into_iter().map(|(_, letter)| ConsumerWait {
+        consumer: letter.consumer,
+        since: letter.dead_at,
+    }));
+    Ok(waits)
+}
 
+/// Finds the actions of operators that have changed or read the message `id`.
+async fn operator_actions(store: &SeaOrm, id: Uuid) -> Result<Vec<AuditEntry>, StoreError> {
     let sql = format!(
         "SELECT {} FROM {} WHERE m.message_id = ? AND m.state = 'changed' ORDER BY j.id",
         log::entry_columns(store, "m.at"),
         store.own_audited_messages()
     );
-    found.changes = store
+    store
         .fetch(TRACE, store.sql(&sql, vec![id.into()]), log::entry)
-        .await?;
+        .await
+}
+
+/// Finds the consumers of this service that have handled the message `id`.
+async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>, StoreError> {
+    let inbox = &store.tables().inbox;
 
     let sql = format!(
         "SELECT consumer, {} AS handled_at FROM {inbox} WHERE message_id = ? AND discarded = 0 ORDER BY consumer",
@@ -135,8 +149,7 @@ pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, Stor
             handled_at,
         }))
     });
-    found.consumers = handled.await?.into_iter().flatten().collect();
-    Ok(found)
+    Ok(handled.await?.into_iter().flatten().collect())
 }
 
 /// Finds the events with this ordering key that are held or wait in an outbox. Only the held table has an index on
