@@ -1,4 +1,9 @@
-//! The commands and their flags.
+//! Defines the commands and their flags.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use std::{path::PathBuf, time::Duration};
 
@@ -8,8 +13,8 @@ use outbox_core::store::Component;
 use outbox_seaorm::admin::{MessageRef, MessageState, ReplayOptions};
 
 use super::{
-    change::ChangeOptions,
-    selection::{Filter, Limit, Messages},
+    change::ChangeFlags,
+    selection::{FilterFlags, Limit, Messages},
 };
 
 #[derive(Debug, Subcommand)]
@@ -30,9 +35,9 @@ pub(crate) enum Command {
     /// List messages that are neither handled nor dead
     Messages {
         /// Why they are not handled yet
-        state: State,
+        state: StateArgument,
         #[command(flatten)]
-        filter: Filter,
+        filter: FilterFlags,
         #[command(flatten)]
         limit: Limit,
     },
@@ -56,19 +61,19 @@ pub(crate) enum Command {
         payload: bool,
     },
     /// End the delay of messages that wait for a retry
-    Retry(Change),
+    Retry(MessageChange),
     /// Make dead letters of messages that wait for a retry
-    DeadLetter(Change),
+    DeadLetter(MessageChange),
     /// Publish scheduled events at another time
     Reschedule {
         /// The time from now, such as 0s, 10m or 2h
         #[arg(long = "in", value_name = "TIME", value_parser = parse_duration)]
         delay: Duration,
         #[command(flatten)]
-        change: Change,
+        change: MessageChange,
     },
     /// Discard scheduled events
-    Cancel(Change),
+    Cancel(MessageChange),
     /// Dead letters: events that could not be published, and messages that could not be handled
     #[command(subcommand)]
     Dead(Dead),
@@ -76,9 +81,9 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Replays(Replays),
     /// Pause a consumer or a relay in all processes, until it is resumed. Takes up to five seconds
-    Pause(Pause),
+    Pause(PauseTarget),
     /// Resume a consumer or a relay
-    Resume(Pause),
+    Resume(PauseTarget),
     /// End the report that a consumer has lost messages
     AcknowledgeLoss(ConsumerChange),
     /// Delete a consumer that is no longer in the code: its pending messages, its position and its inbox
@@ -86,9 +91,9 @@ pub(crate) enum Command {
     /// End a consumer's subscription to a subject whose handler is no longer in the code
     RemoveSubject(SubjectChange),
     /// Make this database the owner of the service's consumers and dead letters in NATS, after it was recreated or renamed
-    TakeOver(ChangeOptions),
+    TakeOver(ChangeFlags),
     /// Forget the processes of a stopped service, so that other services in the database can use another broker
-    Forget(ChangeOptions),
+    Forget(ChangeFlags),
     /// List what operators have done, and the results, the latest first
     Audit {
         /// Print the payload that a dead letter had before the edit with this number. The audit log records this
@@ -113,7 +118,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// The others work without the broker, or report what they cannot see.
+    /// Returns `true` if the command must fail when the broker cannot be reached. The other commands work without the
+    /// broker, or report what they cannot see.
     pub(crate) const fn needs_broker(&self) -> bool {
         !matches!(
             self,
@@ -143,7 +149,7 @@ pub(crate) enum Dead {
     /// Publish or deliver dead letters again. With a filter, three are replayed first, and the others only if these succeed
     Replay {
         #[command(flatten)]
-        change: Change,
+        change: MessageChange,
         #[command(flatten)]
         pace: Pace,
     },
@@ -155,18 +161,18 @@ pub(crate) enum Dead {
         #[arg(long)]
         file: Option<PathBuf>,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: ChangeFlags,
     },
     /// Let later messages of their keys pass dead letters. The dead letters stay
-    Release(Change),
+    Release(MessageChange),
     /// Delete dead letters. They can be restored for seven days
-    Discard(Change),
+    Discard(MessageChange),
     /// List the discarded messages that can be restored, the latest first
     Discarded(Listing),
     /// Make discarded messages dead letters again
-    Restore(Change),
+    Restore(MessageChange),
     /// Delete discarded messages at once. An id can also name a dead letter. This cannot be undone
-    Erase(Change),
+    Erase(MessageChange),
 }
 
 #[derive(Debug, Subcommand)]
@@ -185,24 +191,24 @@ pub(crate) enum Replays {
         /// The replay's number
         id: i64,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: ChangeFlags,
     },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Listing {
     #[command(flatten)]
-    pub(crate) filter: Filter,
+    pub(crate) filter: FilterFlags,
     #[command(flatten)]
     pub(crate) limit: Limit,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Change {
+pub(crate) struct MessageChange {
     #[command(flatten)]
     pub(crate) messages: Messages,
     #[command(flatten)]
-    pub(crate) options: ChangeOptions,
+    pub(crate) options: ChangeFlags,
 }
 
 #[derive(Debug, Args)]
@@ -210,7 +216,7 @@ pub(crate) struct ConsumerChange {
     /// The consumer's name
     pub(crate) name: String,
     #[command(flatten)]
-    pub(crate) options: ChangeOptions,
+    pub(crate) options: ChangeFlags,
 }
 
 #[derive(Debug, Args)]
@@ -223,7 +229,7 @@ pub(crate) struct SubjectChange {
     #[arg(long)]
     pub(crate) discard: bool,
     #[command(flatten)]
-    pub(crate) options: ChangeOptions,
+    pub(crate) options: ChangeFlags,
 }
 
 #[derive(Debug, Args)]
@@ -251,7 +257,7 @@ impl Pace {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Pause {
+pub(crate) struct PauseTarget {
     /// The consumer's name
     #[arg(required_unless_present = "relay", conflicts_with = "relay")]
     consumer: Option<String>,
@@ -259,10 +265,10 @@ pub(crate) struct Pause {
     #[arg(long, value_name = "TARGET", num_args = 0..=1, default_missing_value = "default")]
     relay: Option<String>,
     #[command(flatten)]
-    pub(crate) options: ChangeOptions,
+    pub(crate) options: ChangeFlags,
 }
 
-impl Pause {
+impl PauseTarget {
     pub(crate) fn component(&self) -> Component {
         match &self.relay {
             Some(target) => Component::Relay(target.clone()),
@@ -272,7 +278,7 @@ impl Pause {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum State {
+pub(crate) enum StateArgument {
     /// A handler has failed, or the broker has refused the event
     Retrying,
     /// A handler has been running for more than five seconds
@@ -283,13 +289,13 @@ pub(crate) enum State {
     Scheduled,
 }
 
-impl From<State> for MessageState {
-    fn from(state: State) -> Self {
+impl From<StateArgument> for MessageState {
+    fn from(state: StateArgument) -> Self {
         match state {
-            State::Retrying => Self::Retrying,
-            State::Running => Self::Running,
-            State::Blocked => Self::Blocked,
-            State::Scheduled => Self::Scheduled,
+            StateArgument::Retrying => Self::Retrying,
+            StateArgument::Running => Self::Running,
+            StateArgument::Blocked => Self::Blocked,
+            StateArgument::Scheduled => Self::Scheduled,
         }
     }
 }

@@ -1,19 +1,19 @@
-//! `outbox audit`.
+//! Implements `outbox audit`, which lists the actions of operators, and prints the payload from before an edit.
 
 use serde_json::json;
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         format,
         text::{bad, plain, warning},
     },
     selection::Limit,
-    session::{Session, operator},
+    session::{CommandSession, operator},
 };
 use crate::admin::AuditState;
 
-pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn list(session: &CommandSession<'_>, limit: &Limit) -> Result<(), CommandError> {
     let entries = session.admin.audit_log(None, limit.to_read()).await?;
     limit.show(&entries, "entries in the audit log", |entries| {
         let header = [
@@ -38,13 +38,13 @@ pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Err
     Ok(())
 }
 
-pub(crate) async fn original(session: &Session<'_>, entry: i64) -> Result<(), Error> {
+pub(crate) async fn original(session: &CommandSession<'_>, entry: i64) -> Result<(), CommandError> {
     let payload = session
         .admin
         .original(entry, &operator())
         .await?
         .ok_or_else(|| {
-            Error::not_found(format!(
+            CommandError::not_found(format!(
                 "entry {entry} of the audit log is no edit, or its old payload was erased or has expired"
             ))
         })?;

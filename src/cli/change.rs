@@ -1,4 +1,10 @@
-//! The one path of every change: plan, show the plan, ask, apply, report.
+//! Runs every change in the same steps: make the plan, show it, ask the operator, apply the plan, and report the
+//! result.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use clap::Args;
 use outbox_seaorm::admin::{Action, Outcome, Plan};
@@ -6,20 +12,20 @@ use serde::Serialize;
 
 use super::{
     dead,
-    error::Error,
+    error::CommandError,
     output::{
         Output, confirm, format,
-        progress::Progress,
+        progress::ProgressReporter,
         text::{bold, dim, optional, plain, warning},
     },
-    session::{Session, operator},
+    session::{CommandSession, operator},
 };
 
-/// How many messages are listed before a question. A dry run lists all.
+/// The number of messages that are listed before a question. A dry run lists all messages.
 const LISTED: usize = 20;
 
 #[derive(Debug, Args)]
-pub(crate) struct ChangeOptions {
+pub(crate) struct ChangeFlags {
     /// The reason, for the audit log
     #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
@@ -38,13 +44,13 @@ struct DryRun<'a> {
     plan: &'a Plan,
 }
 
-/// Returns `None` for a dry run.
+/// Plans and applies `action`. Returns `None` for a dry run, which changes nothing.
 pub(crate) async fn run(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     action: Action,
-    options: &ChangeOptions,
-) -> Result<Option<Outcome>, Error> {
-    let Session { admin, out, .. } = session;
+    options: &ChangeFlags,
+) -> Result<Option<Outcome>, CommandError> {
+    let CommandSession { admin, out, .. } = session;
     let plan = admin.plan(action).await?;
     let question = plan.question();
     if options.dry_run {
@@ -54,23 +60,25 @@ pub(crate) async fn run(
             question,
             plan: &plan,
         });
-        return check_found(session, &plan).map(|()| None);
+        return check_missing(session, &plan).map(|()| None);
     }
+    // Here the plan is only a part of the question, so it goes to the standard error, and the result stays alone on the
+    // standard output.
     show(&plan, LISTED, &Output::stderr());
     if plan.needs_confirmation() && !options.yes && !confirm(&format!("{question}?"))? {
         let message = format!("nothing was changed. {question}? Confirm with `--yes`");
-        return Err(Error::new("not-confirmed", message));
+        return Err(CommandError::new("not-confirmed", message));
     }
-    let mut progress = Progress::new(0, plan.messages().len() as u64);
+    let mut progress = ProgressReporter::new(0, plan.messages().len() as u64);
     let report = |done| progress.update(done as u64);
     let outcome = admin
         .apply_with_progress(&plan, &operator(), &options.reason, report)
         .await?;
     out.json(&outcome);
     out.line(outcome.summary.as_str());
-    check_found(session, &plan)?;
+    check_missing(session, &plan)?;
     if outcome.changed.is_empty() && !outcome.skipped.is_empty() {
-        return Err(Error::not_found(
+        return Err(CommandError::not_found(
             "nothing was changed: the messages have changed their state meanwhile",
         ));
     }
@@ -98,7 +106,8 @@ fn show(plan: &Plan, most: usize, out: &Output) {
     }
 }
 
-fn check_found(session: &Session<'_>, plan: &Plan) -> Result<(), Error> {
+/// Fails if the operator has given ids that the plan did not find.
+fn check_missing(session: &CommandSession<'_>, plan: &Plan) -> Result<(), CommandError> {
     let Some(first) = plan.missing().first() else {
         return Ok(());
     };
@@ -107,5 +116,5 @@ fn check_found(session: &Session<'_>, plan: &Plan) -> Result<(), Error> {
         "`{}` does not apply to {ids}: not found, or in another state",
         plan.action().name()
     );
-    Err(Error::not_found(message).suggest(format!("{} trace {first}", session.program)))
+    Err(CommandError::not_found(message).suggest(format!("{} trace {first}", session.program)))
 }

@@ -1,36 +1,38 @@
-//! `outbox check`.
+//! Implements `outbox check`, which reports the problems, missing permissions and unsafe settings of the servers.
 
 use serde_json::json;
 
 use super::{
-    exit::Status,
+    exit::CommandOutcome,
     output::{
         note,
         text::{good, plain, warning},
     },
     problems,
-    session::Session,
+    session::CommandSession,
 };
 use crate::{causes::with_causes, health::ProblemKind};
 
-pub(crate) async fn run(session: &Session<'_>) -> Status {
-    let Session { admin, out, .. } = session;
+pub(crate) async fn run(session: &CommandSession<'_>) -> CommandOutcome {
+    let CommandSession { admin, out, .. } = session;
     let found = session.overview().await.problems;
     for problem in &found {
         out.json(&problems::to_json(problem, session.program));
         problems::show(session, problem);
     }
-    // Each further request would wait for its time-out.
+    // If a server is locked or unreachable, each further check would only wait for its time-out.
     let is_blocked = found
         .iter()
-        .any(|it| it.kind() == ProblemKind::DatabaseWait && !it.is_notice());
+        .any(|problem| problem.kind() == ProblemKind::DatabaseWait && !problem.is_notice());
     if is_blocked || problems::check_known(&found).is_err() {
-        return Status::ProblemsFound;
+        return CommandOutcome::ProblemsFound;
     }
     let unchecked = |error| vec![format!("cannot be checked: {}", with_causes(&error))];
     let permissions = admin.check_permissions().await.unwrap_or_else(unchecked);
     let servers = admin.servers().await;
-    let settings = servers.map_or_else(unchecked, |servers| servers.map(|it| it.warnings).concat());
+    let settings = servers.map_or_else(unchecked, |servers| {
+        servers.map(|server| server.warnings).concat()
+    });
     for (code, warnings) in [
         ("permissions", &permissions),
         ("server-settings", &settings),
@@ -40,12 +42,13 @@ pub(crate) async fn run(session: &Session<'_>) -> Status {
             out.line(warning(code) + plain(format!(" (notice): {text}")));
         }
     }
-    if found.iter().any(|it| !it.is_notice()) {
-        return Status::ProblemsFound;
+    if found.iter().any(|problem| !problem.is_notice()) {
+        return CommandOutcome::ProblemsFound;
     }
-    match found.is_empty() && permissions.is_empty() && settings.is_empty() {
-        true => note(good("no problems")),
-        false => note("no problems now, but read the notices above"),
+    if found.is_empty() && permissions.is_empty() && settings.is_empty() {
+        note(good("no problems"));
+    } else {
+        note("no problems now, but read the notices above");
     }
-    Status::Success
+    CommandOutcome::Success
 }

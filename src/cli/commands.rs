@@ -1,4 +1,9 @@
-//! The commands as a part of another program.
+//! Defines [`Commands`], with which another program offers the commands as its subcommand.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use std::{pin::Pin, process::ExitCode};
 
@@ -7,9 +12,9 @@ use clap::Args;
 use super::{
     arguments::Command,
     dispatch::dispatch,
-    exit::finish,
-    output::Output,
-    session::{Connections, Session},
+    exit::{CommandKind, finish},
+    output::{Output, OutputFormat},
+    session::{CommandSession, Connections},
 };
 use crate::admin::Admin;
 
@@ -25,7 +30,7 @@ pub struct Commands {
     /// Print JSON, one object per line
     #[arg(long, global = true)]
     json: bool,
-    // Boxed, or clippy warns about a large variant in the enum of the program's commands.
+    // Without the box, clippy would warn about a large variant in the enum of the user's program.
     #[command(subcommand)]
     command: Box<Command>,
 }
@@ -43,15 +48,23 @@ impl Commands {
         admin: Admin,
     ) -> Pin<Box<dyn Future<Output = ExitCode> + Send + '_>> {
         Box::pin(async move {
-            let out = &Output::new(self.json);
-            let session = Session {
+            let out = &Output::new(if self.json {
+                OutputFormat::Json
+            } else {
+                OutputFormat::Text
+            });
+            let session = CommandSession {
                 admin,
                 out,
                 program,
                 connections: Connections::default(),
             };
             let result = dispatch(session, &self.command).await;
-            finish(result, matches!(*self.command, Command::Check), out)
+            let kind = match *self.command {
+                Command::Check => CommandKind::Check,
+                _ => CommandKind::Other,
+            };
+            finish(result, kind, out)
         })
     }
 }

@@ -1,23 +1,23 @@
-//! `outbox consumers`.
+//! Implements `outbox consumers`, which lists the consumers or shows one consumer in detail.
 
 use outbox_core::{Problem, store::Component};
 use outbox_seaorm::admin::{ConsumerOverview, MessageFilter, MessageState, Overview};
 use serde_json::{Value, json};
 
 use super::{
-    error::Error,
+    error::CommandError,
     messages,
     output::{
         Output, format, note,
         text::{Text, bad, good, optional, plain, warning},
     },
     problems,
-    session::Session,
+    session::CommandSession,
 };
 
 const LATEST_FAILURES: u32 = 5;
 
-pub(crate) async fn list(session: &Session<'_>) -> Result<(), Error> {
+pub(crate) async fn list(session: &CommandSession<'_>) -> Result<(), CommandError> {
     let overview = session.overview().await;
     for consumer in &overview.consumers {
         session
@@ -39,18 +39,19 @@ pub(crate) async fn list(session: &Session<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) async fn show(session: &Session<'_>, name: &str) -> Result<(), Error> {
+pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(), CommandError> {
     let mut filter = MessageFilter::for_consumer(name);
     filter.limit = LATEST_FAILURES;
-    // This refuses an unknown name, with a suggestion.
+    // This call comes first, because it refuses an unknown name and suggests a similar one.
     let retrying = session
         .admin
         .messages(MessageState::Retrying, &filter)
         .await?;
-    let (overview, out) = (session.overview().await, session.out);
+    let overview = session.overview().await;
+    let out = session.out;
     let Some(consumer) = overview.consumer(name) else {
         problems::check_known(&overview.problems)?;
-        return Err(Error::not_found(format!(
+        return Err(CommandError::not_found(format!(
             "consumer `{name}` was removed, and has only dead letters"
         )));
     };
@@ -61,7 +62,7 @@ pub(crate) async fn show(session: &Session<'_>, name: &str) -> Result<(), Error>
         out.fields([
             (
                 "stream",
-                optional(consumer.progress.as_ref().map(|it| &it.stream)),
+                optional(consumer.progress.as_ref().map(|progress| &progress.stream)),
             ),
             ("subjects", plain(description.subjects.join(", "))),
             (
@@ -75,11 +76,11 @@ pub(crate) async fn show(session: &Session<'_>, name: &str) -> Result<(), Error>
         let handlers = description.handlers.iter();
         out.table(
             ["HANDLER", "MAX ATTEMPTS", "TIME-OUT"],
-            handlers.map(|it| {
+            handlers.map(|handler| {
                 [
-                    plain(it.takes()),
-                    plain(it.max_attempts),
-                    plain(format::duration(it.timeout)),
+                    plain(handler.takes()),
+                    plain(handler.max_attempts),
+                    plain(format::duration(handler.timeout)),
                 ]
             }),
         );
@@ -108,7 +109,10 @@ const HEADER: [&str; 7] = [
 pub(crate) fn show_table(overview: &Overview, out: &Output) {
     out.table(
         HEADER,
-        overview.consumers.iter().map(|it| row(overview, it)),
+        overview
+            .consumers
+            .iter()
+            .map(|consumer| row(overview, consumer)),
     );
 }
 
@@ -124,12 +128,12 @@ fn row(overview: &Overview, consumer: &ConsumerOverview) -> [Text; 7] {
     [
         plain(&consumer.name),
         state,
-        known(progress.map(|it| it.pending)),
-        known(progress.map(|it| it.ack_pending)),
+        known(progress.map(|progress| progress.pending)),
+        known(progress.map(|progress| progress.ack_pending)),
         known(progress.map(|_| consumer.retrying)),
         progress.map_or_else(
             || plain("?"),
-            |it| optional(it.oldest.map(format::duration)),
+            |progress| optional(progress.oldest.map(format::duration)),
         ),
         plain(consumer.processes),
     ]
@@ -145,7 +149,7 @@ fn to_json(overview: &Overview, consumer: &ConsumerOverview, program: &str) -> V
     let found = problems_of(overview, consumer);
     object["problems"] = found
         .iter()
-        .map(|it| problems::to_json(it, program))
+        .map(|problem| problems::to_json(problem, program))
         .collect();
     object
 }

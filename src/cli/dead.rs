@@ -1,27 +1,25 @@
-//! The lists of `outbox dead`.
+//! Implements the subcommands of `outbox dead` that list dead letters, their causes, and discarded messages.
 
 use outbox_seaorm::admin::{DeadLetterCause, DeadLetterSummary};
 use serde_json::{Value, json};
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         Output, format,
         text::{dim, optional, plain},
     },
-    selection::{Filter, Limit},
-    session::Session,
+    selection::{FilterFlags, Limit},
+    session::CommandSession,
 };
 
 pub(crate) async fn list(
-    session: &Session<'_>,
-    filter: &Filter,
+    session: &CommandSession<'_>,
+    filter: &FilterFlags,
     limit: &Limit,
-) -> Result<(), Error> {
-    let (letters, out) = (
-        session.admin.dead_letters(&filter.page(limit)).await?,
-        session.out,
-    );
+) -> Result<(), CommandError> {
+    let letters = session.admin.dead_letters(&filter.page(limit)).await?;
+    let out = session.out;
     limit.show(&letters, "dead letters", |letters| {
         letters.iter().for_each(|letter| out.json(&to_json(letter)));
         let rows = letters.iter().map(|letter| {
@@ -52,10 +50,10 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn causes(
-    session: &Session<'_>,
-    filter: &Filter,
+    session: &CommandSession<'_>,
+    filter: &FilterFlags,
     limit: &Limit,
-) -> Result<(), Error> {
+) -> Result<(), CommandError> {
     let causes = session.admin.causes(&filter.all()).await?;
     limit.show(&causes, "dead letters", |causes| {
         causes.iter().for_each(|cause| session.out.json(cause));
@@ -65,10 +63,10 @@ pub(crate) async fn causes(
 }
 
 pub(crate) async fn discarded(
-    session: &Session<'_>,
-    filter: &Filter,
+    session: &CommandSession<'_>,
+    filter: &FilterFlags,
     limit: &Limit,
-) -> Result<(), Error> {
+) -> Result<(), CommandError> {
     let messages = session.admin.discarded(&filter.page(limit)).await?;
     limit.show(&messages, "discarded messages", |messages| {
         let header = [
@@ -80,15 +78,15 @@ pub(crate) async fn discarded(
             "RESTORABLE UNTIL",
             "ERROR",
         ];
-        session.out.list(messages, header, |it| {
-            let letter = &it.dead_letter;
+        session.out.list(messages, header, |message| {
+            let letter = &message.dead_letter;
             [
                 plain(letter.id),
                 optional(letter.consumer.as_ref()),
                 optional(letter.event_type.as_ref()),
-                plain(&it.operator),
-                plain(&it.reason),
-                plain(format::time(it.expires_at)),
+                plain(&message.operator),
+                plain(&message.reason),
+                plain(format::time(message.expires_at)),
                 plain(&letter.error),
             ]
         });
@@ -102,7 +100,7 @@ pub(crate) fn to_json(letter: &DeadLetterSummary) -> Value {
     object
 }
 
-/// Each cause is followed by its most frequent errors.
+/// Prints a table in which each cause is followed by its most frequent errors.
 pub(crate) fn show_causes(causes: &[DeadLetterCause], out: &Output) {
     let mut rows = Vec::new();
     for cause in causes {

@@ -1,4 +1,4 @@
-//! Runs a command.
+//! Calls the implementation of a parsed command. All commands that change something go through [`change::run`].
 
 use std::{
     fs,
@@ -9,19 +9,24 @@ use std::{
 use outbox_seaorm::admin::{Action, Selection};
 
 use super::{
-    arguments::{Change, Command, Dead, Replays},
+    arguments::{Command, Dead, Listing, MessageChange, Replays},
     audit,
-    change::{self, ChangeOptions},
+    change::{self, ChangeFlags},
     check, consumers, dead,
-    error::Error,
-    exit::Status,
+    error::CommandError,
+    exit::CommandOutcome,
     messages, migrate, processes, replays,
-    session::Session,
-    show, status, trace,
+    session::CommandSession,
+    show::{self, Detail},
+    status, trace,
 };
 use crate::admin::SubjectRemoval;
 
-pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Result<Status, Error> {
+pub(crate) async fn dispatch(
+    mut session: CommandSession<'_>,
+    command: &Command,
+) -> Result<CommandOutcome, CommandError> {
+    // `status` and `watch` name the service in their own output.
     if !matches!(command, Command::Status | Command::Watch) {
         session.introduce().await;
     }
@@ -33,15 +38,23 @@ pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Res
         return Err(error);
     }
     let session = &session;
-    if let Some((action, options)) = as_change(command)? {
+    if let Some(RequestedChange { action, options }) = requested_change(command)? {
         let outcome = change::run(session, action, options).await?;
-        if let Some(id) = outcome.and_then(|it| it.replay)
+        if let Some(id) = outcome.and_then(|outcome| outcome.replay)
             && let Command::Dead(Dead::Replay { pace, .. }) = command
         {
-            replays::follow(session, id, pace.detach).await?;
+            replays::follow(session, id, pace).await?;
         }
-        return Ok(Status::Success);
+        return Ok(CommandOutcome::Success);
     }
+    run_without_plan(session, command).await
+}
+
+/// Runs a command that needs no plan: a command that only reads, the migration, or the dashboard.
+async fn run_without_plan(
+    session: &CommandSession<'_>,
+    command: &Command,
+) -> Result<CommandOutcome, CommandError> {
     match command {
         Command::Check => return Ok(check::run(session).await),
         Command::Status => status::run(session).await?,
@@ -60,11 +73,16 @@ pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Res
             limit,
             ..
         } => trace::by_key(session, key, limit).await?,
-        Command::Show { id, payload } => show::run(session, id, *payload).await?,
-        Command::Dead(Dead::List(it)) => dead::list(session, &it.filter, &it.limit).await?,
-        Command::Dead(Dead::Causes(it)) => dead::causes(session, &it.filter, &it.limit).await?,
-        Command::Dead(Dead::Discarded(it)) => {
-            dead::discarded(session, &it.filter, &it.limit).await?
+        Command::Show { id, payload: false } => show::run(session, id, Detail::Summary).await?,
+        Command::Show { id, payload: true } => show::run(session, id, Detail::Payload).await?,
+        Command::Dead(Dead::List(Listing { filter, limit })) => {
+            dead::list(session, filter, limit).await?
+        }
+        Command::Dead(Dead::Causes(Listing { filter, limit })) => {
+            dead::causes(session, filter, limit).await?
+        }
+        Command::Dead(Dead::Discarded(Listing { filter, limit })) => {
+            dead::discarded(session, filter, limit).await?
         }
         Command::Replays(Replays::List(limit)) => replays::list(session, limit).await?,
         Command::Replays(Replays::Show { id, limit }) => replays::show(session, *id, limit).await?,
@@ -76,60 +94,86 @@ pub(crate) async fn dispatch(mut session: Session<'_>, command: &Command) -> Res
             original: Some(entry),
             ..
         } => audit::original(session, *entry).await?,
-        Command::Migrate { print } => {
-            migrate::run(session.admin.bus(), *print, session.out).await?
-        }
+        Command::Migrate { print: true } => migrate::print_sql(session.admin.bus(), session.out),
+        Command::Migrate { print: false } => migrate::run(session.admin.bus(), session.out).await?,
         #[cfg(feature = "dashboard")]
         Command::Dashboard { port } => super::dashboard::serve(session, *port).await?,
-        // The changes are done above.
+        // `dispatch` has already run the commands that change something.
         _ => {}
     }
-    Ok(Status::Success)
+    Ok(CommandOutcome::Success)
 }
 
-/// `None` for a command that only reads.
-fn as_change(command: &Command) -> Result<Option<(Action, &ChangeOptions)>, Error> {
-    fn of(change: &Change, action: impl FnOnce(Selection) -> Action) -> (Action, &ChangeOptions) {
-        (action(change.messages.selection()), &change.options)
+/// The action that a command asks for, with the flags that control how the action is applied.
+struct RequestedChange<'a> {
+    action: Action,
+    options: &'a ChangeFlags,
+}
+
+impl<'a> RequestedChange<'a> {
+    const fn new(action: Action, options: &'a ChangeFlags) -> Self {
+        Self { action, options }
     }
+
+    /// Creates the request for an action on the messages that the command line selects.
+    fn of_messages(change: &'a MessageChange, action: impl FnOnce(Selection) -> Action) -> Self {
+        Self::new(action(change.messages.selection()), &change.options)
+    }
+}
+
+/// Translates a command into its action. Returns `None` for a command that is no action.
+fn requested_change(command: &Command) -> Result<Option<RequestedChange<'_>>, CommandError> {
+    use RequestedChange as R;
     Ok(Some(match command {
-        Command::Retry(change) => of(change, Action::RetryNow),
-        Command::DeadLetter(change) => of(change, Action::DeadLetterNow),
-        Command::Reschedule { delay, change } => of(change, |it| Action::Reschedule(it, *delay)),
-        Command::Cancel(change) => of(change, Action::Cancel),
-        Command::Dead(Dead::Replay { change, pace }) => of(change, |selection| match selection {
-            Selection::Ids(_) => Action::Replay(selection),
-            _ => Action::StartReplay(selection, pace.options()),
-        }),
-        Command::Dead(Dead::Edit { id, file, options }) => {
-            (Action::Edit(id.clone(), read(file.as_deref())?), options)
+        Command::Retry(change) => R::of_messages(change, Action::RetryNow),
+        Command::DeadLetter(change) => R::of_messages(change, Action::DeadLetterNow),
+        Command::Reschedule { delay, change } => {
+            R::of_messages(change, |selection| Action::Reschedule(selection, *delay))
         }
-        Command::Dead(Dead::Release(change)) => of(change, Action::ReleaseKey),
-        Command::Dead(Dead::Discard(change)) => of(change, Action::Discard),
-        Command::Dead(Dead::Restore(change)) => of(change, Action::Restore),
-        Command::Dead(Dead::Erase(change)) => of(change, Action::Erase),
-        Command::Replays(Replays::Stop { id, options }) => (Action::StopReplay(*id), options),
-        Command::Pause(it) => (Action::Pause(it.component()), &it.options),
-        Command::Resume(it) => (Action::Resume(it.component()), &it.options),
-        Command::AcknowledgeLoss(it) => (Action::AcknowledgeLoss(it.name.clone()), &it.options),
-        Command::RemoveSubject(it) => {
-            let mut removal = SubjectRemoval::new(&it.consumer, &it.subject);
-            removal.discard = it.discard;
-            (Action::RemoveSubject(removal), &it.options)
+        Command::Cancel(change) => R::of_messages(change, Action::Cancel),
+        // Dead letters that the operator names are replayed at once. A filter can match many, so it gets a canary and a
+        // rate.
+        Command::Dead(Dead::Replay { change, pace }) => {
+            R::of_messages(change, |selection| match selection {
+                Selection::Ids(_) => Action::Replay(selection),
+                _ => Action::StartReplay(selection, pace.options()),
+            })
         }
-        Command::RemoveConsumer(it) => (Action::RemoveConsumer(it.name.clone()), &it.options),
-        Command::TakeOver(options) => (Action::TakeOver, options),
-        Command::Forget(options) => (Action::ForgetService, options),
+        Command::Dead(Dead::Edit { id, file, options }) => R::new(
+            Action::Edit(id.clone(), read_payload(file.as_deref())?),
+            options,
+        ),
+        Command::Dead(Dead::Release(change)) => R::of_messages(change, Action::ReleaseKey),
+        Command::Dead(Dead::Discard(change)) => R::of_messages(change, Action::Discard),
+        Command::Dead(Dead::Restore(change)) => R::of_messages(change, Action::Restore),
+        Command::Dead(Dead::Erase(change)) => R::of_messages(change, Action::Erase),
+        Command::Replays(Replays::Stop { id, options }) => R::new(Action::StopReplay(*id), options),
+        Command::Pause(target) => R::new(Action::Pause(target.component()), &target.options),
+        Command::Resume(target) => R::new(Action::Resume(target.component()), &target.options),
+        Command::AcknowledgeLoss(change) => R::new(
+            Action::AcknowledgeLoss(change.name.clone()),
+            &change.options,
+        ),
+        Command::RemoveSubject(change) => {
+            let mut removal = SubjectRemoval::new(&change.consumer, &change.subject);
+            removal.discard = change.discard;
+            R::new(Action::RemoveSubject(removal), &change.options)
+        }
+        Command::RemoveConsumer(change) => {
+            R::new(Action::RemoveConsumer(change.name.clone()), &change.options)
+        }
+        Command::TakeOver(options) => R::new(Action::TakeOver, options),
+        Command::Forget(options) => R::new(Action::ForgetService, options),
         _ => return Ok(None),
     }))
 }
 
-/// A file, or the standard input.
-fn read(file: Option<&Path>) -> Result<Vec<u8>, Error> {
+/// Reads the new payload of an edit from `file`, or from the standard input.
+fn read_payload(file: Option<&Path>) -> Result<Vec<u8>, CommandError> {
     let mut payload = Vec::new();
     let read = match file {
         Some(file) => fs::read(file),
         None => io::stdin().read_to_end(&mut payload).map(|_| payload),
     };
-    read.map_err(|error| Error::input(format!("cannot read the new payload: {error}")))
+    read.map_err(|error| CommandError::input(format!("cannot read the new payload: {error}")))
 }

@@ -1,4 +1,4 @@
-//! Why a command has failed.
+//! Defines the error of a command, with a code for scripts and a message for people.
 
 use std::io;
 
@@ -12,16 +12,16 @@ use serde::Serialize;
 use crate::causes::with_causes;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Error {
-    /// For scripts. `database`, `schema`, `broker` and `unknown` are also codes of problems.
+pub(crate) struct CommandError {
+    /// The kind of the error, for scripts. `database`, `schema`, `broker` and `unknown` are also codes of problems.
     pub(crate) code: &'static str,
     #[serde(rename = "error")]
     pub(crate) message: String,
-    /// The command to run next.
+    /// The command line that the operator should run next.
     pub(crate) command: Option<String>,
 }
 
-impl Error {
+impl CommandError {
     pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -30,13 +30,13 @@ impl Error {
         }
     }
 
-    /// A flag or a variable is missing or wrong.
+    /// Creates the error for a flag or an environment variable that is missing or wrong.
     #[cfg(feature = "cli")]
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new("usage", message)
     }
 
-    /// A file or the standard input cannot be used.
+    /// Creates the error for a file or a standard input that cannot be used.
     pub(crate) fn input(message: impl Into<String>) -> Self {
         Self::new("input", message)
     }
@@ -51,7 +51,7 @@ impl Error {
     }
 }
 
-impl From<StoreError> for Error {
+impl From<StoreError> for CommandError {
     fn from(error: StoreError) -> Self {
         let code = match error.kind() {
             StoreErrorKind::Schema => "schema",
@@ -61,13 +61,13 @@ impl From<StoreError> for Error {
     }
 }
 
-impl From<BrokerError> for Error {
+impl From<BrokerError> for CommandError {
     fn from(error: BrokerError) -> Self {
         Self::new("broker", with_causes(&error))
     }
 }
 
-impl From<AdminError> for Error {
+impl From<AdminError> for CommandError {
     fn from(error: AdminError) -> Self {
         match error {
             AdminError::Store(error) => error.into(),
@@ -79,7 +79,7 @@ impl From<AdminError> for Error {
     }
 }
 
-impl From<io::Error> for Error {
+impl From<io::Error> for CommandError {
     fn from(error: io::Error) -> Self {
         Self::new("io", error.to_string())
     }

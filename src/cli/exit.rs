@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         Output, note,
         text::{bad, command, plain},
@@ -12,17 +12,32 @@ use super::{
 
 /// The result of a command that has not failed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Status {
+pub(crate) enum CommandOutcome {
     Success,
     ProblemsFound,
 }
 
-/// For `check`, a server that cannot be reached is a problem that it has found.
-pub(crate) fn finish(result: Result<Status, Error>, is_check: bool, out: &Output) -> ExitCode {
-    let lost = |error| Error::new("io", format!("cannot write the output: {error}"));
-    let error = match (result, out.error().map(lost)) {
-        (Ok(Status::Success), None) => return ExitCode::SUCCESS,
-        (Ok(Status::ProblemsFound), None) => return ExitCode::from(3),
+/// The kind of a command, as far as its exit code depends on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CommandKind {
+    /// The command is `check`. A server that cannot be reached is a problem that the command has found.
+    Check,
+    /// The command fails if a server cannot be reached.
+    Other,
+}
+
+/// Prints the command's error, if it has one, and returns the exit code.
+pub(crate) fn finish(
+    result: Result<CommandOutcome, CommandError>,
+    kind: CommandKind,
+    out: &Output,
+) -> ExitCode {
+    let output_error = out
+        .error()
+        .map(|error| CommandError::new("io", format!("cannot write the output: {error}")));
+    let error = match (result, output_error) {
+        (Ok(CommandOutcome::Success), None) => return ExitCode::SUCCESS,
+        (Ok(CommandOutcome::ProblemsFound), None) => return ExitCode::from(3),
         (Err(error), _) | (_, Some(error)) => error,
     };
     out.json(&error);
@@ -32,7 +47,7 @@ pub(crate) fn finish(result: Result<Status, Error>, is_check: bool, out: &Output
     }
     ExitCode::from(match error.code {
         "usage" => 2,
-        "database" | "schema" | "broker" | "unknown" if is_check => 3,
+        "database" | "schema" | "broker" | "unknown" if kind == CommandKind::Check => 3,
         _ => 1,
     })
 }

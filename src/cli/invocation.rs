@@ -1,9 +1,10 @@
-//! Command lines that the commands suggest.
+//! Builds the command lines that the commands suggest to the operator.
 
 use outbox_core::store::Component;
 use outbox_seaorm::admin::{Action, Step, View};
 
-/// The command line that takes a step of a problem's advice. `program` runs the [`Commands`](super::Commands).
+/// Returns the command line that takes a step of a problem's advice. `program` is the text that runs the
+/// [`Commands`](super::Commands), such as `shop outbox`.
 ///
 /// ```
 /// use outbox::{admin::{Step, View}, cli::command_line};
@@ -13,40 +14,39 @@ use outbox_seaorm::admin::{Action, Step, View};
 /// ```
 #[must_use]
 pub fn command_line(program: &str, step: &Step) -> String {
-    let (words, consumer) = match step {
-        Step::Migrate => ("migrate".to_owned(), None),
-        Step::Apply(Action::Pause(component)) => (format!("pause {}", name(component)), None),
-        Step::Apply(Action::Resume(component)) => (format!("resume {}", name(component)), None),
-        Step::Apply(Action::RemoveConsumer(name)) => {
-            (format!("remove-consumer {}", quote(name)), None)
+    let arguments = match step {
+        Step::Migrate => "migrate".to_owned(),
+        Step::Apply(Action::Pause(component)) => format!("pause {}", component_argument(component)),
+        Step::Apply(Action::Resume(component)) => {
+            format!("resume {}", component_argument(component))
         }
-        Step::Apply(Action::RemoveSubject(it)) => (
-            format!(
-                "remove-subject {} {}",
-                quote(&it.consumer),
-                quote(&it.subject)
-            ),
-            None,
+        Step::Apply(Action::RemoveConsumer(name)) => format!("remove-consumer {}", quote(name)),
+        Step::Apply(Action::RemoveSubject(removal)) => format!(
+            "remove-subject {} {}",
+            quote(&removal.consumer),
+            quote(&removal.subject)
         ),
-        Step::Apply(Action::AcknowledgeLoss(name)) => {
-            (format!("acknowledge-loss {}", quote(name)), None)
+        Step::Apply(Action::AcknowledgeLoss(name)) => format!("acknowledge-loss {}", quote(name)),
+        Step::Show(View::Processes) => "processes".to_owned(),
+        Step::Show(View::Consumer(name)) => format!("consumers {}", quote(name)),
+        Step::Show(View::DeadLetters(consumer)) => {
+            format!("dead causes{}", consumer_flag(consumer.as_deref()))
         }
-        Step::Show(View::Processes) => ("processes".to_owned(), None),
-        Step::Show(View::Consumer(name)) => (format!("consumers {}", quote(name)), None),
-        Step::Show(View::DeadLetters(consumer)) => ("dead causes".to_owned(), consumer.as_ref()),
         Step::Show(View::Messages(state, consumer)) => {
-            (format!("messages {state}"), consumer.as_ref())
+            format!("messages {state}{}", consumer_flag(consumer.as_deref()))
         }
-        Step::Show(View::Message(id)) => (format!("trace {id}"), None),
-        _ => ("status".to_owned(), None),
+        Step::Show(View::Message(id)) => format!("trace {id}"),
+        _ => "status".to_owned(),
     };
-    match consumer {
-        Some(name) => format!("{program} {words} --consumer {}", quote(name)),
-        None => format!("{program} {words}"),
-    }
+    format!("{program} {arguments}")
 }
 
-fn name(component: &Component) -> String {
+/// Returns the flag that limits a listing to `consumer`, with a leading space. Returns an empty text for `None`.
+fn consumer_flag(consumer: Option<&str>) -> String {
+    consumer.map_or_else(String::new, |name| format!(" --consumer {}", quote(name)))
+}
+
+fn component_argument(component: &Component) -> String {
     match component {
         Component::Consumer(name) => quote(name),
         Component::Relay(target) => format!("--relay {}", quote(target)),
@@ -54,7 +54,7 @@ fn name(component: &Component) -> String {
     }
 }
 
-/// One word for a shell.
+/// Quotes `word`, so that a shell reads it as one argument.
 pub(crate) fn quote(word: &str) -> String {
     // Only a NUL cannot be quoted, and no argument can contain one.
     shlex::try_quote(word).unwrap_or_default().into_owned()

@@ -1,23 +1,23 @@
-//! `outbox messages`.
+//! Implements `outbox messages`, which lists the retrying, running, blocked or scheduled messages.
 
 use outbox_seaorm::admin::{MessageState, PendingMessage};
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         Output, format,
         text::{Text, bad, optional, plain},
     },
-    selection::{Filter, Limit},
-    session::Session,
+    selection::{FilterFlags, Limit},
+    session::CommandSession,
 };
 
 pub(crate) async fn list(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     state: MessageState,
-    filter: &Filter,
+    filter: &FilterFlags,
     limit: &Limit,
-) -> Result<(), Error> {
+) -> Result<(), CommandError> {
     let messages = session.admin.messages(state, &filter.page(limit)).await?;
     limit.show(&messages, &format!("{state} messages"), |messages| {
         messages
@@ -29,56 +29,61 @@ pub(crate) async fn list(
 }
 
 pub(crate) fn show_table(state: MessageState, messages: &[PendingMessage], out: &Output) {
-    let rows = messages.iter().map(|it| {
-        (
-            plain(&it.id),
-            plain(&it.event_type),
-            optional(it.key.as_ref()),
-            it,
-        )
+    let rows = messages.iter().map(|message| {
+        let identity = [
+            plain(&message.id),
+            plain(&message.event_type),
+            optional(message.key.as_ref()),
+        ];
+        (identity, message)
     });
     let since = |message: &PendingMessage| plain(format::relative(message.since));
     match state {
         MessageState::Retrying => out.table(
             ["ID", "TYPE", "KEY", "ATTEMPTS", "NEXT ATTEMPT", "ERROR"],
-            rows.map(|(id, kind, key, it)| {
+            rows.map(|([id, kind, key], message)| {
                 [
                     id,
                     kind,
                     key,
-                    attempts(it),
-                    due(it),
-                    optional(it.error.as_ref()),
+                    attempts(message),
+                    due(message),
+                    optional(message.error.as_ref()),
                 ]
             }),
         ),
         MessageState::Running => out.table(
             ["ID", "TYPE", "KEY", "STARTED", "PROCESS"],
-            rows.map(|(id, kind, key, it)| {
-                [id, kind, key, since(it), optional(it.process.as_ref())]
-            }),
-        ),
-        MessageState::Blocked => out.table(
-            ["ID", "TYPE", "KEY", "SINCE", "WAITS FOR"],
-            rows.map(|(id, kind, key, it)| [id, kind, key, since(it), blocker(it)]),
-        ),
-        MessageState::Scheduled => out.table(
-            ["ID", "TYPE", "KEY", "NAME", "DUE", "AT"],
-            rows.map(|(id, kind, key, it)| {
+            rows.map(|([id, kind, key], message)| {
                 [
                     id,
                     kind,
                     key,
-                    optional(it.name.as_ref()),
-                    due(it),
-                    optional(it.next_attempt_at.map(format::time)),
+                    since(message),
+                    optional(message.process.as_ref()),
                 ]
             }),
         ),
-        _ => out.table(
-            ["ID", "TYPE", "KEY"],
-            rows.map(|(id, kind, key, _)| [id, kind, key]),
+        MessageState::Blocked => out.table(
+            ["ID", "TYPE", "KEY", "SINCE", "WAITS FOR"],
+            rows.map(|([id, kind, key], message)| {
+                [id, kind, key, since(message), blocker(message)]
+            }),
         ),
+        MessageState::Scheduled => out.table(
+            ["ID", "TYPE", "KEY", "NAME", "DUE", "AT"],
+            rows.map(|([id, kind, key], message)| {
+                [
+                    id,
+                    kind,
+                    key,
+                    optional(message.name.as_ref()),
+                    due(message),
+                    optional(message.next_attempt_at.map(format::time)),
+                ]
+            }),
+        ),
+        _ => out.table(["ID", "TYPE", "KEY"], rows.map(|(identity, _)| identity)),
     }
 }
 

@@ -4,21 +4,20 @@ use outbox_core::Problem;
 use serde_json::{Value, json};
 
 use super::{
-    error::Error,
+    error::CommandError,
     invocation::command_line,
     output::{
         format,
         text::{Text, bad, bold, command, dim, plain, warning},
     },
-    session::Session,
+    session::CommandSession,
 };
 use crate::{admin::Advice, health::ProblemKind};
 
-/// The problem's own fields, and what people are told.
+/// Returns the problem's fields as JSON, together with the advice and the suggested command line.
 pub(crate) fn to_json(problem: &Problem, program: &str) -> Value {
     let advice = Advice::of(problem);
     let mut object = json!({
-
         "advice": advice.text,
         "command": command_line(program, &advice.step),
     });
@@ -36,20 +35,19 @@ pub(crate) fn code(problem: &Problem) -> Text {
     }
 }
 
-pub(crate) fn show(session: &Session<'_>, problem: &Problem) {
-    let (out, advice) = (session.out, Advice::of(problem));
+pub(crate) fn show(session: &CommandSession<'_>, problem: &Problem) {
+    let out = session.out;
+    let advice = Advice::of(problem);
     let since = problem
         .since()
         .map(|at| format!(", since {} ({})", format::time(at), format::relative(at)));
+    let separator = if problem.is_notice() {
+        " (notice): "
+    } else {
+        ": "
+    };
     out.line(
-        code(problem)
-            + plain(if problem.is_notice() {
-                " (notice): "
-            } else {
-                ": "
-            })
-            + bold(problem.summary())
-            + dim(since.unwrap_or_default()),
+        code(problem) + plain(separator) + bold(problem.summary()) + dim(since.unwrap_or_default()),
     );
     if let Some(error) = problem.error().filter(|error| !error.is_empty()) {
         out.line(format!("    error: {error}"));
@@ -58,9 +56,9 @@ pub(crate) fn show(session: &Session<'_>, problem: &Problem) {
     out.line(plain("    ") + command(command_line(session.program, &advice.step)));
 }
 
-/// Fails if a part of the state could not be read.
-pub(crate) fn check_known(problems: &[Problem]) -> Result<(), Error> {
-    for problem in problems.iter().filter(|it| !it.is_notice()) {
+/// Fails if `problems` show that a part of the service's state could not be read.
+pub(crate) fn check_known(problems: &[Problem]) -> Result<(), CommandError> {
+    for problem in problems.iter().filter(|problem| !problem.is_notice()) {
         let code = match problem.kind() {
             ProblemKind::Schema => "schema",
             ProblemKind::Database => "database",
@@ -68,7 +66,7 @@ pub(crate) fn check_known(problems: &[Problem]) -> Result<(), Error> {
             ProblemKind::Unknown => "unknown",
             _ => continue,
         };
-        return Err(Error::new(code, problem.to_string()));
+        return Err(CommandError::new(code, problem.to_string()));
     }
     Ok(())
 }

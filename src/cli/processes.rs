@@ -1,21 +1,23 @@
-//! `outbox processes`.
+//! Implements `outbox processes`, which lists the processes of the service.
 
 use outbox_core::store::Process;
 use serde_json::json;
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         format,
         text::{Text, bad, dim, good, optional, plain},
     },
     problems,
     selection::Limit,
-    session::Session,
+    session::CommandSession,
 };
 
-pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
-    let (mut processes, out) = (session.processes().await?, session.out);
+pub(crate) async fn list(session: &CommandSession<'_>, limit: &Limit) -> Result<(), CommandError> {
+    let mut processes = session.processes().await?;
+    let out = session.out;
+    // The live processes come first. The sort is stable, so each of the two groups begins with its latest process.
     processes.reverse();
     processes.sort_by_key(|process| !process.is_live());
     limit.show(&processes, "processes", |processes| {
@@ -45,10 +47,11 @@ fn row(process: &Process) -> [Text; 8] {
     let description = &process.description;
     let joined = |names: Vec<&str>| optional((!names.is_empty()).then(|| names.join(", ")));
     let relays = description.targets.iter().filter(|target| target.relay);
-    let shared = description.consumers.iter().map(|it| &*it.name);
-    let own = description.instance_consumers.iter();
-    let own: Vec<_> = own
-        .map(|it| format!("{} (every instance)", it.name))
+    let shared = description.consumers.iter().map(|consumer| &*consumer.name);
+    let per_instance: Vec<_> = description
+        .instance_consumers
+        .iter()
+        .map(|consumer| format!("{} (every instance)", consumer.name))
         .collect();
     let current = process
         .status
@@ -66,7 +69,11 @@ fn row(process: &Process) -> [Text; 8] {
         plain(format::time(process.started_at)),
         plain(format!("{} ago", format::duration(process.heartbeat_age))),
         joined(relays.map(|target| &*target.name).collect()),
-        joined(shared.chain(own.iter().map(String::as_str)).collect()),
+        joined(
+            shared
+                .chain(per_instance.iter().map(String::as_str))
+                .collect(),
+        ),
         match current {
             Some(problem) => problems::code(problem) + plain(format!(": {problem}")),
             None => optional(

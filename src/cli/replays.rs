@@ -1,4 +1,4 @@
-//! `outbox replays`, and waiting for a replay.
+//! Implements `outbox replays`, and follows the progress of a replay that `outbox dead replay` has started.
 
 use std::time::Duration;
 
@@ -6,32 +6,38 @@ use outbox_seaorm::admin::ReplayOutcome;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    error::Error,
+    arguments::Pace,
+    error::CommandError,
     output::{
         format, note,
-        progress::Progress,
+        progress::ProgressReporter,
         text::{bad, dim, good, optional, plain},
     },
     selection::Limit,
-    session::Session,
+    session::CommandSession,
 };
 use crate::admin::{Replay, ReplayState};
 
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops following a replay that has not moved for this time.
 const STALL: Duration = Duration::from_secs(10);
 
-/// Shows the progress of a replay until it ends. With `detach`, reports only a failed canary.
-pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Result<(), Error> {
-    let Session {
+/// Shows the progress of a replay until it ends. With `--detach`, reports only a failed canary.
+pub(crate) async fn follow(
+    session: &CommandSession<'_>,
+    id: i64,
+    pace: &Pace,
+) -> Result<(), CommandError> {
+    let CommandSession {
         admin,
         out,
         program,
         ..
     } = session;
-    let has_stopped = |it: &Replay| it.id == id && matches!(it.state, ReplayState::Stopped(_));
+    let has_stopped =
+        |replay: &Replay| replay.id == id && matches!(replay.state, ReplayState::Stopped(_));
     if !admin.replays().await?.iter().any(has_stopped) {
-        if detach {
+        if pace.detach {
             return Ok(());
         }
         note(dim("If you interrupt this command, the replay continues"));
@@ -44,7 +50,8 @@ pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Resu
     ));
     if replay.state == ReplayState::Running {
         note(dim(format!(
-            "The replay waits for a consumer or relay that is busy, paused or stopped. `{program} replays list` shows its progress"
+            "The replay waits for a consumer or relay that is busy, paused or stopped. \
+             `{program} replays list` shows its progress"
         )));
     }
     let ReplayState::Stopped(reason) = &replay.state else {
@@ -52,32 +59,38 @@ pub(crate) async fn follow(session: &Session<'_>, id: i64, detach: bool) -> Resu
     };
     let message =
         format!("replay {id} has stopped, and the other dead letters are unchanged: {reason}");
-    Err(Error::new("replay-stopped", message).suggest(format!("{program} replays show {id}")))
+    Err(CommandError::new("replay-stopped", message)
+        .suggest(format!("{program} replays show {id}")))
 }
 
-async fn await_end(session: &Session<'_>, id: i64) -> Result<Replay, Error> {
-    let (mut progress, mut last) = (None, (0, Instant::now()));
+/// Prints the progress of the replay `id` until the replay ends or stalls. Returns its last state.
+async fn await_end(session: &CommandSession<'_>, id: i64) -> Result<Replay, CommandError> {
+    let mut progress = None;
+    let mut last_position = 0;
+    let mut moved_at = Instant::now();
     loop {
-        // A replay continues after an outage of the database.
+        // A failed read is ignored, because the replay continues after an outage of the database.
         if let Ok(replays) = session.admin.replays().await {
             let replay = replays.into_iter().find(|replay| replay.id == id);
-            let replay = replay.ok_or_else(|| Error::not_found(format!("replay {id} is gone")))?;
+            let replay =
+                replay.ok_or_else(|| CommandError::not_found(format!("replay {id} is gone")))?;
             let done = replay.position();
-            if done != last.0 {
-                last = (done, Instant::now());
+            if done != last_position {
+                last_position = done;
+                moved_at = Instant::now();
             }
-            if replay.state != ReplayState::Running || last.1.elapsed() > STALL {
+            if replay.state != ReplayState::Running || moved_at.elapsed() > STALL {
                 return Ok(replay);
             }
             progress
-                .get_or_insert_with(|| Progress::new(done, replay.planned))
+                .get_or_insert_with(|| ProgressReporter::new(done, replay.planned))
                 .update(done);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn list(session: &CommandSession<'_>, limit: &Limit) -> Result<(), CommandError> {
     limit.show(&session.admin.replays().await?, "replays", |replays| {
         let header = [
             "REPLAY", "STARTED", "OPERATOR", "SUBJECT", "REPLAYED", "STATE",
@@ -100,24 +113,35 @@ pub(crate) async fn list(session: &Session<'_>, limit: &Limit) -> Result<(), Err
     Ok(())
 }
 
-pub(crate) async fn show(session: &Session<'_>, id: i64, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn show(
+    session: &CommandSession<'_>,
+    id: i64,
+    limit: &Limit,
+) -> Result<(), CommandError> {
     let results = session.admin.replayed(id, 0, limit.to_read()).await?;
-    if results.is_empty() && session.admin.replays().await?.iter().all(|it| it.id != id) {
-        let error = Error::not_found(format!("there is no replay {id}"));
+    if results.is_empty()
+        && session
+            .admin
+            .replays()
+            .await?
+            .iter()
+            .all(|replay| replay.id != id)
+    {
+        let error = CommandError::not_found(format!("there is no replay {id}"));
         return Err(error.suggest(format!("{} replays list", session.program)));
     }
     limit.show(&results, "replayed dead letters", |results| {
         session
             .out
-            .list(results, ["ID", "MESSAGE", "RESULT"], |it| {
-                let result = match &it.outcome {
+            .list(results, ["ID", "MESSAGE", "RESULT"], |message| {
+                let result = match &message.outcome {
                     ReplayOutcome::Done => good("done"),
                     ReplayOutcome::Failed(error) => {
                         bad("failed again") + plain(format!(": {error}"))
                     }
                     _ => plain("not known yet"),
                 };
-                [plain(it.id), optional(it.message_id), result]
+                [plain(message.id), optional(message.message_id), result]
             });
     });
     Ok(())

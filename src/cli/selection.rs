@@ -1,4 +1,9 @@
-//! The flags that select messages.
+//! Defines the flags that select messages, and the flag that limits a listing.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +16,7 @@ use super::output::{note, text::dim};
 const CONDITIONS: [&str; 5] = ["consumer", "cause", "event_type", "contains", "since"];
 
 #[derive(Debug, Args)]
-pub(crate) struct Filter {
+pub(crate) struct FilterFlags {
     /// Only messages of this consumer
     #[arg(long, value_name = "NAME")]
     consumer: Option<String>,
@@ -29,7 +34,7 @@ pub(crate) struct Filter {
     since: Option<Duration>,
 }
 
-impl Filter {
+impl FilterFlags {
     pub(crate) fn all(&self) -> MessageFilter {
         let mut filter = MessageFilter::default();
         filter.consumer = self.consumer.clone();
@@ -57,7 +62,7 @@ pub(crate) struct Messages {
     #[arg(value_name = "ID", conflicts_with_all = CONDITIONS)]
     ids: Vec<MessageRef>,
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterFlags,
     /// All messages to which the command applies
     #[arg(long, conflicts_with_all = CONDITIONS.into_iter().chain(["ids"]))]
     all: bool,
@@ -65,9 +70,10 @@ pub(crate) struct Messages {
 
 impl Messages {
     pub(crate) fn selection(&self) -> Selection {
-        match self.ids.is_empty() {
-            true => Selection::Matching(self.filter.all()),
-            false => Selection::Ids(self.ids.clone()),
+        if self.ids.is_empty() {
+            Selection::Matching(self.filter.all())
+        } else {
+            Selection::Ids(self.ids.clone())
         }
     }
 }
@@ -80,12 +86,12 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
-    /// One more than is shown, to know whether the list is complete.
+    /// Returns the number of rows to read. One more row than is shown reveals whether the list is complete.
     pub(crate) const fn to_read(&self) -> u32 {
         self.limit.saturating_add(1)
     }
 
-    /// Shows the first items, and says if there are none or more.
+    /// Calls `show` with the items up to the limit. Then prints a note if there are no items, or more than the limit.
     pub(crate) fn show<T>(&self, items: &[T], plural: &str, show: impl FnOnce(&[T])) {
         let shown = items.get(..self.limit as usize).unwrap_or(items);
         show(shown);

@@ -1,4 +1,4 @@
-//! The connections that all commands use.
+//! Defines what all commands share: the administration API, the output, and the names of the servers.
 
 use std::env;
 
@@ -6,12 +6,12 @@ use outbox_core::{Problem, store::Process};
 use outbox_seaorm::admin::Overview;
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{Output, note, text::dim},
 };
 use crate::{admin::Admin, health::ProblemKind};
 
-pub(crate) struct Session<'a> {
+pub(crate) struct CommandSession<'a> {
     pub(crate) admin: Admin,
     pub(crate) out: &'a Output,
     /// The program with the flags that each command needs, such as `outbox --service shop`.
@@ -19,27 +19,31 @@ pub(crate) struct Session<'a> {
     pub(crate) connections: Connections,
 }
 
-/// Known only to the program that has connected.
+/// The servers to which the program `outbox` has connected. The fields are empty if the commands are part of a
+/// service's program.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     pub(crate) database: Option<String>,
     pub(crate) broker: Option<String>,
-    /// Why the session has the broker in the database instead of the service's.
-    pub(crate) broker_error: Option<Error>,
+    /// The error of the connection to the service's broker. The session's `Admin` then has the broker in the database
+    /// instead.
+    pub(crate) broker_error: Option<CommandError>,
 }
 
-impl Session<'_> {
-    /// The processes of this service, in the order of their starts.
-    pub(crate) async fn processes(&self) -> Result<Vec<Process>, Error> {
+impl CommandSession<'_> {
+    /// Lists the processes of this service, in the order of their starts.
+    pub(crate) async fn processes(&self) -> Result<Vec<Process>, CommandError> {
         let mut processes = self.admin.processes().await?;
         processes.retain(|process| process.service == self.admin.bus().service());
         Ok(processes)
     }
 
+    /// Reads the overview. A failed connection to the broker becomes one of its problems.
     pub(crate) async fn overview(&self) -> Overview {
         let mut overview = self.admin.overview().await;
         if let Some(error) = &self.connections.broker_error {
-            // The failed connection is the reason for these.
+            // The problems of the kind `Unknown` only say that the broker is missing, so the connection's error
+            // replaces them.
             overview
                 .problems
                 .retain(|problem| problem.kind() != ProblemKind::Unknown);
@@ -52,13 +56,17 @@ impl Session<'_> {
         overview
     }
 
-    /// Names the service, its environment, its database and its broker.
+    /// Returns a line that names the service, its environment, its database and its broker.
     pub(crate) fn describe(&self, processes: &[Process]) -> String {
         let latest = processes.last().map(|process| &process.description);
-        let recorded = latest.and_then(|it| Some(it.targets.first()?.broker.to_string()));
+        let recorded =
+            latest.and_then(|description| Some(description.targets.first()?.broker.to_string()));
         let parts = [
             ("service", Some(self.admin.bus().service().to_owned())),
-            ("environment", latest.and_then(|it| it.environment.clone())),
+            (
+                "environment",
+                latest.and_then(|description| description.environment.clone()),
+            ),
             ("database", self.connections.database.clone()),
             ("broker", self.connections.broker.clone().or(recorded)),
         ];
@@ -66,14 +74,15 @@ impl Session<'_> {
         known.into_iter().flatten().collect::<Vec<_>>().join(" | ")
     }
 
+    /// Prints which service and servers the command works on, so that the operator notices a wrong environment.
     pub(crate) async fn introduce(&self) {
-        // The command itself reports an error of the database.
+        // If the database fails, the command itself reports the error.
         let processes = self.processes().await.unwrap_or_default();
         note(dim(self.describe(&processes)));
     }
 }
 
-/// The name for the audit log.
+/// Returns the operator's name for the audit log.
 pub(crate) fn operator() -> String {
     let names = ["OUTBOX_OPERATOR", "USER", "LOGNAME"];
     names
@@ -82,7 +91,7 @@ pub(crate) fn operator() -> String {
         .unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// A variable that is set and not empty.
+/// Returns the value of an environment variable, or `None` if the variable is not set or empty.
 pub(crate) fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -1,31 +1,72 @@
-//! `outbox show`.
+//! Implements `outbox show`, which prints the details of one message.
 
-use outbox_seaorm::admin::{DeadLetterSummary, MessageRef, MessageState, PendingMessage};
-use serde_json::json;
+use outbox_seaorm::admin::{
+    DeadLetterSummary, MessageHistory, MessageRef, MessageState, PendingMessage,
+};
+use serde_json::{Value, json};
 
 use super::{
     dead,
-    error::Error,
+    error::CommandError,
     messages,
     output::{
         Output, format, note,
         text::{Text, dim, plain},
     },
-    session::{Session, operator},
+    session::{CommandSession, operator},
 };
 
+/// The amount of a message that `outbox show` prints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Summary,
+    /// The summary is followed by the headers and the payload. The audit log records that they were read.
+    Payload,
+}
+
 pub(crate) async fn run(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     id: &MessageRef,
-    payload: bool,
-) -> Result<(), Error> {
-    let Session {
-        admin,
-        out,
-        program,
-        ..
-    } = session;
-    let mut history = admin.history(id).await?;
+    detail: Detail,
+) -> Result<(), CommandError> {
+    let out = session.out;
+    let history = find(session, id).await?;
+    for letter in &history.dead_letters {
+        show_dead_letter(letter, "dead", out);
+    }
+    for message in &history.discarded {
+        let state = format!(
+            "discarded by {}, restorable until {}",
+            message.operator,
+            format::time(message.expires_at)
+        );
+        show_dead_letter(&message.dead_letter, &state, out);
+    }
+    for message in &history.pending {
+        show_pending(message, out);
+    }
+    let object = json!({
+        "dead_letters": history.dead_letters.iter().map(dead::to_json).collect::<Vec<_>>(),
+        "discarded": history.discarded,
+        "pending": history.pending,
+    });
+    if detail == Detail::Payload {
+        return show_content(session, id, object).await;
+    }
+    out.json(&object);
+    note(dim(
+        "`--payload` shows the headers and the payload, which can contain personal data",
+    ));
+    Ok(())
+}
+
+/// Reads the message's history, and keeps only the copies that `id` names. Fails if no such copy is left.
+async fn find(
+    session: &CommandSession<'_>,
+    id: &MessageRef,
+) -> Result<MessageHistory, CommandError> {
+    let program = session.program;
+    let mut history = session.admin.history(id).await?;
     // The history has the message's copies for all consumers.
     let is_meant = |own: MessageRef, consumer: &Option<String>| match id {
         MessageRef::Message { consumer: only, .. } => only.is_none() || only == consumer,
@@ -33,47 +74,31 @@ pub(crate) async fn run(
     };
     history
         .dead_letters
-        .retain(|it| is_meant(it.id.into(), &it.consumer));
+        .retain(|letter| is_meant(letter.id.into(), &letter.consumer));
     history
         .discarded
-        .retain(|it| is_meant(it.dead_letter.id.into(), &it.dead_letter.consumer));
+        .retain(|message| is_meant(message.dead_letter.id.into(), &message.dead_letter.consumer));
     history
         .pending
-        .retain(|it| is_meant(it.id.clone(), &it.consumer));
+        .retain(|message| is_meant(message.id.clone(), &message.consumer));
     if history.dead_letters.is_empty() && history.discarded.is_empty() && history.pending.is_empty()
     {
         let message =
             format!("{id} is not dead, discarded, retrying, running, blocked or scheduled");
-        return Err(Error::not_found(message).suggest(format!("{program} trace {id}")));
+        return Err(CommandError::not_found(message).suggest(format!("{program} trace {id}")));
     }
-    for letter in &history.dead_letters {
-        show_dead_letter(letter, "dead", out);
-    }
-    for it in &history.discarded {
-        let state = format!(
-            "discarded by {}, restorable until {}",
-            it.operator,
-            format::time(it.expires_at)
-        );
-        show_dead_letter(&it.dead_letter, &state, out);
-    }
-    for message in &history.pending {
-        show_pending(message, out);
-    }
-    let mut object = json!({
-        "dead_letters": history.dead_letters.iter().map(dead::to_json).collect::<Vec<_>>(),
-        "discarded": history.discarded,
-        "pending": history.pending,
-    });
-    if !payload {
-        out.json(&object);
-        note(dim(
-            "`--payload` shows the headers and the payload, which can contain personal data",
-        ));
-        return Ok(());
-    }
+    Ok(history)
+}
+
+/// Prints the headers and the payload. With `--json`, adds them to `object`, and prints that object.
+async fn show_content(
+    session: &CommandSession<'_>,
+    id: &MessageRef,
+    mut object: Value,
+) -> Result<(), CommandError> {
+    let CommandSession { admin, out, .. } = session;
     let content = admin.open(id, &operator()).await?.ok_or_else(|| {
-        Error::not_found(
+        CommandError::not_found(
             "only dead letters, discarded messages and events of the outbox have a payload to show",
         )
     })?;
@@ -131,7 +156,7 @@ fn show_dead_letter(letter: &DeadLetterSummary, state: &str, out: &Output) {
         ("dead since", Some(plain(format::time(letter.dead_at)))),
         (
             "stored as",
-            origin.map(|it| plain(format!("{} {}", it.stream, it.sequence))),
+            origin.map(|position| plain(format!("{} {}", position.stream, position.sequence))),
         ),
         (
             "size",
@@ -165,6 +190,7 @@ fn show_pending(message: &PendingMessage, out: &Output) {
     show_known(fields, out);
 }
 
+/// Prints the fields that have a value, and an empty line.
 fn show_known<const N: usize>(fields: [(&str, Option<Text>); N], out: &Output) {
     out.fields(
         fields

@@ -1,4 +1,4 @@
-//! `outbox status` and `outbox watch`.
+//! Implements `outbox status`, which prints the overview, and `outbox watch`, which repeats it.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,24 +8,24 @@ use serde_json::{Value, json};
 
 use super::{
     consumers,
-    error::Error,
+    error::CommandError,
     output::{
         format,
         text::{Text, bad, bold, good, optional, plain, warning},
     },
     problems,
-    session::Session,
+    session::CommandSession,
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run(session: &Session<'_>) -> Result<(), Error> {
+pub(crate) async fn run(session: &CommandSession<'_>) -> Result<(), CommandError> {
     let overview = session.overview().await;
     show(session, &overview);
     problems::check_known(&overview.problems)
 }
 
-pub(crate) async fn watch(session: &Session<'_>) {
+pub(crate) async fn watch(session: &CommandSession<'_>) {
     loop {
         let overview = session.overview().await;
         session.out.clear();
@@ -38,13 +38,13 @@ pub(crate) async fn watch(session: &Session<'_>) {
     }
 }
 
-fn show(session: &Session<'_>, overview: &Overview) {
+fn show(session: &CommandSession<'_>, overview: &Overview) {
     let out = session.out;
     let found = overview.problems.iter();
     let mut object = json!(overview);
     object["database"] = json!(session.connections.database);
     object["problems"] = found
-        .map(|it| problems::to_json(it, session.program))
+        .map(|problem| problems::to_json(problem, session.program))
         .collect::<Value>();
     out.json(&object);
 
@@ -56,7 +56,7 @@ fn show(session: &Session<'_>, overview: &Overview) {
     for problem in &overview.problems {
         problems::show(session, problem);
     }
-    // Without the database, nothing else is known.
+    // An overview without targets means that the database could not be read, so there are no tables to print.
     if overview.targets.is_empty() {
         return;
     }

@@ -1,19 +1,22 @@
-//! `outbox trace`.
+//! Implements `outbox trace`, which prints the history of a message, or the messages with an ordering key.
 
 use outbox_seaorm::admin::{EntryKind, MessageRef};
 
 use super::{
-    error::Error,
+    error::CommandError,
     output::{
         format,
         text::{bad, command, dim, good, plain, warning},
     },
     selection::Limit,
-    session::Session,
+    session::CommandSession,
 };
 
-pub(crate) async fn by_id(session: &Session<'_>, id: &MessageRef) -> Result<(), Error> {
-    let Session {
+pub(crate) async fn by_id(
+    session: &CommandSession<'_>,
+    id: &MessageRef,
+) -> Result<(), CommandError> {
+    let CommandSession {
         admin,
         out,
         program,
@@ -51,21 +54,25 @@ pub(crate) async fn by_id(session: &Session<'_>, id: &MessageRef) -> Result<(), 
         }
     }
     match history.search_error {
-        Some(error) => Err(Error::new(
+        Some(error) => Err(CommandError::new(
             "unknown",
             format!("the streams cannot be searched, so the history is incomplete: {error}"),
         )),
-        None if history.entries.is_empty() => Err(Error::not_found(format!(
+        None if history.entries.is_empty() => Err(CommandError::not_found(format!(
             "nothing is known of message {id}. It can be older than the inbox's retention, or belong to another service"
         ))),
         None => Ok(()),
     }
 }
 
-pub(crate) async fn by_key(session: &Session<'_>, key: &str, limit: &Limit) -> Result<(), Error> {
+pub(crate) async fn by_key(
+    session: &CommandSession<'_>,
+    key: &str,
+    limit: &Limit,
+) -> Result<(), CommandError> {
     let mut messages = session.admin.with_key(key).await?;
     if messages.is_empty() {
-        return Err(Error::not_found(format!(
+        return Err(CommandError::not_found(format!(
             "no message with the key `{key}` waits, is a dead letter, or is among the latest messages of the broker"
         )));
     }
@@ -73,12 +80,12 @@ pub(crate) async fn by_key(session: &Session<'_>, key: &str, limit: &Limit) -> R
     limit.show(&messages, "messages", |messages| {
         session
             .out
-            .list(messages, ["ID", "TIME", "TYPE", "PLACE"], |it| {
+            .list(messages, ["ID", "TIME", "TYPE", "PLACE"], |message| {
                 [
-                    plain(it.id),
-                    plain(format::time(it.at)),
-                    plain(&it.event_type),
-                    plain(&it.place),
+                    plain(message.id),
+                    plain(format::time(message.at)),
+                    plain(&message.event_type),
+                    plain(&message.place),
                 ]
             });
     });

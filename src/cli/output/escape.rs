@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// Whether a terminal acts on the character, or it changes or hides what a reader sees.
+/// Returns `true` if a terminal acts on the character, or if the character reorders or hides what a reader sees.
 fn is_dangerous(c: char) -> bool {
     c.is_control()
         || matches!(
@@ -11,12 +11,12 @@ fn is_dangerous(c: char) -> bool {
         )
 }
 
-/// The text on one line.
+/// Escapes all dangerous characters, including line breaks, so that the text stays on one line.
 pub(super) fn line(text: &str) -> String {
     escape(text, is_dangerous)
 }
 
-/// A payload with its line breaks and tabs. Bytes that are not UTF-8 are escaped, too.
+/// Escapes a payload, but keeps its line breaks and tabs. Bytes that are not UTF-8 are escaped, too.
 pub(super) fn payload(bytes: &[u8]) -> String {
     let mut safe = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -31,12 +31,13 @@ pub(super) fn payload(bytes: &[u8]) -> String {
     safe
 }
 
-/// The same JSON value. `serde_json` escapes only the control characters of ASCII.
+/// Escapes the dangerous characters of a JSON text without changing its value. `serde_json` escapes only the control
+/// characters of ASCII.
 pub(super) fn json(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
         if is_dangerous(c) {
-            // All of them are in the basic plane, so one escape is enough.
+            // All dangerous characters are in Unicode's basic plane, so none needs a pair of surrogates.
             let _ = write!(safe, "\\u{:04x}", u32::from(c));
         } else {
             safe.push(c);

@@ -1,4 +1,5 @@
-//! The standard output has the results, as text or as JSON. The standard error has notes, questions and progress.
+//! Prints the output of the commands. The standard output has the results, as text or as JSON. The standard error has
+//! notes, questions and progress.
 //!
 //! A failed write does not end a command: a change is completed, and `check` keeps its exit code.
 
@@ -19,44 +20,66 @@ use self::text::{Text, bold, dim, plain};
 
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
+/// The form in which results are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OutputFormat {
+    Text,
+    /// Each result is a JSON object on one line.
+    Json,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Destination {
+    Stdout,
+    Stderr,
+}
+
+/// The printer of a command's results. A command prints each result both as text and as JSON, and the printer drops
+/// the form that the operator has not chosen.
 #[derive(Debug)]
 pub(crate) struct Output {
-    json: bool,
-    is_stderr: bool,
+    format: OutputFormat,
+    destination: Destination,
+    /// The error of the first write that has failed.
     error: OnceLock<io::Error>,
 }
 
 impl Output {
-    pub(crate) const fn new(json: bool) -> Self {
+    pub(crate) const fn new(format: OutputFormat) -> Self {
         Self {
-            json,
-            is_stderr: false,
+            format,
+            destination: Destination::Stdout,
             error: OnceLock::new(),
         }
     }
 
-    /// For lines and tables that are no results.
+    /// Creates a printer for the standard error, for lines and tables that are no results.
     pub(crate) fn stderr() -> Self {
         Self {
-            is_stderr: true,
-            ..Self::new(false)
+            destination: Destination::Stderr,
+            ..Self::new(OutputFormat::Text)
         }
     }
 
-    /// Whether a write has failed, so that more output is useless.
+    fn is_json(&self) -> bool {
+        self.format == OutputFormat::Json
+    }
+
+    /// Returns `true` if a write has failed, so that more output is useless.
     pub(crate) fn is_closed(&self) -> bool {
         self.error.get().is_some()
     }
 
-    /// Why results are missing. A closed pipe is no error, because its reader has seen enough.
+    /// Returns the error because of which results are missing. A closed pipe is no error, because its reader has seen
+    /// enough.
     pub(crate) fn error(&self) -> Option<&io::Error> {
         let error = self.error.get();
         error.filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
     }
 
-    /// Prints an object on one line, with `--json` only.
+    /// Prints an object on one line. Does nothing without `--json`.
     pub(crate) fn json(&self, value: &impl Serialize) {
-        if self.json {
+        if self.is_json() {
             self.write(|| {
                 writeln!(
                     io::stdout(),
@@ -67,14 +90,14 @@ impl Output {
         }
     }
 
-    /// Prints a line, without `--json` only.
+    /// Prints a line. Does nothing with `--json`.
     pub(crate) fn line(&self, text: impl Into<Text>) {
-        if !self.json {
+        if !self.is_json() {
             self.write(|| writeln!(self.stream(), "{}", text.into()));
         }
     }
 
-    /// Prints aligned columns, without `--json` only. Prints nothing without rows.
+    /// Prints aligned columns. Does nothing with `--json`, or if there are no rows.
     pub(crate) fn table<const N: usize>(
         &self,
         header: [&str; N],
@@ -86,12 +109,12 @@ impl Output {
         }
     }
 
-    /// Prints a name and a value per line, without `--json` only.
+    /// Prints a name and a value per line. Does nothing with `--json`.
     pub(crate) fn fields<'a>(&self, fields: impl IntoIterator<Item = (&'a str, Text)>) {
         self.columns(fields.into_iter().map(|(name, value)| [dim(name), value]));
     }
 
-    /// Prints a table, or an object per item.
+    /// Prints `items` as a table, or with `--json` as one object per item.
     pub(crate) fn list<T: Serialize, const N: usize>(
         &self,
         items: &[T],
@@ -102,26 +125,26 @@ impl Output {
         self.table(header, items.iter().map(row));
     }
 
-    /// Prints a payload with escapes, without `--json` only.
+    /// Prints a payload with its dangerous characters escaped. Does nothing with `--json`.
     pub(crate) fn payload(&self, payload: &[u8]) {
-        if !self.json {
+        if !self.is_json() {
             self.write(|| writeln!(io::stdout(), "{}", escape::payload(payload)));
         }
     }
 
-    /// Prints a payload unchanged for a pipe or a file, and with escapes for a terminal. Without `--json` only.
+    /// Prints a payload unchanged for a pipe or a file, and with escapes for a terminal. Does nothing with `--json`.
     pub(crate) fn raw(&self, bytes: &[u8]) {
         let mut stdout = io::stdout();
         if stdout.is_terminal() {
             self.payload(bytes);
-        } else if !self.json {
+        } else if !self.is_json() {
             self.write(|| stdout.write_all(bytes).and_then(|()| stdout.flush()));
         }
     }
 
-    /// Clears a terminal. Elsewhere, prints an empty line.
+    /// Clears the screen if the output is a terminal. Otherwise prints an empty line.
     pub(crate) fn clear(&self) {
-        if !self.json && io::stdout().is_terminal() {
+        if !self.is_json() && io::stdout().is_terminal() {
             self.write(|| write!(io::stdout(), "{CLEAR_SCREEN}"));
         } else {
             self.line(plain(""));
@@ -129,7 +152,7 @@ impl Output {
     }
 
     fn columns<const N: usize>(&self, rows: impl Iterator<Item = [Text; N]>) {
-        if self.json {
+        if self.is_json() {
             return;
         }
         self.write(|| {
@@ -137,16 +160,16 @@ impl Output {
             for row in rows {
                 writeln!(table, "{}", row.map(|cell| cell.to_string()).join("\t"))?;
             }
-            let table = table.into_inner().map_err(|error| error.error().kind())?;
-            self.stream().write_all(&table)
+            let aligned = table.into_inner().map_err(|error| error.error().kind())?;
+            self.stream().write_all(&aligned)
         });
     }
 
-    /// It removes colours if the stream is no terminal, or if `NO_COLOR` is set.
+    /// Returns the stream to write to. The stream removes colours if it is no terminal, or if `NO_COLOR` is set.
     fn stream(&self) -> Box<dyn io::Write> {
-        match self.is_stderr {
-            true => Box::new(anstream::stderr()),
-            false => Box::new(anstream::stdout()),
+        match self.destination {
+            Destination::Stderr => Box::new(anstream::stderr()),
+            Destination::Stdout => Box::new(anstream::stdout()),
         }
     }
 
@@ -159,12 +182,12 @@ impl Output {
     }
 }
 
-/// Prints a line that is no result.
+/// Prints a line to the standard error, so that the line does not mix with the results.
 pub(crate) fn note(text: impl Into<Text>) {
     Output::stderr().line(text);
 }
 
-/// Asks at a terminal. Without one, the answer is no.
+/// Asks the operator a question with the answers yes and no. Without a terminal, the answer is no.
 pub(crate) fn confirm(question: &str) -> io::Result<bool> {
     if !io::stdin().is_terminal() {
         return Ok(false);

@@ -1,4 +1,5 @@
-//! Text that is escaped when it is created, so that only its own colours reach the terminal.
+//! Defines [`Text`], which is escaped when it is created. So a message's content cannot send control sequences to the
+//! operator's terminal.
 
 use std::{fmt, ops::Add};
 
@@ -6,7 +7,7 @@ use anstyle::{AnsiColor, Style};
 
 use super::escape;
 
-/// One line, or a part of one.
+/// An escaped line, or a part of a line, with its colours.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Text(String);
 
@@ -21,7 +22,7 @@ pub(crate) fn plain(text: impl fmt::Display) -> Text {
     Text::styled(Style::new(), text)
 }
 
-/// The value, or `-`.
+/// Returns the value as plain text, or `-` for `None`.
 pub(crate) fn optional(value: Option<impl fmt::Display>) -> Text {
     value.map_or_else(|| dim("-"), plain)
 }

@@ -1,4 +1,9 @@
-//! The command line of the program `outbox`.
+//! Defines the command line of the program `outbox`.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use std::{env, path::PathBuf};
 
@@ -62,7 +67,7 @@ pub(super) enum ProgramCommand {
     },
 }
 
-// A service's own program has these in its code.
+// Only the program `outbox` needs these flags. A service's own program has its targets and table names in its code.
 #[derive(Debug, Default, Args)]
 pub(super) struct MigrateOptions {
     /// Also create the table of this target. Can be repeated
@@ -73,11 +78,13 @@ pub(super) struct MigrateOptions {
     pub(super) separate: bool,
 }
 
+/// Returns the definition of the command line, with the flags that only this program's `migrate` has.
 pub(super) fn definition() -> clap::Command {
     Arguments::command().mut_subcommand("migrate", MigrateOptions::augment_args)
 }
 
-/// The program as it was called, with the flags that choose the service and its servers.
+/// Returns the program as it was called, with the flags that choose the service and its servers. Suggested commands
+/// begin with this text.
 pub(super) fn invocation(matches: &ArgMatches) -> String {
     let program = env::args_os().next().unwrap_or_else(|| "outbox".into());
     let mut words = vec![quote(&program.to_string_lossy())];

@@ -1,4 +1,4 @@
-//! `outbox contract` and `outbox permissions`.
+//! Implements `outbox contract` and `outbox permissions`, which check the AsyncAPI documents of services.
 
 use std::{
     fs,
@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::{
     cli::{
-        error::Error,
-        exit::Status,
+        error::CommandError,
+        exit::CommandOutcome,
         output::{Output, note, text::good},
     },
     contracts::{address, misfits_among},
@@ -23,10 +23,12 @@ pub(super) fn compare(
     publishers: &[PathBuf],
     consumer: &Path,
     out: &Output,
-) -> Result<Status, Error> {
-    let publishers = publishers.iter().map(|path| read(path));
-    let publishers = publishers.collect::<Result<Vec<_>, _>>()?;
-    let misfits = misfits_among(&publishers, &read(consumer)?);
+) -> Result<CommandOutcome, CommandError> {
+    let documents = publishers
+        .iter()
+        .map(|path| read(path))
+        .collect::<Result<Vec<_>, _>>()?;
+    let misfits = misfits_among(&documents, &read(consumer)?);
     Ok(report(
         &misfits,
         "the consumer can read all events that it handles",
@@ -39,9 +41,10 @@ pub(super) async fn check_permissions(
     service: &str,
     nats: &JetStream,
     out: &Output,
-) -> Result<Status, Error> {
-    let Subjects { publishes, reads } = subjects(contract)?;
-    // Only the names of the service's consumers and dead letters matter here.
+) -> Result<CommandOutcome, CommandError> {
+    let ContractSubjects { publishes, reads } = subjects(contract)?;
+    // The check needs only the service's name, from which the names of consumers and dead letters follow. The owner's
+    // other fields can stay empty.
     let nats = nats.owned_by(&Owner::new(service.to_owned(), Uuid::nil(), String::new()));
     let missing = nats.check_permissions(&publishes, &reads).await?;
     Ok(report(
@@ -51,43 +54,40 @@ pub(super) async fn check_permissions(
     ))
 }
 
-fn report(problems: &[String], success: &str, out: &Output) -> Status {
+fn report(problems: &[String], success: &str, out: &Output) -> CommandOutcome {
     for problem in problems {
         out.json(&json!({ "code": "contract", "summary": problem }));
         out.line(problem.as_str());
     }
     if !problems.is_empty() {
-        return Status::ProblemsFound;
+        return CommandOutcome::ProblemsFound;
     }
     note(good(success));
-    Status::Success
+    CommandOutcome::Success
 }
 
 /// The subjects of a service's events.
 #[derive(Debug, Default)]
-struct Subjects {
+struct ContractSubjects {
     publishes: Vec<String>,
-    /// Each with the name of its consumer.
+    /// The subjects that the service reads, as pairs of the consumer's name and the subject.
     reads: Vec<(String, String)>,
 }
 
-fn subjects(path: &Path) -> Result<Subjects, Error> {
+fn subjects(path: &Path) -> Result<ContractSubjects, CommandError> {
     let document = read(path)?;
-    let mut subjects = Subjects::default();
+    let mut subjects = ContractSubjects::default();
     let operations = document["operations"].as_object();
     for (name, operation) in operations.into_iter().flatten() {
-        let channel = operation["channel"]["$ref"].as_str();
-        let channel = channel.and_then(|channel| document.pointer(channel.strip_prefix('#')?));
-        let subject = channel.and_then(|channel| channel["address"].as_str());
-        let subject =
-            subject.ok_or_else(|| Error::input(format!("operation `{name}` has no channel")))?;
+        let subject = channel_address(&document, operation)
+            .ok_or_else(|| CommandError::input(format!("operation `{name}` has no channel")))?;
         match name.split_once('.') {
             Some((consumer, _)) if operation["action"] == "receive" => {
                 subjects
                     .reads
                     .push((consumer.to_owned(), address::fill(subject, "*")));
             }
-            // A message cannot be sent to a wildcard, so one value stands for all.
+            // A message cannot be sent to a wildcard, so one sample value stands for all values of a parameter.
             _ => subjects
                 .publishes
                 .push(address::fill(subject, "outbox-check")),
@@ -96,15 +96,23 @@ fn subjects(path: &Path) -> Result<Subjects, Error> {
     Ok(subjects)
 }
 
-fn read(path: &Path) -> Result<Value, Error> {
+/// Follows an operation's reference to its channel, and returns the channel's address.
+fn channel_address<'a>(document: &'a Value, operation: &Value) -> Option<&'a str> {
+    let pointer = operation["channel"]["$ref"].as_str()?.strip_prefix('#')?;
+    document.pointer(pointer)?["address"].as_str()
+}
+
+fn read(path: &Path) -> Result<Value, CommandError> {
     let shown = path.display();
-    let text =
-        fs::read_to_string(path).map_err(|error| Error::input(format!("{shown}: {error}")))?;
-    let document: Value =
-        serde_json::from_str(&text).map_err(|error| Error::input(format!("{shown}: {error}")))?;
+    let text = fs::read_to_string(path)
+        .map_err(|error| CommandError::input(format!("{shown}: {error}")))?;
+    let document: Value = serde_json::from_str(&text)
+        .map_err(|error| CommandError::input(format!("{shown}: {error}")))?;
     if document["asyncapi"].is_string() {
         Ok(document)
     } else {
-        Err(Error::input(format!("{shown} is not an AsyncAPI document")))
+        Err(CommandError::input(format!(
+            "{shown} is not an AsyncAPI document"
+        )))
     }
 }

@@ -1,6 +1,6 @@
 //! Connects to the database of `DATABASE_URL`. The URL can contain a password, so errors do not quote it.
 
-use std::{env, time::Duration};
+use std::{env, path::PathBuf, time::Duration};
 
 use outbox_seaorm::DatabaseError;
 use sea_orm::{ConnectOptions, DatabaseConnection, DbErr, RuntimeErr};
@@ -10,7 +10,7 @@ use sqlx::{
 };
 use tokio::time::timeout;
 
-use crate::cli::error::Error;
+use crate::cli::error::CommandError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -20,22 +20,23 @@ const MALFORMED: &str = "DATABASE_URL is not valid. Write `postgres://user:passw
 
 pub(super) struct Database {
     pub(super) connection: DatabaseConnection,
-    /// Its name and its server, or its file.
+    /// The database's name and server, or its file. The text has no password, and can be printed.
     pub(super) place: String,
 }
 
-pub(super) async fn connect() -> Result<Database, Error> {
+pub(super) async fn connect() -> Result<Database, CommandError> {
     let url = env::var("DATABASE_URL").map_err(|_| {
-        Error::usage("DATABASE_URL is not set: `export DATABASE_URL=postgres://..`")
+        CommandError::usage("DATABASE_URL is not set: `export DATABASE_URL=postgres://..`")
     })?;
-    let driver = Driver::parse(&url).ok_or_else(|| Error::usage(MALFORMED))?;
+    let driver = Driver::parse(&url).ok_or_else(|| CommandError::usage(MALFORMED))?;
     let server = driver.server();
     let failed = |cause: String| {
         let message =
             format!("cannot connect to the database of DATABASE_URL at {server}: {cause}");
-        Error::new("database", message)
+        CommandError::new("database", message)
     };
-    // A pool retries a refused connection until its time-out, and then hides the cause.
+    // A single connection is tried first. A pool would retry a refused connection until its time-out, and then hide the
+    // cause.
     match timeout(TIMEOUT, driver.probe()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => return Err(failed(driver.explain(error))),
@@ -60,7 +61,8 @@ enum Driver {
 }
 
 impl Driver {
-    /// The errors of SeaORM and the drivers quote what they cannot parse, so the URL is parsed here first.
+    /// Parses the URL. The errors of SeaORM and the drivers quote what they cannot parse, which can be the password. So
+    /// the URL is checked here first.
     fn parse(text: &str) -> Option<Self> {
         let url = url::Url::parse(text).ok()?;
         // After an unencoded `/`, `?` or `#`, the rest of the password and its `@` are read as another part of the URL.
@@ -76,16 +78,25 @@ impl Driver {
         })
     }
 
+    /// Returns the server's socket or its host and port. For SQLite, returns the file.
     fn server(&self) -> String {
-        let (socket, host, port) = match self {
-            Self::Postgres(it) => (it.get_socket(), it.get_host(), it.get_port()),
-            Self::MySql(it) => (it.get_socket(), it.get_host(), it.get_port()),
-            Self::Sqlite(it) => return it.get_filename().display().to_string(),
+        let address = |socket: Option<&PathBuf>, host: &str, port: u16| match socket {
+            Some(socket) => socket.display().to_string(),
+            None => format!("{host}:{port}"),
         };
-        socket.map_or_else(|| format!("{host}:{port}"), |it| it.display().to_string())
+        match self {
+            Self::Postgres(options) => {
+                address(options.get_socket(), options.get_host(), options.get_port())
+            }
+            Self::MySql(options) => {
+                address(options.get_socket(), options.get_host(), options.get_port())
+            }
+            Self::Sqlite(options) => options.get_filename().display().to_string(),
+        }
     }
 
-    /// After a typing error, the name can contain the password. So it is shown only after the server has accepted it.
+    /// Returns the database's name. After a typing error in the URL, the name can contain the password. So the name may
+    /// be shown only after the server has accepted it.
     fn name(&self) -> Option<&str> {
         match self {
             Self::Postgres(options) => options.get_database(),
@@ -103,7 +114,8 @@ impl Driver {
         }
     }
 
-    /// The server's own text quotes the user and the database. After a typing error, these can contain the password.
+    /// Describes a failed connection without the server's own text. That text quotes the user and the database, which
+    /// can contain the password after a typing error in the URL.
     fn explain(&self, error: sqlx::Error) -> String {
         let text = match &error {
             sqlx::Error::Io(error) => error.to_string(),

@@ -1,4 +1,5 @@
-//! The program `outbox`. It finds the service, its tables and its broker in the database, and runs the commands with them.
+//! Implements the program `outbox`. The program finds the service, its tables and its broker in the database, and runs
+//! the commands with them.
 
 mod arguments;
 mod contract;
@@ -16,51 +17,71 @@ use serde_json::json;
 use self::{
     arguments::{Arguments, MigrateOptions, ProgramCommand},
     database::Database,
-    service::{ANY_SERVICE, Service},
+    service::{ANY_SERVICE, RecordedService, UnknownService},
 };
 use super::{
     arguments::Command,
     dispatch::dispatch,
-    error::Error,
-    exit::{Status, finish},
+    error::CommandError,
+    exit::{CommandKind, CommandOutcome, finish},
     migrate,
-    output::{Output, note, text::dim},
-    session::{Connections, Session},
+    output::{Output, OutputFormat, note, text::dim},
+    session::{CommandSession, Connections},
 };
 use crate::Bus;
 
-/// The program `outbox`.
+/// Runs the program `outbox`, and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let parsed = arguments::definition().try_get_matches();
-    let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let parsed = arguments::definition()
+        .try_get_matches()
+        .and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     let (arguments, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
-            // clap quotes the arguments without escapes, and they can be copied from a message.
+            // An argument can be copied from a message, and clap quotes it without escapes. `note` escapes each line.
             let message = error.to_string();
             message.lines().for_each(note);
-            Output::new(env::args_os().any(|it| it == "--json")).json(&Error::usage(message));
+            let wants_json = env::args_os().any(|argument| argument == "--json");
+            let format = if wants_json {
+                OutputFormat::Json
+            } else {
+                OutputFormat::Text
+            };
+            Output::new(format).json(&CommandError::usage(message));
             return ExitCode::from(2);
         }
         Err(help) => help.exit(),
     };
-    let out = Output::new(arguments.json);
-    let result = tokio::runtime::Runtime::new().map_err(Error::from);
-    let result = result.and_then(|runtime| runtime.block_on(run(&arguments, &matches, &out)));
-    finish(result, matches.subcommand_name() == Some("check"), &out)
+    let out = Output::new(if arguments.json {
+        OutputFormat::Json
+    } else {
+        OutputFormat::Text
+    });
+    let result = tokio::runtime::Runtime::new()
+        .map_err(CommandError::from)
+        .and_then(|runtime| runtime.block_on(run(&arguments, &matches, &out)));
+    let kind = match matches.subcommand_name() {
+        Some("check") => CommandKind::Check,
+        _ => CommandKind::Other,
+    };
+    finish(result, kind, &out)
 }
 
-async fn run(arguments: &Arguments, matches: &ArgMatches, out: &Output) -> Result<Status, Error> {
+async fn run(
+    arguments: &Arguments,
+    matches: &ArgMatches,
+    out: &Output,
+) -> Result<CommandOutcome, CommandError> {
     let program = &arguments::invocation(matches);
     match &arguments.command {
         ProgramCommand::Completions { shell } => {
-            // The generator panics if it cannot write.
+            // The generator panics if it cannot write, for example to a closed pipe. So it writes to memory first.
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut arguments::definition(), "outbox", &mut script);
             out.json(&json!({ "script": String::from_utf8_lossy(&script) }));
             out.raw(&script);
-            Ok(Status::Success)
+            Ok(CommandOutcome::Success)
         }
         ProgramCommand::Contract {
             publishers,
@@ -73,39 +94,51 @@ async fn run(arguments: &Arguments, matches: &ArgMatches, out: &Output) -> Resul
             Command::Migrate { print } => {
                 let own = matches.subcommand_matches("migrate");
                 let options = own.and_then(|own| MigrateOptions::from_arg_matches(own).ok());
-                run_migration(arguments, options.unwrap_or_default(), print, out).await
+                let bus = bus_to_migrate(arguments, options.unwrap_or_default()).await?;
+                if print {
+                    migrate::print_sql(&bus, out);
+                } else {
+                    migrate::run(&bus, out).await?;
+                }
+                Ok(CommandOutcome::Success)
             }
             _ => run_command(arguments, command, program, out).await,
         },
     }
 }
 
+/// Connects to the service's database and broker, and runs `command` with them.
 async fn run_command(
     arguments: &Arguments,
     command: &Command,
     program: &str,
     out: &Output,
-) -> Result<Status, Error> {
+) -> Result<CommandOutcome, CommandError> {
     let Database { connection, place } = database::connect().await?;
     let migration = format!("{program} migrate");
     let Some(tables) = arguments.tables.find(&connection).await? else {
         let message = format!(
             "the database {place} has no tables of outbox. If it is the service's database, create them"
         );
-        return Err(Error::new("schema", message).suggest(migration));
+        return Err(CommandError::new("schema", message).suggest(migration));
     };
     let store = tables.open(connection)?;
     if let Err(error) = Bus::new(ANY_SERVICE, store.clone()).check_schema().await {
-        let error = Error::from(error);
+        let error = CommandError::from(error);
         return Err(if error.code == "schema" {
             error.suggest(migration)
         } else {
             error
         });
     }
-    // A refused start leaves no process.
     let is_takeover = matches!(command, Command::TakeOver(_));
-    let service = Service::choose(store, arguments.service.as_deref(), is_takeover).await?;
+    // A service that needs a takeover was refused at its start, so the database may have no process of it.
+    let unknown = if is_takeover {
+        UnknownService::Accept
+    } else {
+        UnknownService::Refuse
+    };
+    let service = RecordedService::choose(store, arguments.service.as_deref(), unknown).await?;
     let mut admin = service.bus.admin();
     let mut connections = Connections {
         database: Some(place),
@@ -113,7 +146,7 @@ async fn run_command(
     };
     match nats::url(service.broker()) {
         None if is_takeover => {
-            return Err(Error::usage(
+            return Err(CommandError::usage(
                 "`take-over` changes the owner of consumers in NATS: set NATS_URL",
             ));
         }
@@ -128,7 +161,7 @@ async fn run_command(
         },
     }
     dispatch(
-        Session {
+        CommandSession {
             admin,
             out,
             program,
@@ -139,12 +172,11 @@ async fn run_command(
     .await
 }
 
-async fn run_migration(
+/// Connects to the database, and returns a bus with the existing tables, or with the new tables that the flags name.
+async fn bus_to_migrate(
     arguments: &Arguments,
     options: MigrateOptions,
-    print: bool,
-    out: &Output,
-) -> Result<Status, Error> {
+) -> Result<Bus, CommandError> {
     let Database { connection, place } = database::connect().await?;
     note(dim(format!("database: {place}")));
     let found = match arguments.tables.find(&connection).await {
@@ -159,23 +191,23 @@ async fn run_migration(
     tables.targets.extend(options.target);
     tables.targets.sort();
     tables.targets.dedup();
-    migrate::run(&Bus::new(ANY_SERVICE, tables.open(connection)?), print, out).await?;
-    Ok(Status::Success)
+    Ok(Bus::new(ANY_SERVICE, tables.open(connection)?))
 }
 
-/// This runs before the first deploy, too, so it needs the database only without `--service`.
+/// Runs `outbox permissions`. The command must also work before the first deploy, so with `--service` it continues
+/// without the database.
 async fn check_permissions(
     arguments: &Arguments,
     contract: &Path,
     out: &Output,
-) -> Result<Status, Error> {
+) -> Result<CommandOutcome, CommandError> {
     let recorded = async {
         let connection = database::connect().await?.connection;
         let tables = arguments.tables.find(&connection).await?;
         let store = tables
-            .ok_or_else(|| Error::usage("name the service with `--service`"))?
+            .ok_or_else(|| CommandError::usage("name the service with `--service`"))?
             .open(connection)?;
-        Service::choose(store, arguments.service.as_deref(), true).await
+        RecordedService::choose(store, arguments.service.as_deref(), UnknownService::Accept).await
     };
     let service = recorded.await;
     let (name, broker) = match (&service, &arguments.service) {
@@ -187,10 +219,10 @@ async fn check_permissions(
             )));
             (name.as_str(), None)
         }
-        (Err(error), None) => return Err(Error::new(error.code, &error.message)),
+        (Err(error), None) => return Err(CommandError::new(error.code, &error.message)),
     };
-    let url =
-        nats::url(broker).ok_or_else(|| Error::usage("`permissions` asks NATS: set NATS_URL"))?;
+    let url = nats::url(broker)
+        .ok_or_else(|| CommandError::usage("`permissions` asks NATS: set NATS_URL"))?;
     let nats = arguments.nats.connect(&url, broker).await?;
     note(dim(format!(
         "service: {name} | broker: {}",

@@ -1,6 +1,11 @@
-//! Connects to NATS. Flags and variables come first, then the settings that the service has recorded.
+//! Connects to NATS. Flags and environment variables override the settings that the service has recorded.
 //!
 //! Other users of a computer can read the flags of a process, so secrets come only from variables and files.
+
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -9,7 +14,7 @@ use humantime::parse_duration;
 use outbox_core::broker::BrokerInfo;
 use outbox_nats::{JetStream, JetStreamBuilder, Topology};
 
-use crate::cli::{error::Error, session::variable};
+use crate::cli::{error::CommandError, session::variable};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "NATS")]
@@ -94,13 +99,34 @@ pub(super) struct NatsOptions {
     )]
     nats_name: String,
     /// The time-out for connecting to one server, such as 5s
-    #[arg(long, global = true, hide_short_help = true, env = "NATS_CONNECT_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_CONNECT_TIMEOUT",
+        value_name = "TIME",
+        value_parser = parse_duration
+    )]
     nats_connect_timeout: Option<Duration>,
     /// The interval of pings
-    #[arg(long, global = true, hide_short_help = true, env = "NATS_PING_INTERVAL", value_name = "TIME", value_parser = parse_duration)]
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_PING_INTERVAL",
+        value_name = "TIME",
+        value_parser = parse_duration
+    )]
     nats_ping_interval: Option<Duration>,
     /// The time-out of requests to the JetStream API
-    #[arg(long, global = true, hide_short_help = true, env = "NATS_REQUEST_TIMEOUT", value_name = "TIME", value_parser = parse_duration)]
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        env = "NATS_REQUEST_TIMEOUT",
+        value_name = "TIME",
+        value_parser = parse_duration
+    )]
     nats_request_timeout: Option<Duration>,
     /// The prefix of reply subjects. By default the service's
     #[arg(
@@ -149,15 +175,15 @@ pub(super) struct NatsOptions {
     nats_dead_letter_prefix: Option<String>,
 }
 
-/// `NATS_URL`, or else the servers of the recorded broker, if that is NATS.
+/// Returns `NATS_URL`, or else the servers of the recorded broker, if that broker is NATS.
 pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
     variable("NATS_URL").or_else(|| {
         let broker = recorded.filter(|broker| broker.kind.starts_with("NATS"))?;
-        // An address can end with its JetStream domain.
+        // A recorded address can end with `/` and its JetStream domain, which is no part of the URL.
         let servers = broker
             .addresses
             .iter()
-            .filter_map(|it| it.split('/').next());
+            .filter_map(|address| address.split('/').next());
         Some(
             servers
                 .map(|server| format!("nats://{server}"))
@@ -168,24 +194,29 @@ pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
 }
 
 impl NatsOptions {
-    /// Connecting creates and changes nothing in NATS.
+    /// Connects to the servers of `url`. `Topology::Verify` ensures that the tool creates and changes nothing in NATS
+    /// by connecting.
     pub(super) async fn connect(
         &self,
         url: &str,
         recorded: Option<&BrokerInfo>,
-    ) -> Result<JetStream, Error> {
-        let builder = JetStream::builder().name(&self.nats_name);
-        let builder = self.credentials(builder.topology(Topology::Verify))?;
-        let builder = self.names(self.timeouts(self.tls(builder)?), recorded);
+    ) -> Result<JetStream, CommandError> {
+        let mut builder = JetStream::builder()
+            .name(&self.nats_name)
+            .topology(Topology::Verify);
+        builder = self.credentials(builder)?;
+        builder = self.tls(builder)?;
+        builder = self.timeouts(builder);
+        builder = self.names(builder, recorded);
         Ok(builder.connect(url).await?)
     }
 
-    fn credentials(&self, builder: JetStreamBuilder) -> Result<JetStreamBuilder, Error> {
+    fn credentials(&self, builder: JetStreamBuilder) -> Result<JetStreamBuilder, CommandError> {
         if let Some(user) = &self.nats_user {
             return match (&self.nats_password_file, variable("NATS_PASSWORD")) {
                 (Some(file), _) => Ok(builder.user_and_password_file(user, file)),
                 (None, Some(password)) => Ok(builder.user_and_password(user, password)),
-                (None, None) => Err(Error::usage(
+                (None, None) => Err(CommandError::usage(
                     "the NATS user has no password: set NATS_PASSWORD or `--nats-password-file`",
                 )),
             };
@@ -194,9 +225,10 @@ impl NatsOptions {
             return Ok(builder.credentials_file(file));
         }
         if let Some(file) = &self.nats_nkey {
-            // The name is not quoted, because it can be the seed itself by mistake.
+            // The error does not quote the file's name, because the operator can have passed the seed itself by
+            // mistake.
             let seed = fs::read_to_string(file).map_err(|error| {
-                Error::usage(format!("cannot read the file of `--nats-nkey`: {error}"))
+                CommandError::usage(format!("cannot read the file of `--nats-nkey`: {error}"))
             })?;
             return Ok(builder.nkey(seed.trim()));
         }
@@ -211,7 +243,7 @@ impl NatsOptions {
         })
     }
 
-    fn tls(&self, mut builder: JetStreamBuilder) -> Result<JetStreamBuilder, Error> {
+    fn tls(&self, mut builder: JetStreamBuilder) -> Result<JetStreamBuilder, CommandError> {
         if self.nats_require_tls {
             builder = builder.require_tls();
         }
@@ -221,7 +253,9 @@ impl NatsOptions {
         match (&self.nats_cert, &self.nats_key) {
             (Some(certificate), Some(key)) => Ok(builder.client_certificate(certificate, key)),
             (None, None) => Ok(builder),
-            _ => Err(Error::usage("set both `--nats-cert` and `--nats-key`")),
+            _ => Err(CommandError::usage(
+                "set both `--nats-cert` and `--nats-key`",
+            )),
         }
     }
 
@@ -238,14 +272,15 @@ impl NatsOptions {
         builder
     }
 
-    /// An empty flag turns a recorded setting off.
+    /// Sets the namespace, the domain and the prefixes from the flags, or else from the recorded broker. An empty flag
+    /// turns a recorded setting off.
     fn names(
         &self,
         mut builder: JetStreamBuilder,
         recorded: Option<&BrokerInfo>,
     ) -> JetStreamBuilder {
         let choose = |flag: Option<&String>, recorded: Option<&String>| {
-            flag.or(recorded).filter(|it| !it.is_empty()).cloned()
+            flag.or(recorded).filter(|value| !value.is_empty()).cloned()
         };
         let setting = |name: &str| recorded.and_then(|broker| broker.settings.get(name));
         let namespace = recorded.and_then(|broker| broker.namespace.as_ref());

@@ -7,72 +7,92 @@ use outbox_seaorm::admin::{MessageFilter, MessageState};
 
 use crate::{
     Bus, SeaOrm,
-    cli::{error::Error, output::format},
+    cli::{error::CommandError, output::format},
 };
 
 /// The name of a bus that reads or creates only what all services share.
 pub(super) const ANY_SERVICE: &str = "outbox-cli";
 
-pub(super) struct Service {
+/// The treatment of a service's name that the database does not know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnknownService {
+    /// The name is accepted, because the service may not have run yet.
+    Accept,
+    /// The name is refused, because it is probably mistyped.
+    Refuse,
+}
+
+/// A service, with the processes that it has recorded in the database.
+pub(super) struct RecordedService {
     pub(super) bus: Bus,
     processes: Vec<Process>,
 }
 
-impl Service {
-    /// With `may_be_new`, the database does not have to know the name.
+impl RecordedService {
+    /// Chooses the service that `--service` has `named`, or else the only service of the database.
     pub(super) async fn choose(
         store: SeaOrm,
         named: Option<&str>,
-        may_be_new: bool,
-    ) -> Result<Self, Error> {
+        unknown: UnknownService,
+    ) -> Result<Self, CommandError> {
         let mut processes = Bus::new(ANY_SERVICE, store.clone())
             .admin()
             .processes()
             .await?;
-        let known: BTreeSet<_> = processes.iter().map(|it| it.service.clone()).collect();
+        let known: BTreeSet<_> = processes
+            .iter()
+            .map(|process| process.service.clone())
+            .collect();
         let list = format::names(&known);
         let name = match (named.filter(|name| !name.is_empty()), known.first()) {
             (Some(name), _) => name,
             (None, Some(only)) if known.len() == 1 => only,
             (None, Some(_)) => {
-                return Err(Error::usage(format!(
+                return Err(CommandError::usage(format!(
                     "this database has several services: {list}. Choose one with `--service`"
                 )));
             }
             (None, None) => {
-                let message = "no runtime has run in this database, so no event is published. Start the service, or name it with `--service`";
-                return Err(Error::new("unknown", message));
+                let message = "no runtime has run in this database, so no event is published. \
+                    Start the service, or name it with `--service`";
+                return Err(CommandError::new("unknown", message));
             }
         };
         let mut bus = Bus::new(name, store);
-        if !(may_be_new || known.is_empty() || known.contains(name) || has_events(&bus).await?) {
-            return Err(Error::not_found(format!(
+        let is_accepted = unknown == UnknownService::Accept
+            || known.is_empty()
+            || known.contains(name)
+            || has_events(&bus).await?;
+        if !is_accepted {
+            return Err(CommandError::not_found(format!(
                 "this database has no service `{name}`: it has {list}"
             )));
         }
         processes.retain(|process| process.service == name);
         if let Some(target) = processes
             .last()
-            .and_then(|it| it.description.targets.first())
+            .and_then(|process| process.description.targets.first())
         {
             bus = bus.with_target(target.name.as_str());
         }
         Ok(Self { bus, processes })
     }
 
-    /// The latest external broker of its consumers, even if the service has left it.
+    /// Returns the latest broker outside the database that the service has used, even if the service has left that
+    /// broker.
     pub(super) fn last_broker(&self) -> Option<&BrokerInfo> {
         self.broker()
             .or_else(|| self.processes.iter().rev().find_map(external_broker))
     }
 
-    /// The external broker of its live processes, or of its latest one.
+    /// Returns the broker outside the database that the live processes use. If none is live, the latest process
+    /// decides.
     pub(super) fn broker(&self) -> Option<&BrokerInfo> {
         let mut live = self
             .processes
             .iter()
             .rev()
-            .filter(|it| it.is_live())
+            .filter(|process| process.is_live())
             .peekable();
         match live.peek() {
             Some(_) => live.find_map(external_broker),
@@ -86,8 +106,9 @@ fn external_broker(process: &Process) -> Option<&BrokerInfo> {
     (!broker.is_database()).then_some(broker)
 }
 
-/// A service that only publishes has no process, but it can have held or discarded events.
-async fn has_events(bus: &Bus) -> Result<bool, Error> {
+/// Returns `true` if the service has held, dead or discarded events. A service that only publishes has no process, so
+/// only its events show that it exists.
+async fn has_events(bus: &Bus) -> Result<bool, CommandError> {
     let admin = bus.admin();
     let mut first = MessageFilter::default();
     first.limit = 1;

@@ -1,5 +1,10 @@
 //! Finds outbox's tables under any schema and prefix, with their targets.
 
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
+
 use std::fmt;
 
 use clap::Args;
@@ -8,11 +13,12 @@ use sea_orm::DatabaseConnection;
 
 use crate::{
     SeaOrm,
-    cli::{error::Error, output::note},
+    cli::{error::CommandError, output::note},
 };
 
-/// Every set of tables has this one.
+/// The name of a table that every set of tables has. The text before this name is the set's prefix.
 const MARKER: &str = "outbox_migration";
+/// The start of the name of a target's outbox table. The target's name follows.
 const TARGET: &str = "outbox_event_";
 
 #[derive(Debug, Args)]
@@ -26,10 +32,10 @@ pub(super) struct TableOptions {
     prefix: Option<String>,
 }
 
-/// One set of tables.
+/// The tables of outbox that share a schema and a prefix.
 #[derive(Debug, Clone)]
-pub(super) struct Tables {
-    /// `None` on SQLite, and for new tables in the connection's schema.
+pub(super) struct TableSet {
+    /// The schema. `None` on SQLite, and for new tables in the connection's schema.
     schema: Option<String>,
     is_default_schema: bool,
     prefix: String,
@@ -37,9 +43,9 @@ pub(super) struct Tables {
 }
 
 impl TableOptions {
-    /// The tables as the flags name them, whether they exist or not.
-    pub(super) fn named(&self) -> Tables {
-        Tables {
+    /// Returns the tables as the flags name them, whether they exist or not.
+    pub(super) fn named(&self) -> TableSet {
+        TableSet {
             schema: self.schema.clone(),
             is_default_schema: self.schema.is_none(),
             prefix: self.prefix.clone().unwrap_or_default(),
@@ -47,25 +53,35 @@ impl TableOptions {
         }
     }
 
-    /// The only set of tables that fits the flags. `None` if the database has none at all.
-    pub(super) async fn find(&self, db: &DatabaseConnection) -> Result<Option<Tables>, Error> {
-        let catalog = Catalog::read(db)
-            .await
-            .map_err(|error| Error::new("database", format!("cannot list the tables: {error}")))?;
+    /// Finds the only set of tables that fits the flags. Returns `None` if the database has no tables of outbox at all.
+    pub(super) async fn find(
+        &self,
+        db: &DatabaseConnection,
+    ) -> Result<Option<TableSet>, CommandError> {
+        let catalog = Catalog::read(db).await.map_err(|error| {
+            CommandError::new("database", format!("cannot list the tables: {error}"))
+        })?;
         let all = table_sets(&catalog.tables);
         // On MySQL another schema is another database, which can belong to another environment.
         let any_schema = !catalog.schemas_are_databases;
-        let fits = |tables: &&Tables| {
+        let fits = |tables: &&TableSet| {
             let schema = match &self.schema {
                 Some(_) => tables.schema == self.schema,
                 None => any_schema || tables.is_default_schema,
             };
-            schema && self.prefix.as_ref().is_none_or(|it| *it == tables.prefix)
+            schema
+                && self
+                    .prefix
+                    .as_ref()
+                    .is_none_or(|prefix| *prefix == tables.prefix)
         };
         let fitting: Vec<_> = all.iter().filter(fits).collect();
         match fitting[..] {
             [] if all.is_empty() => Ok(None),
-            [] => Err(choose("outbox has tables only under other names", &all)),
+            [] => Err(ask_to_choose(
+                "outbox has tables only under other names",
+                &all,
+            )),
             [only] => {
                 let other_schema = self.schema.is_none() && !only.is_default_schema;
                 if other_schema || (self.prefix.is_none() && !only.prefix.is_empty()) {
@@ -73,18 +89,21 @@ impl TableOptions {
                 }
                 Ok(Some(only.clone()))
             }
-            _ => Err(choose("outbox has several sets of tables", fitting)),
+            _ => Err(ask_to_choose("outbox has several sets of tables", fitting)),
         }
     }
 }
 
-fn choose<'a>(what: &str, found: impl IntoIterator<Item = &'a Tables>) -> Error {
-    let flags: Vec<_> = found.into_iter().map(|it| format!("`{it}`")).collect();
-    Error::new("schema", format!("{what}. Choose {}", flags.join(" or ")))
+fn ask_to_choose<'a>(what: &str, found: impl IntoIterator<Item = &'a TableSet>) -> CommandError {
+    let flags: Vec<_> = found
+        .into_iter()
+        .map(|tables| format!("`{tables}`"))
+        .collect();
+    CommandError::new("schema", format!("{what}. Choose {}", flags.join(" or ")))
 }
 
-impl Tables {
-    pub(super) fn open(&self, db: DatabaseConnection) -> Result<SeaOrm, Error> {
+impl TableSet {
+    pub(super) fn open(&self, db: DatabaseConnection) -> Result<SeaOrm, CommandError> {
         let mut store = SeaOrm::builder(db).share_connections().prefix(&self.prefix);
         if let Some(schema) = self.schema.as_ref().filter(|_| !self.is_default_schema) {
             store = store.schema(schema);
@@ -96,8 +115,8 @@ impl Tables {
     }
 }
 
-/// The flags that choose these tables.
-impl fmt::Display for Tables {
+/// Prints the flags that choose these tables.
+impl fmt::Display for TableSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(schema) = &self.schema {
             write!(f, "--schema {schema} ")?;
@@ -110,13 +129,13 @@ impl fmt::Display for Tables {
 }
 
 /// Groups `tables` into sets: one set for each table whose name ends in [`MARKER`].
-fn table_sets(tables: &[CatalogTable]) -> Vec<Tables> {
+fn table_sets(tables: &[CatalogTable]) -> Vec<TableSet> {
     let sets = tables.iter().filter_map(|marker| {
         let prefix = marker.name.strip_suffix(MARKER)?;
         let same_schema = tables.iter().filter(|table| table.schema == marker.schema);
         let targets =
             same_schema.filter_map(|table| table.name.strip_prefix(prefix)?.strip_prefix(TARGET));
-        Some(Tables {
+        Some(TableSet {
             schema: marker.schema.clone(),
             is_default_schema: marker.is_default_schema,
             prefix: prefix.to_owned(),
