@@ -1,4 +1,8 @@
-//! Killing a service at each step, to see whether it loses or repeats anything.
+//! Kills a service at each of its steps, to find out whether the service loses or repeats anything.
+//!
+//! The test first runs the scenario in a child process without a crash, and that child lists the *crash points* that it
+//! passes. Then one child per crash point runs the scenario on a new database file, and aborts at its point. The test's
+//! own process continues the work in each file, and runs the user's check.
 
 use std::{
     collections::BTreeMap,
@@ -20,13 +24,16 @@ use sea_orm::{Database, DatabaseConnection};
 use super::Test;
 use crate::{BoxError, Bus, BusBuilder, Runtime, causes::with_causes};
 
-/// Environment variables for the process that is killed: its database file, the step, and the number of the call.
+/// The environment variable with the database file of a child process.
 const FILE: &str = "OUTBOX_CRASH_FILE";
-const PLACE: &str = "OUTBOX_CRASH_PLACE";
+/// The environment variable with the crash point at which a child process aborts.
+const CRASH_POINT: &str = "OUTBOX_CRASH_PLACE";
+/// The environment variable that says which call of [`crash_everywhere`] in the test has started a child process.
 const CALL: &str = "OUTBOX_CRASH_CALL";
-/// How long a process may run.
+/// The longest time that a child process may run.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The other process continues so much later. The lease and the reservations of the killed one have ended then.
+/// The time by which the clock is advanced after a crash. By then, the lease and the claims of the killed process have
+/// expired.
 const LATER: Duration = Duration::from_hours(1);
 
 /// A service and its user's actions, for a test with crashes.
@@ -45,7 +52,8 @@ pub trait Scenario {
     /// Does what users do, for example places an order. The process can die at any moment.
     fn act(&self, bus: &Bus) -> impl Future<Output = Result<(), BoxError>>;
 
-    /// Checks what must be true after each crash, for example that each order has one shipment. Returns an error if it is not.
+    /// Checks what must be true after each crash, for example that each order has one shipment. Returns an error if it
+    /// is not.
     fn check(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
 }
 
@@ -54,21 +62,23 @@ pub trait Scenario {
 #[error("{}", .0.join("\n"))]
 pub struct CrashError(Vec<String>);
 
-/// A test prints this if it calls `unwrap`.
+/// Prints one failure per line, because a test shows this text if it calls `unwrap`.
 impl fmt::Debug for CrashError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\n{self}")
     }
 }
 
-/// Runs a scenario again and again. Each run kills the process at a different step: after each write of outbox, after each begin and commit
-/// of its transactions, and after each handler has returned. Then another process continues the work, and your check runs. Returns the
-/// number of runs. It grows with the number of messages, so keep the scenario small.
+/// Runs a scenario again and again. Each run kills the process at a different step: after each write of outbox, after
+/// each begin and commit of its transactions, and after each handler has returned. Then another process continues the
+/// work, and your check runs. Returns the number of runs. It grows with the number of messages, so keep the scenario
+/// small.
 ///
-/// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls: in the database
-/// if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list` returns the path.
+/// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls:
+/// in the database if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list`
+/// returns the path.
 ///
-/// Call it in a separate test. It starts the same test in other processes.
+/// Call this function in a separate test, because it starts the calling test again in other processes.
 ///
 /// ```no_run
 /// use outbox::{BoxError, Bus, Runtime, handlers, testing::{Scenario, crash_everywhere}};
@@ -114,105 +124,142 @@ impl fmt::Debug for CrashError {
 /// [`CrashError`] says after which steps the check failed.
 pub async fn crash_everywhere(scenario: &impl Scenario) -> Result<usize, CrashError> {
     let failed = |error: BoxError| CrashError(vec![with_causes(error.as_ref())]);
-    // The harness names the thread of a test after it.
-    let name = thread::current().name().unwrap_or_default().to_owned();
-    let call = {
-        let mut calls = CALLS.lock();
-        let call = calls.entry(name.clone()).or_default();
-        *call += 1;
-        *call
-    };
+    let test = CallingTest::current();
     if let Some(file) = env::var_os(FILE) {
-        // This is a process that is to be killed. The test can call this function several times.
-        if env::var(CALL).ok().and_then(|call| call.parse().ok()) != Some(call) {
+        // This process is a child. The test can call this function several times, and only one call is meant.
+        if env::var(CALL).ok().and_then(|call| call.parse().ok()) != Some(test.call) {
             return Ok(usize::MAX);
         }
-        let ended = run(scenario, Path::new(&file), None).await;
-        if let Err(error) = ended {
-            let _ = fs::write(problem(Path::new(&file)), with_causes(error.as_ref()));
+        let file = Path::new(&file);
+        if let Err(error) = run_until_crash(scenario, file).await {
+            let _ = fs::write(error_file(file), with_causes(error.as_ref()));
             process::exit(1);
         }
         process::exit(0);
     }
-    let folder = env::temp_dir().join(format!("outbox-crash-{}", uuid()));
+    let folder = env::temp_dir().join(format!("outbox-crash-{}", unique_name()));
     fs::create_dir_all(&folder).map_err(|error| failed(error.into()))?;
-    let test = Caller {
-        name,
-        call: call.to_string(),
-    };
-    let walked = walk(scenario, &test, &folder).await;
+    let result = crash_at_each_point(scenario, &test, &folder).await;
     // Temporary files that stay do no harm.
     let _ = fs::remove_dir_all(&folder);
-    let (places, failures) = walked.map_err(failed)?;
+    let CrashReport { crashes, failures } = result.map_err(failed)?;
     if failures.is_empty() {
-        Ok(places)
+        Ok(crashes)
     } else {
         Err(CrashError(failures))
     }
 }
 
-fn uuid() -> String {
+fn unique_name() -> String {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     format!("{}-{}", process::id(), now.unwrap_or_default().as_nanos())
 }
 
-/// How often each test has called [`crash_everywhere`].
+/// The number of calls of [`crash_everywhere`] so far, by the name of the test.
 static CALLS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
-/// The arguments that start the same test in another process.
-struct Caller {
+/// The call of [`crash_everywhere`] that a child process must repeat.
+struct CallingTest {
     name: String,
-    call: String,
+    /// The number of the call within the test, from 1.
+    call: usize,
 }
 
-/// The number of places, and what was wrong.
-async fn walk(
+impl CallingTest {
+    /// Counts a new call in the running test.
+    fn current() -> Self {
+        // The test harness gives a test's thread the name of the test.
+        let name = thread::current().name().unwrap_or_default().to_owned();
+        let mut calls = CALLS.lock();
+        let call = calls.entry(name.clone()).or_default();
+        *call += 1;
+        Self { name, call: *call }
+    }
+}
+
+/// One run of the scenario that is to end with a crash.
+struct CrashRun<'a> {
+    file: PathBuf,
+    point: &'a str,
+}
+
+#[derive(Default)]
+struct CrashReport {
+    /// The number of runs that have reached their crash point.
+    crashes: usize,
+    /// A description of each run after which the work or the check has failed.
+    failures: Vec<String>,
+}
+
+/// The way in which a child process has ended.
+#[derive(PartialEq, Eq)]
+enum ChildExit {
+    Crashed,
+    /// The child has not reached its crash point. Some points are passed only when a step takes long.
+    Completed,
+}
+
+async fn crash_at_each_point(
     scenario: &impl Scenario,
-    test: &Caller,
+    test: &CallingTest,
     folder: &Path,
-) -> Result<(usize, Vec<String>), BoxError> {
+) -> Result<CrashReport, BoxError> {
     let whole = folder.join("whole.db");
     prepare(scenario, &whole).await?;
-    kill_at(test, &whole, "")?;
-    let places = fs::read_to_string(list(&whole)).map_err(|_| {
+    run_child(test, &whole, "")?;
+    let points = fs::read_to_string(points_file(&whole)).map_err(|_| {
         format!(
             "`{}` is not the name of a test: call `crash_everywhere` in the test itself, not in another task or thread",
             test.name
         )
-    })?;
+})?;
     let db = open(&whole).await?;
-    let checked = checked(scenario, &db).await;
+    let checked = run_check(scenario, &db).await;
     checked.map_err(|error| format!("without a crash: {}", with_causes(error.as_ref())))?;
-    let places: Vec<(PathBuf, &str)> = places
+
+    let runs: Vec<_> = points
         .lines()
         .enumerate()
-        .map(|(number, place)| (folder.join(format!("{number}.db")), place))
+        .map(|(number, point)| CrashRun {
+            file: folder.join(format!("{number}.db")),
+            point,
+        })
         .collect();
-    for (file, _) in &places {
-        prepare(scenario, file).await?;
+    for run in &runs {
+        prepare(scenario, &run.file).await?;
     }
-    let at_once = thread::available_parallelism().map_or(1, usize::from);
-    let (mut failures, mut reached) = (Vec::new(), 0);
-    for places in places.chunks(at_once) {
-        thread::scope(|scope| -> Result<(), BoxError> {
-            let killing: Vec<_> = places
-                .iter()
-                .map(|(file, place)| scope.spawn(move || kill_at(test, file, place)))
-                .collect();
-            for killed in killing {
-                reached += usize::from(killed.join().map_err(|_| "a thread has panicked")??);
-            }
-            Ok(())
-        })?;
-        for (file, place) in places {
-            let continued = run(scenario, file, Some(LATER)).await;
-            if let Err(error) = continued {
-                let why = with_causes(error.as_ref());
-                failures.push(format!("crash after \"{place}\": {why}"));
+    let parallelism = thread::available_parallelism().map_or(1, usize::from);
+    let mut report = CrashReport::default();
+    for batch in runs.chunks(parallelism) {
+        report.crashes += run_children(test, batch)?;
+        for CrashRun { file, point } in batch {
+            if let Err(error) = recover(scenario, file).await {
+                let cause = with_causes(error.as_ref());
+                report
+                    .failures
+                    .push(format!("crash after \"{point}\": {cause}"));
             }
         }
     }
-    Ok((reached, failures))
+    Ok(report)
+}
+
+/// Starts one child process per run, all at the same time. Returns the number of children that have crashed.
+fn run_children(test: &CallingTest, runs: &[CrashRun<'_>]) -> Result<usize, BoxError> {
+    thread::scope(|scope| {
+        let children: Vec<_> = runs
+            .iter()
+            .map(|run| scope.spawn(move || run_child(test, &run.file, run.point)))
+            .collect();
+        let mut crashes = 0;
+        for child in children {
+            let exit = child.join().map_err(|_| "a thread has panicked")??;
+            if exit == ChildExit::Crashed {
+                crashes += 1;
+            }
+        }
+        Ok(crashes)
+    })
 }
 
 async fn open(file: &Path) -> Result<DatabaseConnection, BoxError> {
@@ -228,37 +275,37 @@ async fn prepare(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> 
     Ok(db.close().await?)
 }
 
-/// Where a process that is not killed lists the places.
-fn list(file: &Path) -> PathBuf {
+/// Returns the file in which a child that does not crash lists its crash points.
+fn points_file(file: &Path) -> PathBuf {
     file.with_extension("places")
 }
 
-/// Where a process that fails says why.
-fn problem(file: &Path) -> PathBuf {
+/// Returns the file to which a child writes its error.
+fn error_file(file: &Path) -> PathBuf {
     file.with_extension("problem")
 }
 
-/// Starts a test in another process. The process aborts at `place`, or runs to its end if `place` is empty.
-/// Returns whether it reached the place: some are passed only when something takes long.
-fn kill_at(test: &Caller, file: &Path, place: &str) -> Result<bool, BoxError> {
+/// Runs the calling test in a child process, and waits for its end. The child aborts at `point`, or runs to its end if
+/// `point` is empty.
+fn run_child(test: &CallingTest, file: &Path, point: &str) -> Result<ChildExit, BoxError> {
     let mut child = Command::new(env::current_exe()?)
         .args([&test.name, "--exact", "--nocapture", "--include-ignored"])
         .env(FILE, file)
-        .env(PLACE, place)
-        .env(CALL, &test.call)
+        .env(CRASH_POINT, point)
+        .env(CALL, test.call.to_string())
         .stdout(Stdio::null())
         .spawn()?;
     let began = Instant::now();
     loop {
         if let Some(status) = child.try_wait()? {
             return match status.code() {
-                Some(0) => Ok(false),
+                Some(0) => Ok(ChildExit::Completed),
                 Some(1) => {
-                    let why = fs::read_to_string(problem(file)).unwrap_or_default();
-                    Err(format!("the scenario failed without a crash: {why}").into())
+                    let cause = fs::read_to_string(error_file(file)).unwrap_or_default();
+                    Err(format!("the scenario failed without a crash: {cause}").into())
                 }
                 Some(101) => Err("the scenario panicked, as printed above".into()),
-                _ => Ok(true),
+                _ => Ok(ChildExit::Crashed),
             };
         }
         if began.elapsed() > TIMEOUT {
@@ -271,76 +318,83 @@ fn kill_at(test: &Caller, file: &Path, place: &str) -> Result<bool, BoxError> {
     }
 }
 
-/// Runs the whole scenario, or only continues it some time `later`.
-async fn run(
-    scenario: &impl Scenario,
-    file: &Path,
-    later: Option<Duration>,
-) -> Result<(), BoxError> {
+/// Runs the whole scenario in a child process. If the child reaches no crash point, it lists the points that it has
+/// passed.
+async fn run_until_crash(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
     let db = open(file).await?;
-    if later.is_none() {
-        failpoint::observe(passed);
-    }
-    let now = SystemTime::now() + later.unwrap_or_default();
-    let test = Test::starting_at(db.clone(), now, SeaOrmBuilder::build, |bus| {
-        scenario.configure(bus)
-    })
-    .await?;
+    failpoint::observe(abort_at_crash_point);
+    let test = start_test(scenario, &db, SystemTime::now()).await?;
     let running = scenario.service(test.bus()).start().await?;
-    if later.is_none() {
-        scenario.act(test.bus()).await?;
-    }
+    scenario.act(test.bus()).await?;
     test.settle().await?;
     running.stop().await?;
-    if later.is_some() {
-        checked(scenario, &db).await?;
-        return Ok(db.close().await?);
-    }
-    let places = PASSED.lock().places.join("\n");
-    Ok(fs::write(list(file), places)?)
+    let points = PASSED.lock().points.join("\n");
+    Ok(fs::write(points_file(file), points)?)
 }
 
-/// Runs the check. A failed assertion is an error, too.
-async fn checked(scenario: &impl Scenario, db: &DatabaseConnection) -> Result<(), BoxError> {
-    let checking = AssertUnwindSafe(scenario.check(db)).catch_unwind();
-    checking.await.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        Err(text
-            .unwrap_or_else(|| "the check has panicked".to_owned())
-            .into())
+/// Finishes the work that a crashed child has left in `file`, and runs the scenario's check.
+async fn recover(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
+    let db = open(file).await?;
+    let test = start_test(scenario, &db, SystemTime::now() + LATER).await?;
+    let running = scenario.service(test.bus()).start().await?;
+    test.settle().await?;
+    running.stop().await?;
+    run_check(scenario, &db).await?;
+    Ok(db.close().await?)
+}
+
+/// Creates a test whose tables have no random prefix and are not dropped, because another process continues with them.
+async fn start_test(
+    scenario: &impl Scenario,
+    db: &DatabaseConnection,
+    now: SystemTime,
+) -> Result<Test, BoxError> {
+    let configure = |bus| scenario.configure(bus);
+    Ok(Test::starting_at(db.clone(), now, SeaOrmBuilder::build, configure).await?)
+}
+
+/// Runs the scenario's check. A failed assertion becomes an error, so that the remaining crash points are still tested.
+async fn run_check(scenario: &impl Scenario, db: &DatabaseConnection) -> Result<(), BoxError> {
+    let check = AssertUnwindSafe(scenario.check(db)).catch_unwind();
+    check.await.unwrap_or_else(|panic| {
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("the check has panicked");
+        Err(text.into())
     })
 }
 
 /// The steps that this process has passed.
-struct Passed {
-    /// How often it has passed each step.
+struct PassedSteps {
+    /// The number of times that the process has passed each step.
     counts: BTreeMap<String, usize>,
-    /// Each step with its count, in their order.
-    places: Vec<String>,
+    /// The crash points so far, in their order. A crash point is a step with the number of its repetition.
+    points: Vec<String>,
 }
 
-static PASSED: Mutex<Passed> = Mutex::new(Passed {
+static PASSED: Mutex<PassedSteps> = Mutex::new(PassedSteps {
     counts: BTreeMap::new(),
-    places: Vec::new(),
+    points: Vec::new(),
 });
 
-/// Ends this process at the wanted place.
-fn passed(step: &str) {
+/// Records that this process has passed `step`, and aborts the process if the step is its crash point.
+fn abort_at_crash_point(step: &str) {
     static WANTED: OnceLock<String> = OnceLock::new();
-    // After a read, the database is as it was before.
+    // A read changes nothing, so a crash after a read equals a crash after the step before it.
     if step.ends_with(": SELECT") || step.ends_with(": PRAGMA") {
         return;
     }
     let mut passed = PASSED.lock();
     let count = passed.counts.entry(step.to_owned()).or_default();
     *count += 1;
-    let place = match *count {
+    let point = match *count {
         1 => step.to_owned(),
         count => format!("{step} (time {count})"),
     };
-    if place == *WANTED.get_or_init(|| env::var(PLACE).unwrap_or_default()) {
+    if point == *WANTED.get_or_init(|| env::var(CRASH_POINT).unwrap_or_default()) {
         process::abort();
     }
-    passed.places.push(place);
+    passed.points.push(point);
 }

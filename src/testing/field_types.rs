@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::{IntegrationEvent, codec::Codec};
 
-/// Later items of a list are not described.
+/// The number of items of a list that are described. Later items are ignored.
 const ITEMS: usize = 16;
-/// Keys that tell the key types of maps apart.
+/// Sample keys for maps. The keys that a map accepts reveal its key type, such as `String`, `i32` or `u8`.
 const KEYS: [&str; 6] = ["?", "-1", "1", "256", "65536", "4294967296"];
 
 /// A description for each [JSON pointer](https://www.rfc-editor.org/rfc/rfc6901) into the example.
@@ -26,33 +26,36 @@ pub(super) fn describe<E: IntegrationEvent>(example: &Value) -> FieldTypes {
     types
 }
 
-type Decode<'a> = &'a dyn Fn(&Value) -> Result<(), String>;
+type PayloadDecoder<'a> = &'a dyn Fn(&Value) -> Result<(), String>;
 
-fn visit(example: &Value, pointer: &str, decode: Decode<'_>, types: &mut FieldTypes) {
+/// Describes the part of `example` at `pointer`, and all parts below it.
+fn visit(example: &Value, pointer: &str, decode: PayloadDecoder<'_>, types: &mut FieldTypes) {
     let Some(value) = example.pointer(pointer) else {
         return;
     };
     let decode_with = |pointer: &str, probe: Value| {
         let mut changed = example.clone();
-        changed
-            .pointer_mut(pointer)
-            .into_iter()
-            .for_each(|value| *value = probe.clone());
+        if let Some(value) = changed.pointer_mut(pointer) {
+            *value = probe;
+        }
         decode(&changed)
     };
-    let is_accepted = |(_, probe): &(String, Value)| decode_with(pointer, probe.clone()).is_ok();
-    let accepted = probes(value).into_iter().filter(is_accepted);
-    let mut accepted: Vec<_> = accepted.map(|(name, _)| name).collect();
+    let mut accepted: Vec<_> = probes(value)
+        .into_iter()
+        .filter(|probe| decode_with(pointer, probe.value.clone()).is_ok())
+        .map(|probe| probe.name)
+        .collect();
     let children: Vec<_> = match value {
         Value::Object(fields) => fields
             .keys()
             .map(|name| name.replace('~', "~0").replace('/', "~1"))
             .collect(),
         Value::Array(items) => (0..items.len().min(ITEMS))
-            .map(|it| it.to_string())
+            .map(|index| index.to_string())
             .collect(),
         _ => Vec::new(),
     };
+    // A field is optional if its object can be decoded without the field.
     if let Some((parent, name)) = pointer.rsplit_once('/')
         && let Some(Value::Object(mut fields)) = example.pointer(parent).cloned()
         && fields
@@ -62,8 +65,9 @@ fn visit(example: &Value, pointer: &str, decode: Decode<'_>, types: &mut FieldTy
     {
         accepted.push("absent".to_owned());
     }
-    let expected = decode_with(pointer, json!("?")).err();
-    let expected = expected.as_deref().map_or("any text", without_names);
+    // The error for an unexpected text names the type that the decoder expects.
+    let error = decode_with(pointer, json!("?")).err();
+    let expected = error.as_deref().map_or("any text", without_names);
     types.insert(
         pointer.to_owned(),
         format!("{expected}; accepts [{}]", accepted.join(", ")),
@@ -73,8 +77,24 @@ fn visit(example: &Value, pointer: &str, decode: Decode<'_>, types: &mut FieldTy
     }
 }
 
-/// Values to try in place of `value`, each with its name.
-fn probes(value: &Value) -> Vec<(String, Value)> {
+/// A value that is tried in place of a part of the example.
+struct TypeProbe {
+    /// The name under which the description lists the value, if the decoder accepts it.
+    name: String,
+    value: Value,
+}
+
+impl TypeProbe {
+    fn new(name: impl Into<String>, value: Value) -> Self {
+        Self {
+            name: name.into(),
+            value,
+        }
+    }
+}
+
+/// Returns the values to try in place of `value`.
+fn probes(value: &Value) -> Vec<TypeProbe> {
     let fixed = json!([
         null,
         true,
@@ -92,40 +112,50 @@ fn probes(value: &Value) -> Vec<(String, Value)> {
         [],
         {}
     ]);
-    let fixed = fixed.as_array().into_iter().flatten();
-    let mut probes: Vec<_> = fixed.map(|it| (it.to_string(), it.clone())).collect();
+    let constants = fixed.as_array().into_iter().flatten();
+    let mut probes: Vec<_> = constants
+        .map(|constant| TypeProbe::new(constant.to_string(), constant.clone()))
+        .collect();
     match value {
+        // A list accepts a further item, and a tuple or an array of a fixed size does not.
         Value::Array(items) => {
-            let longer = items.iter().chain(items.last()).cloned().collect();
-            probes.extend(items.last().map(|_| ("more items".to_owned(), longer)));
+            if let Some(last) = items.last() {
+                let longer = items.iter().chain([last]).cloned().collect();
+                probes.push(TypeProbe::new("more items", longer));
+            }
         }
         Value::Object(fields) => {
-            let first = fields.values().next();
-            let keys = KEYS
-                .into_iter()
-                .filter_map(|key| Some((format!("key {key}"), key, first?.clone())));
-            for (name, key, value) in keys.chain([("any field".to_owned(), "?", json!([[{}]]))]) {
+            let with_field = |key: &str, value: Value| {
                 let mut more = fields.clone();
                 more.insert(key.to_owned(), value);
-                probes.push((name, more.into()));
+                Value::Object(more)
+            };
+            if let Some(first) = fields.values().next() {
+                probes.extend(KEYS.map(|key| {
+                    TypeProbe::new(format!("key {key}"), with_field(key, first.clone()))
+                }));
             }
+            probes.push(TypeProbe::new("any field", with_field("?", json!([[{}]]))));
         }
         _ => {}
     }
     probes
 }
 
-/// The part of serde's error that describes the type, such as `u64` or the variants of an enum. A struct can be renamed freely.
+/// Returns the part of serde's error that describes the type, such as `u64` or the variants of an enum. The name of a
+/// struct or an enum is cut off, because renaming a type does not change the payload.
 fn without_names(error: &str) -> &str {
     let error = error.split(" at line ").next().unwrap_or(error);
-    let expected = error.split_once(", expected ").map_or(error, |it| it.1);
+    let expected = error
+        .split_once(", expected ")
+        .map_or(error, |(_, expected)| expected);
     let end = ["struct ", "enum ", "variant "]
         .into_iter()
         .find_map(|word| Some(expected.find(word)? + word.len() - 1));
     &expected[..end.unwrap_or(expected.len())]
 }
 
-/// The first field whose type has changed.
+/// Describes the first field whose type differs between `old` and `new`.
 pub(super) fn change(old: &FieldTypes, new: &FieldTypes) -> Option<String> {
     old.iter().find_map(|(pointer, old)| {
         let new = new.get(pointer).filter(|new| *new != old)?;

@@ -1,4 +1,4 @@
-//! Examples of payloads that a change of an event must not break.
+//! Stores examples of an event's payload, and fails a test if a change of the event would break stored messages.
 
 use std::{
     env, fs,
@@ -13,13 +13,14 @@ use serde_json::Value;
 use super::field_types::{self, FieldTypes};
 use crate::{IntegrationEvent, codec::Codec, hex};
 
-/// The folder of the examples, in your crate.
+/// The folder of the examples, relative to the user's crate.
 const FOLDER: &str = "tests/golden";
 /// The environment variable that accepts changes.
 const ACCEPT: &str = "OUTBOX_ACCEPT";
 const NEW_VERSION: &str = "Add a new version of the event, and deploy its consumers first";
 
-/// Compares an event with the examples in `tests/golden`, which has one file for each version of each event. Call it in a test:
+/// Compares an event with the examples in `tests/golden`, which has one file for each version of each event. Call it in
+/// a test:
 ///
 /// ```no_run
 /// # use outbox::IntegrationEvent;
@@ -32,16 +33,18 @@ const NEW_VERSION: &str = "Add a new version of the event, and deploy its consum
 /// }
 /// ```
 ///
-/// The test fails if the type cannot read an example any more, if the event lacks a field that the example has, or if a field has another
-/// type. Then add a new version of the event. The test also fails if there is no example yet, or if the event has a new field. Then run
-/// `OUTBOX_ACCEPT=1 cargo test`, which adds the event to the examples. The older examples stay, and the type must be able to read
-/// all of them.
+/// The test fails if the type cannot read an example any more, if the event lacks a field that the example has, or if a
+/// field has another type. Then add a new version of the event. The test also fails if there is no example yet, or if
+/// the event has a new field. Then run `OUTBOX_ACCEPT=1 cargo test`, which adds the event to the examples. The older
+/// examples stay, and the type must be able to read all of them.
 ///
-/// A second file, `*.types.json`, records which values each field of the example accepts. It cannot describe what the example does not
-/// contain. So give each `Option` a value and each list an item, and use [`golden_as`] for each variant that has fields.
+/// A second file, `*.types.json`, records which values each field of the example accepts. It cannot describe what the
+/// example does not contain. So give each `Option` a value and each list an item, and use [`golden_as`] for each
+/// variant that has fields.
 ///
-/// With another codec than JSON, an example is the payload in hexadecimal digits. The test then fails if the event's bytes differ
-/// from the latest example, so give the event fixed values and no `HashMap`. It also fails if the type drops a part of an example.
+/// With another codec than JSON, an example is the payload in hexadecimal digits. The test then fails if the event's
+/// bytes differ from the latest example, so give the event fixed values and no `HashMap`. It also fails if the type
+/// drops a part of an example.
 ///
 /// # Panics
 ///
@@ -51,7 +54,8 @@ pub fn golden<E: IntegrationEvent>(event: &E) {
     golden_as("", event);
 }
 
-/// The same for one of several examples, such as one for each variant of an enum. `name` is a part of the file's name.
+/// Compares an event with one of several named examples, as [`golden`] does. Use one name for each variant of an enum,
+/// for example. `name` becomes a part of the file's name.
 ///
 /// # Panics
 ///
@@ -65,7 +69,7 @@ pub fn golden_as<E: IntegrationEvent>(name: &str, event: &E) {
 }
 
 fn compare<E: IntegrationEvent>(example: &str, event: &E) -> Result<(), String> {
-    // Cargo sets this for tests. Without it, the folder is relative to the current one.
+    // Cargo sets this variable for tests. Without the variable, the folder is relative to the current directory.
     let root = env::var_os("CARGO_MANIFEST_DIR").map_or_else(PathBuf::new, PathBuf::from);
     let folder = root.join(FOLDER);
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -111,18 +115,21 @@ fn compare_latest<E: IntegrationEvent>(
     let difference = difference::<E>(examples.last(), new);
     let types = is_json::<E>(E::VERSION).then(|| field_types::describe::<E>(new));
     let old: Option<FieldTypes> = load(types_path)?;
-    let change = old.as_ref().zip(types.as_ref());
-    let change = change.and_then(|(old, new)| field_types::change(old, new));
-    let change = change.map(|change| {
-        format!(
-            "{change}. One of the two types cannot read all messages of the other. {NEW_VERSION}"
-        )
-    });
-    let unrecorded = (old.is_none() && types.is_some())
-        .then(|| "the types of its fields are not recorded yet".to_owned());
-    let problems: Vec<_> = difference.iter().cloned().chain(change).collect();
-    let problem = (!problems.is_empty()).then(|| problems.join(". Also, "));
-    let Some(problem) = problem.or(unrecorded) else {
+    let change = old
+.as_ref()
+.zip(types.as_ref())
+.and_then(|(old, new)| field_types::change(old, new))
+.map(|change| {
+            format!(
+                "{change}. One of the two types cannot read all messages of the other. {NEW_VERSION}"
+            )
+});
+    let problems: Vec<_> = difference.into_iter().chain(change).collect();
+    let problem = if !problems.is_empty() {
+        problems.join(". Also, ")
+    } else if old.is_none() && types.is_some() {
+        "the types of its fields are not recorded yet".to_owned()
+    } else {
         return Ok(());
     };
     if env::var_os(ACCEPT).is_none() {
@@ -131,7 +138,7 @@ fn compare_latest<E: IntegrationEvent>(
             path.display()
         ));
     }
-    // The other examples stay, because such messages can still be stored.
+    // The older examples stay, because messages like them can still be stored somewhere.
     if examples.last() != Some(new) {
         examples.push(new.clone());
     }
@@ -152,6 +159,7 @@ fn to_example<E: IntegrationEvent>(event: &E) -> Result<Value, String> {
     }
 }
 
+/// Checks that `E` can decode an example of this `version`.
 fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String> {
     let payload = if is_json::<E>(version) {
         example.to_string().into_bytes()
@@ -163,9 +171,10 @@ fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String
         let read = wire::decode_payload::<E>(version, &payload);
         return read.map(drop).map_err(|error| error.to_string());
     }
-    // Says more than the errors that outbox logs, which must not quote a payload.
+    // The codec is called directly, because its error says more than outbox's errors, which must not quote a payload.
     let event = E::Codec::decode(&payload).map_err(|error| error.to_string())?;
-    // Protobuf skips a field that the type does not know, and reports no error.
+    // Protobuf skips a field that the type does not know, and reports no error. A shorter encoding reveals the skipped
+    // field.
     let is_shorter = |again: Vec<u8>| again.len() < payload.len();
     if !is_json::<E>(version) && E::Codec::encode(&event).is_ok_and(is_shorter) {
         return Err("the type drops a part of the payload".to_owned());
@@ -173,7 +182,7 @@ fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String
     Ok(())
 }
 
-/// `None` if the file does not exist.
+/// Reads a JSON file. Returns `None` if the file does not exist.
 fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, String> {
     let read = match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -183,7 +192,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, String> {
         .map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// How an event differs from the latest example, and what this means for consumers.
+/// Describes how an event differs from the latest example, and what the difference means for consumers.
 fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Option<String> {
     let Some(latest) = latest else {
         return Some("there is no example of this version yet".to_owned());
@@ -192,38 +201,39 @@ fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Optio
         let text = "the payload differs from the latest example. Check that no field has another number or type";
         return (latest != new).then(|| text.to_owned());
     }
-    if let Some(lost) = lost(latest, new, "the payload") {
+    if let Some(missing) = missing_part(latest, new, "the payload") {
         return Some(format!(
-            "{lost}. Consumers with the old type of `{}` would give up each new message. {NEW_VERSION}",
+            "{missing}. Consumers with the old type of `{}` would give up each new message. {NEW_VERSION}",
             E::TYPE
         ));
     }
-    let added = lost(new, latest, "the payload")?;
-    let added = added.replace("is gone", "is new");
+    // A part is new if the comparison in the other direction misses it.
+    let added = missing_part(new, latest, "the payload")?.replace("is gone", "is new");
     Some(format!("{added}. Older consumers ignore it"))
 }
 
 fn save(path: &Path, value: &Value) -> Result<(), String> {
-    let written = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let written = written.and_then(|()| fs::write(path, format!("{value:#}\n")));
-    written.map_err(|error| format!("{}: {error}", path.display()))
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(path, format!("{value:#}\n")))
+        .map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Describes a part that `old` has and `new` lacks.
-fn lost(old: &Value, new: &Value, place: &str) -> Option<String> {
+/// Describes the first part that `old` has and `new` lacks, or that has another JSON type in `new`.
+fn missing_part(old: &Value, new: &Value, place: &str) -> Option<String> {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(name, value)| {
             let place = format!("{place}, field `{name}`");
             match new.get(name) {
-                Some(new) => lost(value, new, &place),
+                Some(new) => missing_part(value, new, &place),
                 None => Some(format!("{place}, is gone")),
             }
         }),
         (Value::Array(old), Value::Array(new)) => {
             let mut both = old.iter().zip(new);
-            both.find_map(|(old, new)| lost(old, new, &format!("{place}, items")))
+            both.find_map(|(old, new)| missing_part(old, new, &format!("{place}, items")))
         }
-        // A field can be empty in one of the examples.
+        // An optional field can be `null` in one of the examples, which says nothing about its type.
         (Value::Null, _) | (_, Value::Null) => None,
         _ if kind(old) == kind(new) => None,
         _ => Some(format!("{place}, was {} and is {}", kind(old), kind(new))),

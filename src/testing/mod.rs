@@ -1,7 +1,7 @@
 //! Tests of your service: without waiting, with faults, and with a crash at each step.
 //!
-//! Enable the feature `testing` in your `dev-dependencies`. A [`Test`] works with each database that outbox supports. With
-//! SQLite it needs no server. [`crash_everywhere`] always uses SQLite.
+//! Enable the feature `testing` in your `dev-dependencies`. A [`Test`] works with each database that outbox supports.
+//! With SQLite it needs no server. [`crash_everywhere`] always uses SQLite.
 //!
 //! ```
 //! use outbox::{BoxError, Bus, Context, HandlerError, IntegrationEvent, Runtime, handler, handlers, testing::Test};
@@ -92,8 +92,8 @@ pub enum TestError {
     Unsettled(String),
 }
 
-/// The database of a service in a test, with a clock that jumps over delays. Events go through the broker in the database.
-/// The service's name is `test`.
+/// The database of a service in a test, with a clock that jumps over delays. Events go through the broker in the
+/// database. The service's name is `test`.
 #[derive(Debug, Clone)]
 pub struct Test {
     bus: Bus,
@@ -103,8 +103,9 @@ pub struct Test {
 impl Test {
     /// Creates outbox's tables in a database, for example in `sqlite::memory:`.
     ///
-    /// The tables have a random prefix, such as `test_5f3a09c1_`, so tests can share a database and run in parallel. They are dropped
-    /// when the test, its runtimes and all clones of its bus are dropped. Your own tables are not isolated.
+    /// The tables have a random prefix, such as `test_5f3a09c1_`, so tests can share a database and run in parallel.
+    /// They are dropped when the test, its runtimes and all clones of its bus are dropped. Your own tables are not
+    /// isolated.
     ///
     /// # Errors
     ///
@@ -113,7 +114,8 @@ impl Test {
         Self::with_bus(db, |bus| bus).await
     }
 
-    /// The same with the settings of your service's bus: `Test::with_bus(db, |bus| bus.forward_header("tenant"))`.
+    /// Creates outbox's tables as [`new`](Self::new) does, with the settings of your service's bus: `Test::with_bus(db,
+    /// |bus| bus.forward_header("tenant"))`.
     ///
     /// # Errors
     ///
@@ -138,19 +140,20 @@ impl Test {
         Ok(Self { bus, clock })
     }
 
-    /// The bus, to publish events and to build the service's runtime. Do not choose another broker for this runtime.
+    /// Returns the bus, to publish events and to build the service's runtime. Do not choose another broker for this
+    /// runtime.
     #[must_use]
     pub const fn bus(&self) -> &Bus {
         &self.bus
     }
 
-    /// The clock of the database. [`settle`](Self::settle) moves it forward.
+    /// Returns the clock of the database. [`settle`](Self::settle) moves the clock forward.
     #[must_use]
     pub const fn clock(&self) -> &ManualClock {
         &self.clock
     }
 
-    /// All published events of a type, in their order.
+    /// Returns all published events of a type, in their order.
     ///
     /// # Errors
     ///
@@ -172,7 +175,8 @@ impl Test {
         Ok(events)
     }
 
-    /// Stores a message in the broker, as a program without outbox would publish it. The header `Nats-Msg-Id` gives it an id.
+    /// Stores a message in the broker, as a program without outbox would publish it. The header `Nats-Msg-Id` gives it
+    /// an id.
     ///
     /// # Errors
     ///
@@ -211,7 +215,7 @@ impl Test {
         Ok(())
     }
 
-    /// Events that could not be published, and messages that could not be handled.
+    /// Lists the events that could not be published, and the messages that could not be handled.
     ///
     /// # Errors
     ///
@@ -225,31 +229,37 @@ impl Test {
 
     /// Repeats each message in the two ways in which a crash can repeat it:
     ///
-    /// - The first successful call of its handler is rolled back, and the handler runs again. So each effect outside the handler's
-    ///   transaction happens twice, unless it has an [idempotency key](crate::Context::idempotency_key).
+    /// - The first successful call of its handler is rolled back, and the handler runs again. So each effect outside the
+    ///   handler's transaction happens twice, unless it has an [idempotency key](crate::Context::idempotency_key).
     /// - Its first acknowledgement is lost, and the inbox drops the copy. A consumer without an inbox handles the copy.
     ///
     /// Neither counts as an attempt.
+    #[expect(clippy::fn_params_excessive_bools, reason = "the method is a switch")]
     pub fn deliver_twice(&self, on: bool) {
         let faults = self.bus.store().faults();
         faults.repeat.store(on, Ordering::Relaxed);
     }
 
-    /// Delivers the messages that wait together in reverse order. An [ordered](crate::Consumer::ordered) consumer keeps the order of each key.
+    /// Delivers the messages that wait together in reverse order. An [ordered](crate::Consumer::ordered) consumer keeps
+    /// the order of each key.
     ///
-    /// Publish the events first, and then call [`settle`](Self::settle). Each message is delayed by up to a second of the test's clock.
+    /// Publish the events first, and then call [`settle`](Self::settle). Each message is delayed by up to a second of
+    /// the test's clock.
+    #[expect(clippy::fn_params_excessive_bools, reason = "the method is a switch")]
     pub fn deliver_out_of_order(&self, on: bool) {
         let faults = self.bus.store().faults();
         faults.reorder.store(on, Ordering::Relaxed);
     }
 
     /// Disconnects the broker. Events then wait in the outbox.
+    #[expect(clippy::fn_params_excessive_bools, reason = "the method is a switch")]
     pub fn disconnect_broker(&self, on: bool) {
         let faults = self.bus.store().faults();
         faults.disconnected.store(on, Ordering::Relaxed);
     }
 
-    /// Lets a commit of [`bus.begin()`](crate::Bus::begin) or of a handler fail: the next one with 1, the one after it with 2.
+    /// Makes one commit of [`bus.begin()`](crate::Bus::begin) or of a handler fail. With `number` 1 the next commit
+    /// fails, and with 2 the commit after it.
     pub fn fail_commit(&self, number: u32) {
         let faults = self.bus.store().faults();
         faults.failing_commit.store(number, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Waiting until nothing is left to do, without waiting for delays.
+//! Waits until a test has no work left, and advances the test's clock over delays.
 
 use std::time::Duration;
 
@@ -9,31 +9,101 @@ use tokio::time::{Instant, sleep};
 use super::{Test, TestError};
 use crate::error::StoreError;
 
-const POLL: Duration = Duration::from_millis(3);
+const SHORTEST_POLL: Duration = Duration::from_millis(3);
 const LONGEST_POLL: Duration = Duration::from_millis(30);
-/// The consumers are told to look for messages this often, because they do not notice the clock.
+/// The interval at which the consumers are woken. They do not notice that the test's clock has made a message due.
 const WAKE_EVERY: Duration = Duration::from_millis(50);
-/// The limit for the work between two jumps of the clock. It ends a test whose events multiply.
-const LONGEST: Duration = Duration::from_mins(5);
+/// The longest time of work between two jumps of the clock. This limit ends a test whose events multiply.
+const LONGEST_WITHOUT_JUMP: Duration = Duration::from_mins(5);
+
+/// Detects a test that makes no progress, in real time.
+struct SettleWatchdog {
+    /// The highest count of unfinished work so far.
+    highest: i64,
+    /// The lowest count of unfinished work since the highest count.
+    lowest: i64,
+    progress_at: Instant,
+    jumped_at: Instant,
+}
+
+impl SettleWatchdog {
+    fn new() -> Self {
+        Self {
+            highest: 0,
+            lowest: i64::MAX,
+            progress_at: Instant::now(),
+            jumped_at: Instant::now(),
+        }
+    }
+
+    /// Records the current count of unfinished work. Only a new lowest count after the highest one is progress, so an
+    /// endless chain of events makes no progress.
+    fn observe(&mut self, count: i64) {
+        if count > self.highest {
+            self.highest = count;
+            self.lowest = count;
+        } else if count < self.lowest {
+            self.lowest = count;
+            self.progress_at = Instant::now();
+        }
+    }
+
+    fn has_expired(&self) -> bool {
+        self.progress_at.elapsed() > Periods::current().settle
+            || self.jumped_at.elapsed() > LONGEST_WITHOUT_JUMP
+    }
+}
+
+/// The next step of a test in which no work can continue at the clock's current time.
+enum IdleStep {
+    /// Nothing is left to do within the test's time.
+    Finish,
+    /// Work is left, but nothing is known to become due. The test checks again, until the watchdog expires.
+    Wait,
+    /// The clock advances by this time.
+    Jump(Duration),
+}
+
+/// Chooses the next step of an idle test. `remaining` is the clock's time until the end, if the test has set an end.
+fn idle_step(left: &Unfinished, remaining: Option<Duration>) -> IdleStep {
+    // A schedule never ends, so its periods count only if the test's time is limited.
+    let period = left.next_period.filter(|_| remaining.is_some());
+    let next = left.next_due.into_iter().chain(period).min();
+    let count = total(left);
+    match (next, remaining) {
+        (None, None | Some(Duration::ZERO)) if count == 0 => IdleStep::Finish,
+        (Some(_), Some(Duration::ZERO)) => IdleStep::Finish,
+        (None, _) if count > 0 => IdleStep::Wait,
+        _ => next
+            .into_iter()
+            .chain(remaining)
+            .min()
+            .map_or(IdleStep::Wait, IdleStep::Jump),
+    }
+}
+
+const fn total(left: &Unfinished) -> i64 {
+    left.events + left.held + left.messages
+}
 
 impl Test {
-    /// Waits until no event and no message is left to process, including events that handlers publish. Some messages can have become
-    /// [dead letters](Self::dead_letters). An event that no consumer of the test handles is finished when it is
-    /// [published](Self::published), because another service may handle it.
+    /// Waits until no event and no message is left to process, including events that handlers publish. Some messages
+    /// can have become [dead letters](Self::dead_letters). An event that no consumer of the test handles is finished
+    /// when it is [published](Self::published), because another service may handle it.
     ///
-    /// The clock stands still while anything can be processed. Then it jumps to the next delayed event or retry. It does not jump to the
-    /// next period of a schedule, since a schedule never ends.
+    /// The clock stands still while anything can be processed. Then it jumps to the next delayed event or retry. It
+    /// does not jump to the next period of a schedule, since a schedule never ends.
     ///
     /// # Errors
     ///
-    /// [`TestError::Unsettled`] says what still waits after 30 seconds without progress. For example, no runtime runs, or a consumer is paused.
-    /// It is also returned after five minutes of work without a jump of the clock.
+    /// [`TestError::Unsettled`] says what still waits after 30 seconds without progress. For example, no runtime runs,
+    /// or a consumer is paused. It is also returned after five minutes of work without a jump of the clock.
     pub async fn settle(&self) -> Result<(), TestError> {
         self.settle_within(Duration::MAX).await
     }
 
-    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left. Use it if a handler
-    /// publishes its next event with a delay, because `settle` would never end.
+    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left. Use it if
+    /// a handler publishes its next event with a delay, because `settle` would never end.
     ///
     /// The clock stops at each period of a schedule. Each period or delayed event takes up to a second, the relay's
     /// [`idle_poll`](crate::RelayOptions::idle_poll).
@@ -44,52 +114,45 @@ impl Test {
     pub async fn settle_within(&self, time: Duration) -> Result<(), TestError> {
         let store = self.bus.store();
         let end = self.clock.now().checked_add(time);
-        let (mut progress_at, mut woken_at) = (Instant::now(), Instant::now());
-        // Progress is a new lowest count after the highest one. An endless chain of events makes none.
-        let (mut most, mut fewest, mut jumped_at) = (0, i64::MAX, Instant::now());
+        let mut watchdog = SettleWatchdog::new();
+        let mut woken_at = Instant::now();
         loop {
             let began = Instant::now();
             let left = store.unfinished().await?;
-            // The query must not take the processor from the work that it waits for.
-            let pause = (began.elapsed() * 4).clamp(POLL, LONGEST_POLL);
-            let count = left.events + left.held + left.messages;
-            if count > most {
-                (most, fewest) = (count, count);
-            } else if count < fewest {
-                (fewest, progress_at) = (count, Instant::now());
-            }
+            // The pause grows with the query's duration, so that polling does not take the processor from the work that
+            // it waits for.
+            let pause = (began.elapsed() * 4).clamp(SHORTEST_POLL, LONGEST_POLL);
+            watchdog.observe(total(&left));
             if !left.has_work {
                 let remaining =
                     end.map(|end| end.duration_since(self.clock.now()).unwrap_or_default());
-                let period = left.next_period.filter(|_| end.is_some());
-                let next = left.next_due.into_iter().chain(period).min();
-                let jump = match (next, remaining) {
-                    (None, None | Some(Duration::ZERO)) if count == 0 => return Ok(()),
-                    (Some(_), Some(Duration::ZERO)) => return Ok(()),
-                    (None, _) if count > 0 => None,
-                    _ => next.into_iter().chain(remaining).min(),
-                };
-                if let Some(jump) = jump {
-                    // The clock counts whole microseconds.
-                    self.clock.advance(jump.max(Duration::from_micros(1)));
-                    store.wake_consumers();
-                    jumped_at = Instant::now();
-                    if end.is_some() {
-                        progress_at = jumped_at;
+                match idle_step(&left, remaining) {
+                    IdleStep::Finish => return Ok(()),
+                    IdleStep::Wait => {}
+                    IdleStep::Jump(jump) => {
+                        // The clock counts whole microseconds, so a shorter jump would not move it.
+                        self.clock.advance(jump.max(Duration::from_micros(1)));
+                        store.wake_consumers();
+                        watchdog.jumped_at = Instant::now();
+                        // With an end, each jump is progress towards that end, even if the count does not fall.
+                        if end.is_some() {
+                            watchdog.progress_at = watchdog.jumped_at;
+                        }
                     }
                 }
             } else if !left.running && woken_at.elapsed() > WAKE_EVERY {
                 store.wake_consumers();
                 woken_at = Instant::now();
             }
-            if progress_at.elapsed() > Periods::current().settle || jumped_at.elapsed() > LONGEST {
-                return Err(self.describe(&left).await?);
+            if watchdog.has_expired() {
+                return Err(self.unsettled_error(&left).await?);
             }
             sleep(pause).await;
         }
     }
 
-    async fn describe(&self, left: &Unfinished) -> Result<TestError, StoreError> {
+    /// Returns the error that says what still waits, with the service's problems and the last error of a handler.
+    async fn unsettled_error(&self, left: &Unfinished) -> Result<TestError, StoreError> {
         let mut text = format!(
             "after at least {} s, {} events wait in the outbox, {} are held, and {} messages wait for their consumers",
             Periods::current().settle.as_secs(),
@@ -101,7 +164,11 @@ impl Test {
         for problem in overview.problems {
             text.push_str(&format!("; {problem}"));
         }
-        for consumer in overview.consumers.into_iter().filter_map(|it| it.progress) {
+        for consumer in overview
+            .consumers
+            .into_iter()
+            .filter_map(|consumer| consumer.progress)
+        {
             let waits = consumer.pending + consumer.ack_pending;
             if waits > 0 {
                 text.push_str(&format!("; {waits} messages wait for `{}`", consumer.name));
