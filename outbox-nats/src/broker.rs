@@ -28,7 +28,7 @@ use crate::{
     ownership,
     provision::Provision,
     publisher::JetStreamPublisher,
-    scope::ServiceScope,
+    scope::NatsScope,
     stream::spec::StreamSpec,
     subscription::{AckSubject, JetStreamDelivery},
     topology::Topology,
@@ -45,7 +45,7 @@ const MAX_DURABLE: usize = 240;
 #[derive(Clone)]
 pub struct JetStream {
     inner: Arc<Inner>,
-    scope: ServiceScope,
+    scope: NatsScope,
     dlq: Arc<Dlq>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Inner {
 }
 
 impl JetStream {
-    pub(crate) fn new(inner: impl Into<Arc<Inner>>, scope: ServiceScope) -> Self {
+    pub(crate) fn new(inner: impl Into<Arc<Inner>>, scope: NatsScope) -> Self {
         let inner = inner.into();
         let topology = inner.provision.topology;
         let dlq = Arc::new(Dlq::new(
@@ -75,7 +75,7 @@ impl JetStream {
     #[doc(hidden)]
     #[must_use]
     pub fn with_owner(&self, owner: &Owner) -> Self {
-        let scope = ServiceScope {
+        let scope = NatsScope {
             owner: Some(Arc::new(owner.clone())),
             ..self.scope.clone()
         };

@@ -13,7 +13,7 @@ use crate::{
     durable::position::DurablePositions,
     namespace::Namespace,
     provision::Provision,
-    scope::ServiceScope,
+    scope::NatsScope,
     servers::Servers,
     stream::spec::StreamSpec,
     text::chain,
@@ -282,7 +282,7 @@ impl JetStreamBuilder {
         #[cfg(feature = "ring")]
         #[allow(deprecated, reason = "this feature asks for ring")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
-        let scope = ServiceScope {
+        let scope = NatsScope {
             namespace: Namespace::new(self.namespace.as_deref())?,
             owner: None,
         };

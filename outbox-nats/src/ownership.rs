@@ -6,7 +6,7 @@ use crate::{
     api::{Api, ConsumerAction, ConsumerInfo, JsonSettings, ListedConsumer},
     dlq::Dlq,
     durable::{position::DurablePositions, settings::mark},
-    scope::{MissingOwner, Ownership, ServiceScope, installation_of},
+    scope::{MissingOwner, NatsScope, Ownership, installation_of},
 };
 
 /// A durable of the service that another installation owns, or that has no owner.
@@ -20,7 +20,7 @@ struct Candidate {
 /// Records the scope's owner in the service's durables and dead-letter stream. Returns the names of those that changed.
 pub(crate) async fn take_over(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     dlq: &Dlq,
 ) -> Result<Vec<String>, BrokerError> {
     let dlq_settings = dlq.settings().await?;
@@ -81,7 +81,7 @@ pub(crate) async fn take_over(
 /// Lists the service's durables whose owner a takeover would change.
 async fn candidates(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     dlq: &Dlq,
 ) -> Result<Vec<Candidate>, BrokerError> {
     let streams = streams(api, scope).await?;
@@ -133,7 +133,7 @@ fn is_pull_durable(settings: &JsonSettings) -> bool {
 /// Deletes a consumer's durables in all streams. Returns whether there was one.
 pub(crate) async fn remove_consumer(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     positions: &DurablePositions,
     consumer: &str,
 ) -> Result<bool, BrokerError> {
@@ -162,7 +162,7 @@ pub(crate) async fn remove_consumer(
     Ok(!own.is_empty())
 }
 
-async fn streams(api: &Api, scope: &ServiceScope) -> Result<Vec<String>, BrokerError> {
+async fn streams(api: &Api, scope: &NatsScope) -> Result<Vec<String>, BrokerError> {
     let streams = scope.streams(api).await;
     streams.map_err(|error| error.while_doing("list the streams"))
 }

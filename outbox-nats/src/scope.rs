@@ -18,13 +18,13 @@ const CONSUMER: &str = "outbox.consumer";
 
 /// The namespace and the service on whose behalf the broker is used.
 #[derive(Debug, Clone)]
-pub(crate) struct ServiceScope {
+pub(crate) struct NatsScope {
     pub(crate) namespace: Namespace,
     /// The service and its installation. With `None`, names contain no service, and no owner is checked.
     pub(crate) owner: Option<Arc<Owner>>,
 }
 
-/// The owner that a durable or a dead-letter stream records, compared with a [`ServiceScope`].
+/// The owner that a durable or a dead-letter stream records, compared with a [`NatsScope`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
     Own,
@@ -53,7 +53,7 @@ impl MissingOwner {
     }
 }
 
-impl ServiceScope {
+impl NatsScope {
     pub(crate) fn service(&self) -> Option<&str> {
         self.owner.as_ref().map(|owner| owner.service.as_ref())
     }

@@ -15,7 +15,7 @@ use crate::{
         transform::stored_filter,
     },
     provision::Provision,
-    scope::{ServiceScope, holds_dead_letters},
+    scope::{NatsScope, holds_dead_letters},
     stream::{
         ensure::subjects,
         locate::{LocatedStreams, locate},
@@ -33,7 +33,7 @@ pub(crate) struct ConsumerReader {
     pub(crate) api: Api,
     pub(crate) provision: Arc<Provision>,
     pub(crate) positions: DurablePositions,
-    pub(crate) scope: ServiceScope,
+    pub(crate) scope: NatsScope,
     /// The name of the service's dead-letter stream.
     pub(crate) dlq: String,
     pub(crate) spec: ConsumerSpec,

@@ -24,7 +24,7 @@ use serde_json::json;
 use self::subjects::{DlqKey, DlqSubjects};
 use crate::{
     api::{Api, ApiError},
-    scope::ServiceScope,
+    scope::NatsScope,
     stream::spec::StreamSpec,
     topology::Topology,
 };
@@ -42,7 +42,7 @@ pub(crate) struct DeadLetterOptions {
 #[derive(Debug, Clone)]
 pub(crate) struct Dlq {
     pub(crate) api: Api,
-    scope: ServiceScope,
+    scope: NatsScope,
     pub(crate) stream: String,
     subjects: DlqSubjects,
     spec: StreamSpec,
@@ -52,7 +52,7 @@ pub(crate) struct Dlq {
 impl Dlq {
     pub(crate) fn new(
         api: Api,
-        scope: &ServiceScope,
+        scope: &NatsScope,
         options: &DeadLetterOptions,
         topology: Topology,
     ) -> Self {

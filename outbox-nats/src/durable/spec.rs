@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     api::{Api, ApiError, ConsumerAction, ConsumerInfo, JsonSettings, StreamInfo, code},
-    scope::{MissingOwner, Ownership, ServiceScope},
+    scope::{MissingOwner, NatsScope, Ownership},
     stream::spec::nanos,
     topology::{
         Topology,
@@ -38,7 +38,7 @@ pub(crate) struct Durable {
     pub(crate) name: String,
     /// The name of the consumer in the application.
     pub(crate) consumer: String,
-    pub(crate) scope: ServiceScope,
+    pub(crate) scope: NatsScope,
     /// The consumer's subjects in all streams, for the durable's metadata. The list is empty if they are not recorded.
     pub(crate) all_subjects: Vec<String>,
     /// The filters that match the consumer's events, as this stream stores them.

@@ -11,7 +11,7 @@ use crate::{
     api::Api,
     connection::{NatsRequestError, Reply, violated_subject},
     dlq::Dlq,
-    scope::ServiceScope,
+    scope::NatsScope,
 };
 
 /// The wait for a probe's reply. The server does not answer an accepted acknowledgement, but reports a denial at once.
@@ -83,7 +83,7 @@ impl PermissionProbe {
 /// is a consumer's name and a subject.
 pub(crate) async fn missing(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     dlq: &Dlq,
     publishes: &[String],
     reads: &[(String, String)],

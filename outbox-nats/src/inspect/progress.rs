@@ -17,14 +17,14 @@ use crate::{
         position::{DurablePositions, first_unsettled},
         settings::subscribed,
     },
-    scope::ServiceScope,
+    scope::NatsScope,
     stream::ensure::subjects,
 };
 
 /// Returns the progress of each consumer of the scope, summed over its streams.
 pub(crate) async fn progress(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     positions: &DurablePositions,
     dlq: &Dlq,
 ) -> Result<Vec<ConsumerProgress>, BrokerError> {
@@ -82,7 +82,7 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
 /// Returns the progress of one durable. This needs only the permissions of its consumer.
 pub(crate) async fn of_durable(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     positions: &DurablePositions,
     stream: &str,
     consumer: &str,

@@ -19,7 +19,7 @@ use crate::{
     api::{Api, ApiError, ConsumerInfo, RawStreamMessage, origin},
     durable::{position::ack_floor, settings::filters},
     namespace::{self, Namespace},
-    scope::ServiceScope,
+    scope::NatsScope,
 };
 
 /// The least and the largest number of messages that a search covers per stream.
@@ -41,7 +41,7 @@ struct SearchHit {
 /// Searches the streams of the namespace, except those of dead letters.
 pub(crate) async fn find(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     dlq: &str,
     wanted: &MessageQuery,
 ) -> Result<Vec<FoundMessage>, BrokerError> {
@@ -57,7 +57,7 @@ pub(crate) async fn find(
 
 async fn search(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     stream: &str,
     last: u64,
     wanted: &MessageQuery,

@@ -5,7 +5,7 @@ use outbox_core::{broker::BrokerError, subject::covers};
 use crate::{
     api::{Api, ApiError, StreamInfo},
     durable::settings::filters,
-    scope::{ServiceScope, holds_dead_letters},
+    scope::{NatsScope, holds_dead_letters},
 };
 
 /// A stream that can hold events, with its settings and state.
@@ -18,7 +18,7 @@ pub(crate) struct EventStream {
 /// stream.
 pub(crate) async fn event_streams(
     api: &Api,
-    scope: &ServiceScope,
+    scope: &NatsScope,
     dlq: &str,
 ) -> Result<Vec<EventStream>, BrokerError> {
     let streams = scope

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     api::{JsonSettings, metadata},
     namespace::Namespace,
-    scope::ServiceScope,
+    scope::NatsScope,
 };
 
 /// A stream that the application needs.
@@ -86,7 +86,7 @@ impl StreamSpec {
     }
 
     /// Returns the stream as the server has it: in the scope's namespace, and with the scope's owner.
-    pub(crate) fn within(mut self, scope: &ServiceScope) -> Self {
+    pub(crate) fn within(mut self, scope: &NatsScope) -> Self {
         let namespace = &scope.namespace;
         self.name = namespace.name(&self.name);
         for subject in &mut self.subjects {

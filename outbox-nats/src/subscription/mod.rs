@@ -97,7 +97,6 @@ pub(crate) struct StreamSubscription {
     /// found them.
     ready: VecDeque<Delivered>,
     losses: ConnectionLosses,
-
     /// The time at which a pull last checked for arrivals. It shows how long messages can have waited here.
     last_polled: Instant,
     /// The time before which no pull request is sent.
@@ -153,7 +152,6 @@ impl StreamSubscription {
             arrived: VecDeque::new(),
             ready: VecDeque::new(),
             losses: ConnectionLosses::default(),
-
             last_polled: Instant::now(),
             paused_until: None,
             has_connected: false,
@@ -245,8 +243,8 @@ impl Subscription for StreamSubscription {
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         self.resubscribe.check()?;
-        // An ordered consumer may call only this method, so this method must also replace the inbox of a lost
-        // connection.
+        // While an ordered consumer is missing messages, it calls no other kind of pull. So this method also has to
+        // replace the inbox of a lost connection.
         if self.api.client.current().is_some() {
             self.ensure_inbox().await?;
         }
