@@ -29,12 +29,12 @@ pub struct RabbitMqBuilder {
     existing_topology: bool,
     queues: BTreeMap<String, String>,
     root_certificates: Vec<PathBuf>,
-    client_certificate: Option<ClientCertificate>,
+    client_certificate: Option<ClientPemFiles>,
 }
 
 /// The PEM files with which the client identifies itself.
 #[derive(Debug, Clone)]
-struct ClientCertificate {
+struct ClientPemFiles {
     certificate: PathBuf,
     key: PathBuf,
 }
@@ -91,7 +91,7 @@ impl RabbitMqBuilder {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.client_certificate = Some(ClientCertificate {
+        self.client_certificate = Some(ClientPemFiles {
             certificate: certificate.into(),
             key: key.into(),
         });
@@ -156,7 +156,7 @@ impl RabbitMqBuilder {
         for path in &self.root_certificates {
             *tls.cert_chain.get_or_insert_default() += &(read(path)? + "\n");
         }
-        if let Some(ClientCertificate { certificate, key }) = &self.client_certificate {
+        if let Some(ClientPemFiles { certificate, key }) = &self.client_certificate {
             let pem = read(certificate)?.into();
             let key = read(key)?.into();
             tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
