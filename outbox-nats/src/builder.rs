@@ -7,7 +7,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use crate::{
     api::Api,
     broker::{Inner, JetStream},
-    connection::{ClientCertificate, ConnectSettings, ReconnectingClient},
+    connection::{ConnectSettings, NatsClientCertificate, ReconnectingClient},
     credentials::Credentials,
     dlq::DeadLetterOptions,
     durable::position::DurablePositions,
@@ -63,7 +63,7 @@ pub struct JetStreamBuilder {
     name: String,
     require_tls: bool,
     root_certificates: Vec<PathBuf>,
-    client_certificate: Option<ClientCertificate>,
+    client_certificate: Option<NatsClientCertificate>,
     connect_timeout: Duration,
     ping_interval: Duration,
     request_timeout: Duration,
@@ -171,7 +171,7 @@ impl JetStreamBuilder {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.client_certificate = Some(ClientCertificate {
+        self.client_certificate = Some(NatsClientCertificate {
             certificate: certificate.into(),
             key: key.into(),
         });

@@ -23,14 +23,14 @@ pub(crate) struct ConnectSettings {
     pub(crate) name: String,
     pub(crate) require_tls: bool,
     pub(crate) root_certificates: Vec<PathBuf>,
-    pub(crate) client_certificate: Option<ClientCertificate>,
+    pub(crate) client_certificate: Option<NatsClientCertificate>,
     pub(crate) connect_timeout: Duration,
     pub(crate) ping_interval: Duration,
 }
 
 /// The files with which the client authenticates in TLS.
 #[derive(Clone)]
-pub(crate) struct ClientCertificate {
+pub(crate) struct NatsClientCertificate {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
 }
@@ -197,7 +197,7 @@ impl Dialer {
         for path in &settings.root_certificates {
             options = options.add_root_certificates(path.clone());
         }
-        if let Some(ClientCertificate { certificate, key }) = &settings.client_certificate {
+        if let Some(NatsClientCertificate { certificate, key }) = &settings.client_certificate {
             options = options.add_client_certificate(certificate.clone(), key.clone());
         }
         if let Some(prefix) = &settings.inbox_prefix {

@@ -18,7 +18,7 @@ use self::{
     reconnect::{ClientState, supervise},
 };
 pub(crate) use self::{
-    connect::{ClientCertificate, ConnectSettings, DialError},
+    connect::{ConnectSettings, DialError, NatsClientCertificate},
     multiplexer::{NatsRequestError, Reply},
     single::NatsConnection,
     violation::subject as violated_subject,
