@@ -1,4 +1,4 @@
-//! The interface of a dialect: fragments of SQL, and the statements that are written for each database.
+//! Declares [`Dialect`], with the fragments and statements that several topics share.
 
 use std::time::Duration;
 
@@ -22,103 +22,114 @@ use crate::db::{
 pub(crate) trait Dialect: DiagnosticSql + OutboxSql + QueueSql + SchemaSql + Sync {
     fn backend(&self) -> DbBackend;
 
-    /// Returns whether the database runs in a server. Without a server, outbox can neither cancel statements nor monitor outages.
+    /// Returns whether the database runs in a server. Without a server, outbox can neither cancel statements nor
+    /// monitor outages.
     fn has_server(&self) -> bool {
         true
     }
 
     // ===== Fragments =====
 
-    /// The present.
+    /// Returns the expression for the current time.
     fn now(&self, clock: &Clock) -> String;
 
-    /// The start of the statement. Unlike [`now`](Self::now), it can limit an index scan on every database.
+    /// Returns the expression for the time at which the statement began. Unlike [`now`](Self::now), this expression is
+    /// constant within a statement on every database, so it can limit an index scan.
     fn statement_time(&self, clock: &Clock) -> String {
         self.now(clock)
     }
 
-    /// `time` and `micros` microseconds more.
+    /// Returns the expression for `time` plus `micros` microseconds.
     fn add_micros(&self, time: &str, micros: &str) -> String;
 
-    /// `time` as microseconds since 1970, as a 64-bit integer and never NULL.
+    /// Returns the expression for `time` in microseconds since 1970. Its value is a 64-bit integer, and 0 if `time` is
+    /// NULL.
     fn micros(&self, time: &str) -> String;
 
-    /// `text` as an ordering key, which is compared by bytes.
+    /// Returns the expression that converts `text` to the type of ordering keys, which are compared by bytes.
     fn ordering_key(&self, text: &str) -> String {
         text.to_owned()
     }
 
-    /// The size of a row's payload, without reading the payload if that can be avoided.
+    /// Returns the expression for the size of a row's payload. The expression avoids reading the payload itself.
     fn payload_size(&self) -> &'static str {
         "octet_length(payload)"
     }
 
-    /// The clause after the columns of a SELECT that has a condition and no table.
+    /// Returns the `FROM` clause that a SELECT with a condition and without a table needs.
     fn dummy_table(&self) -> &'static str {
         ""
     }
 
-    /// The clause that locks the rows of a query, on databases that have such locks.
+    /// Returns the clause that locks the rows of a query. The clause is empty on a database without row locks.
     fn for_update(&self) -> &'static str {
         " FOR UPDATE"
     }
 
-    /// The same, but skips the rows that another transaction has locked.
+    /// Returns the clause that locks the rows of a query, and skips the rows that another transaction has locked.
     fn skip_locked(&self) -> &'static str {
         " FOR UPDATE SKIP LOCKED"
     }
 
-    /// Inserts a row of `id` and `column`, or locks the existing row of this id without changing it.
+    /// Returns an INSERT of the columns `id` and `column`. If a row has that id, the statement locks the row without
+    /// changing it.
     fn insert_or_lock(&self, table: &Table, column: &str, values: &str) -> String {
         format!(
             "INSERT INTO {table} AS t (id, {column}) VALUES ({values}) ON CONFLICT (id) DO UPDATE SET {column} = t.{column}"
         )
     }
 
-    /// Deletes the rows whose `id` is in `list`, by the primary key. A scan would wait for other rows that are locked.
+    /// Returns a DELETE of the rows whose `id` is in `list`. It uses the primary key, because a scan would wait for
+    /// other locked rows.
     ///
     /// `always` is a true condition on another column. Without one, MySQL scans a small table even if the index is forced.
     fn delete_by_ids(&self, table: &Table, list: &str, _always: &str) -> String {
         format!("DELETE FROM {table} WHERE id IN ({list})")
     }
 
-    /// The name of the database and schema that have the tables. On SQLite, the path of the file.
+    /// Returns the expression for the name of the database and schema that have the tables. On SQLite, that is the
+    /// file's path.
     fn database_name(&self, tables: &Tables) -> String;
 
-    /// The type of a 64-bit integer in a CAST.
+    /// Returns the type of a 64-bit integer in a CAST.
     fn bigint_type(&self) -> &'static str {
         "BIGINT"
     }
 
-    /// `number`, or an error outside a transaction, on databases that can end a transaction unnoticed.
+    /// Returns an expression whose value is `number`. On MariaDB, which can end a transaction unnoticed, the expression
+    /// fails outside a transaction.
     fn fail_outside_transaction(&self, number: &str) -> String {
         number.to_owned()
     }
 
-    /// Rows of parameters as a table `r` with the columns `a`, `b`, `c` and so on. The text is the same for any number of
-    /// rows, since drivers keep a prepared statement for each text.
+    /// Returns a derived table `r` whose rows come from parameters. Its columns are named `a`, `b`, `c` and so on.
+    ///
+    /// The SQL is the same for any number of rows, because drivers keep one prepared statement per text.
     fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>);
 
-    /// The hint after a table that is read by a range of its primary key.
+    /// Returns the hint that follows a table's name, and makes the database read the table by its primary key.
     fn by_primary_key(&self) -> &'static str {
         ""
     }
 
-    /// The hint after a table that is read by its index whose name ends in `suffix`.
+    /// Returns the hint that follows a table's name, and makes the database use the index whose name ends in `suffix`.
     fn by_index(&self, _table: &Table, _suffix: &str) -> String {
         String::new()
     }
 
-    /// Joins such rows with a table: first the rows, then the table by its primary key.
+    /// Returns the keyword that joins [parameter rows](Self::parameter_rows) with a table. The database reads the
+    /// parameter rows first, and looks each one up in the table.
     fn rows_first_join(&self) -> &'static str;
 
     // ===== Whole statements =====
 
-    /// Inserts `rows` rows in their order.
+    /// Returns an INSERT of `rows` rows. Generated numbers follow the order of the rows.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
 
-    /// Deletes the `found` rows of `table`, given by message id and consumer, if their `column` is still older than
-    /// `age`: another process may have pruned one since, and it was written again.
+    /// Returns a DELETE of the `found` rows of `table`, each given by its message id and consumer.
+    ///
+    /// The statement checks again that `column` is older than `age`. Since a row was found, another process can have
+    /// pruned it, and a consumer can have written it anew.
     fn prune(
         &self,
         table: &Table,
@@ -130,15 +141,15 @@ pub(crate) trait Dialect: DiagnosticSql + OutboxSql + QueueSql + SchemaSql + Syn
 
     // ===== Limits =====
 
-    /// How many rows go into one statement that moves or deletes them.
+    /// Returns the most rows that one statement may move or delete.
     fn max_rows_per_move(&self) -> usize {
         512
     }
 
-    /// How many of `rows` the next INSERT takes.
+    /// Returns how many of `rows` the next INSERT takes.
     fn insert_chunk_size(&self, rows: usize) -> usize;
 
-    /// How many bytes the server accepts in one statement; `None` if that is far more than is ever written.
+    /// Asks the server how many bytes it accepts in one statement. `None` if the limit is far above outbox's statements.
     fn packet_limit<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Option<usize>> {
         Box::pin(async { Ok(None) })
     }
@@ -151,8 +162,8 @@ pub(crate) trait Dialect: DiagnosticSql + OutboxSql + QueueSql + SchemaSql + Syn
         "SAVEPOINT outbox_guard"
     }
 
-    /// The settings of one of outbox's transactions, right after its beginning. The server ends it if its client sends nothing for
-    /// as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
+    /// The settings of one of outbox's transactions, right after its beginning. The server ends it if its client sends
+    /// nothing for as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
     ///
     /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
     fn transaction_settings(&self, idle: Duration, durable: bool) -> Option<String>;

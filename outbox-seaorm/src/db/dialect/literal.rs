@@ -1,8 +1,9 @@
-//! SQL literals. Only statements without parameters can be sent together.
+//! Writes values as SQL literals. Several statements can share a round trip only if they have no parameters.
 
 use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
+/// Returns the literal for a UUID.
 pub(crate) fn id(backend: DbBackend, id: Uuid) -> String {
     match backend {
         DbBackend::Postgres => format!("'{id}'"),
@@ -10,13 +11,13 @@ pub(crate) fn id(backend: DbBackend, id: Uuid) -> String {
     }
 }
 
-/// PostgreSQL and SQLite refuse the statement if `text` has a NUL character.
+/// Returns the literal for a text. PostgreSQL and SQLite refuse the statement if `text` has a NUL character.
 pub(crate) fn text(backend: DbBackend, text: &str) -> String {
     match backend {
         // In an `E''` string, a backslash is always an escape character.
         DbBackend::Postgres => format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''")),
         DbBackend::MySql => {
-            // Hexadecimal digits, as the meaning of a backslash depends on `sql_mode`.
+            // The text is written in hexadecimal digits, because the meaning of a backslash depends on `sql_mode`.
             let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
             format!("_utf8mb4 x'{digits}'")
         }
@@ -24,7 +25,7 @@ pub(crate) fn text(backend: DbBackend, text: &str) -> String {
     }
 }
 
-/// The text of `statement` with a literal for each `?`. `None` if a value is not an id, a text or a number.
+/// Returns the text of `statement` with a literal for each `?`. `None` if a value is not an id, a text or a number.
 ///
 /// SeaORM's `to_string` escapes texts with backslashes, which is wrong under MySQL's `NO_BACKSLASH_ESCAPES`.
 pub(crate) fn inline(statement: &Statement) -> Option<String> {

@@ -31,7 +31,7 @@ pub(crate) use outbox::{MESSAGE, OpenCheck};
 pub(crate) use parameters::{Column, Items, binds, padded};
 pub(crate) use query::{Query, Task};
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
-pub(crate) use statement::{portable, together};
+pub(crate) use statement::{Fragment, portable, together};
 pub(crate) use types::Types;
 
 /// Returns the dialect of `backend`, if its feature is enabled.

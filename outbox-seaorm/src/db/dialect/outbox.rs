@@ -43,7 +43,8 @@ pub(crate) trait OutboxSql {
         false
     }
 
-    /// Returns whether a query in the application's transaction can, by default, miss rows that were committed before the query.
+    /// Returns whether a query in the application's transaction can, by default, miss rows that were committed before
+    /// the query.
     fn reads_old_snapshot(&self) -> bool {
         false
     }
@@ -53,7 +54,8 @@ pub(crate) trait OutboxSql {
         None
     }
 
-    /// Returns a comment for the end of a statement, which makes the database plan anew when a table has grown to `rows` rows.
+    /// Returns a comment for the end of a statement, which makes the database plan anew when a table has grown to
+    /// `rows` rows.
     fn replan_comment(&self, _rows: u64) -> String {
         String::new()
     }

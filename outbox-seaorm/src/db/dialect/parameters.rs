@@ -1,4 +1,7 @@
-//! Parameters of statements with several rows.
+//! Builds the parameters of statements that have several rows.
+//!
+//! Drivers keep one prepared statement per text and connection. So these functions keep the number of different texts
+//! small.
 
 use std::iter;
 
@@ -8,14 +11,14 @@ use sea_orm::Value;
 use uuid::Uuid;
 
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-use crate::db::tables::Table;
+use crate::db::{dialect::statement::Fragment, tables::Table};
 
-/// `?, ?, ?`.
+/// Returns a list of `count` placeholders, such as `?, ?, ?`.
 pub(crate) fn binds(count: usize) -> String {
     iter::repeat_n("?", count).collect::<Vec<_>>().join(", ")
 }
 
-/// `(?, ?), (?, ?)`: `count` tuples of `width` parameters.
+/// Returns `count` tuples of `width` placeholders, such as `(?, ?), (?, ?)`.
 pub(crate) fn tuples(count: usize, width: usize) -> String {
     let tuple = format!("({})", binds(width));
     iter::repeat_n(tuple.as_str(), count)
@@ -23,9 +26,10 @@ pub(crate) fn tuples(count: usize, width: usize) -> String {
         .join(", ")
 }
 
-/// `items`, with the last one repeated up to the next power of two: drivers keep a prepared
-/// statement for each text, and so there are few texts. Only for lists in which a repetition does
-/// no harm.
+/// Returns `items`, and repeats the last one until their number is a power of two. Lists then have few different
+/// lengths, and need few prepared statements.
+///
+/// Use this function only where a repetition does no harm, as in an `IN` list.
 pub(crate) fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> + Clone {
     let length = if items.is_empty() {
         0
@@ -37,8 +41,9 @@ pub(crate) fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> + Clone {
         .chain(iter::repeat_n(items.last(), length - items.len()).flatten())
 }
 
-/// How many of `rows` the next INSERT takes: all up to eight, then powers of two up to 256, again to
-/// keep the number of prepared statements small on the user's connection.
+/// Returns how many of `rows` the next INSERT with `VALUES` takes: all up to eight, and otherwise a power of two up to 256.
+///
+/// Each number of rows is another prepared statement on the application's connection.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) fn chunk(rows: usize) -> usize {
     match rows {
@@ -48,10 +53,19 @@ pub(crate) fn chunk(rows: usize) -> usize {
     }
 }
 
-/// The gaps between `runs` above `low_watermark` that a number can lie in, as a JSON array of exclusive
-/// pairs, and the number above which nothing is excluded any more.
+/// The ranges of `seq` that a read of the outbox must cover.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> (Option<String>, i64) {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Gaps {
+    /// The gaps between the excluded runs, as a JSON array of pairs of exclusive bounds. `None` if there is no gap.
+    pub(crate) json: Option<String>,
+    /// The number above which no row is excluded.
+    pub(crate) last_excluded: i64,
+}
+
+/// Returns the numbers above `low_watermark` that are in none of the excluded `runs`.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> Gaps {
     let mut low = low_watermark;
     let mut gaps = Vec::new();
     for (first, last) in runs.as_slice() {
@@ -61,7 +75,10 @@ pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> (Option<String>, i64) 
         low = low.max(*last);
     }
     let json = (!gaps.is_empty()).then(|| format!("[{}]", gaps.join(",")));
-    (json, low)
+    Gaps {
+        json,
+        last_excluded: low,
+    }
 }
 
 /// The values of a column, one for each row.
@@ -73,7 +90,7 @@ pub(crate) enum Items {
 }
 
 impl Items {
-    /// The value of one row.
+    /// Returns the value of one row, or NULL if there is no such row.
     pub(crate) fn value(&self, row: usize) -> Value {
         match self {
             Self::Numbers(items) => items.get(row).copied().into(),
@@ -94,12 +111,12 @@ impl Items {
     }
 }
 
-/// The names of the columns of [`Dialect::parameter_rows`](super::Dialect::parameter_rows).
+/// Returns the names of the columns of [`Dialect::parameter_rows`](super::Dialect::parameter_rows).
 pub(crate) fn names() -> impl Iterator<Item = char> {
     'a'..='z'
 }
 
-/// Rows as a JSON array of arrays.
+/// Returns the rows of `columns` as a JSON array of arrays.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) fn json(columns: &[Items]) -> String {
     let row = |row| {
@@ -113,17 +130,19 @@ pub(crate) fn json(columns: &[Items]) -> String {
 /// A column of an INSERT.
 pub(crate) struct Column {
     pub(crate) name: &'static str,
-    /// Its expression, in which `?` stands for the value of each row.
+    /// The column's expression, in which `?` stands for the value of each row.
     pub(crate) sql: String,
-    /// `None` if the expression is the same for all rows.
+    /// The value of each row. `None` if the expression has no parameter.
     pub(crate) items: Option<Items>,
 }
 
 impl Column {
+    /// Creates a column that is set to each row's value.
     pub(crate) fn new(name: &'static str, items: Items) -> Self {
         Self::with(name, "?", items)
     }
 
+    /// Creates a column that is set to the expression `sql` over each row's value.
     pub(crate) fn with(name: &'static str, sql: impl Into<String>, items: Items) -> Self {
         Self {
             name,
@@ -132,6 +151,7 @@ impl Column {
         }
     }
 
+    /// Creates a column that is set to the expression `sql` in all rows.
     pub(crate) fn constant(name: &'static str, sql: impl Into<String>) -> Self {
         Self {
             name,
@@ -141,19 +161,15 @@ impl Column {
     }
 }
 
-/// The names of the columns, as an INSERT lists them.
+/// Returns the names of the columns, as an INSERT lists them.
 pub(crate) fn listed(columns: &[Column]) -> String {
     let names: Vec<_> = columns.iter().map(|column| column.name).collect();
     names.join(", ")
 }
 
-/// An INSERT with `VALUES`, for `rows` rows.
+/// Returns an INSERT with `VALUES` for `rows` rows.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(crate) fn insert_values(
-    table: &Table,
-    columns: &[Column],
-    rows: usize,
-) -> (String, Vec<Value>) {
+pub(crate) fn insert_values(table: &Table, columns: &[Column], rows: usize) -> Fragment {
     let places: Vec<_> = columns.iter().map(|column| column.sql.as_str()).collect();
     let row = format!("({})", places.join(", "));
     let sql = format!(
@@ -165,7 +181,10 @@ pub(crate) fn insert_values(
         let items = columns.iter().filter_map(|column| column.items.as_ref());
         items.map(move |items| items.value(row))
     });
-    (sql, values.collect())
+    Fragment {
+        sql,
+        values: values.collect(),
+    }
 }
 
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
@@ -216,6 +235,13 @@ mod tests {
     #[cfg(any(feature = "mysql", feature = "sqlite"))]
     #[test]
     fn gaps_lie_between_runs() {
+        let gaps = |low_watermark, runs: &SeqRuns| {
+            let Gaps {
+                json,
+                last_excluded,
+            } = gaps(low_watermark, runs);
+            (json, last_excluded)
+        };
         let runs = SeqRuns::of([1, 2, 5, 6, 9]);
         assert_eq!(gaps(0, &runs), (Some("[[2,5],[6,9]]".to_owned()), 9));
         assert_eq!(gaps(3, &runs), (Some("[[3,5],[6,9]]".to_owned()), 9));

@@ -4,7 +4,8 @@ use crate::db::tables::Table;
 
 /// The SQL of the stream and the queues.
 pub(crate) trait QueueSql {
-    /// Returns whether the database can run the short path, which stores, fetches or settles messages in a single statement.
+    /// Returns whether the database can run the short path, which stores, fetches or settles messages in a single
+    /// statement.
     fn has_short_path(&self) -> bool {
         false
     }
@@ -12,7 +13,8 @@ pub(crate) trait QueueSql {
     /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String;
 
-    /// Returns the condition for the queues that may want one of some subjects. `None` if the caller must compare the subjects.
+    /// Returns the condition for the queues that may want one of some subjects. `None` if the caller must compare the
+    /// subjects.
     ///
     /// The parameter has one subject per line. The condition can match too many queues, but never too few.
     fn may_want_subjects(&self) -> Option<&'static str> {

@@ -72,7 +72,8 @@ pub(crate) trait SchemaSql {
         None
     }
 
-    /// Returns the range of the random pause, in milliseconds, after which a migration that found the database busy tries again.
+    /// Returns the range of the random pause, in milliseconds, after which a migration that found the database busy
+    /// tries again.
     ///
     /// A migration that waits for a table's lock blocks the table's writers. The long pause lets the writers catch up.
     fn migration_pause_millis(&self) -> RangeInclusive<u64> {

@@ -1,8 +1,15 @@
-//! Statements with their parameters.
+//! Builds statements with their parameters, and combines statements to save round trips.
 
 use sea_orm::{DbBackend, Statement, Value};
 
-/// A statement that all databases understand, with `?` for parameters.
+/// A part of a statement, with the values of its parameters.
+pub(crate) struct Fragment {
+    /// The SQL, with `?` for parameters.
+    pub(crate) sql: String,
+    pub(crate) values: Vec<Value>,
+}
+
+/// Builds a statement from SQL with `?` for parameters. For PostgreSQL, each `?` becomes `$1`, `$2` and so on.
 pub(crate) fn portable(backend: DbBackend, sql: &str, values: Vec<Value>) -> Statement {
     if backend != DbBackend::Postgres {
         return Statement::from_sql_and_values(backend, sql, values);
@@ -23,16 +30,20 @@ pub(crate) fn portable(backend: DbBackend, sql: &str, values: Vec<Value>) -> Sta
     Statement::from_sql_and_values(backend, numbered, values)
 }
 
-/// On PostgreSQL, one statement that does what all of these do. Each sees the tables as they were before all of them.
+/// Combines `statements` into one `WITH` statement on PostgreSQL. On other databases, returns them unchanged.
+///
+/// The statements must not depend on each other, because each part of a `WITH` sees the tables as they were before it
+/// began.
 pub(crate) fn together(mut statements: Vec<Statement>) -> Vec<Statement> {
-    let postgres = |one: &Statement| one.db_backend == DbBackend::Postgres;
-    if statements.len() < 2 || !statements.iter().all(postgres) {
+    let can_combine = |statement: &Statement| statement.db_backend == DbBackend::Postgres;
+    if statements.len() < 2 || !statements.iter().all(can_combine) {
         return statements;
     }
     let last = statements.len() - 1;
-    let (mut sql, mut values) = (String::from("WITH "), Vec::new());
+    let mut sql = String::from("WITH ");
+    let mut values = Vec::new();
     for (place, statement) in statements.drain(..).enumerate() {
-        let text = with_later_parameters(&statement.sql, values.len());
+        let text = shift_parameters(&statement.sql, values.len());
         values.extend(statement.values.into_iter().flat_map(|values| values.0));
         sql.push_str(&match place {
             0 => format!("s0 AS ({text})"),
@@ -48,15 +59,15 @@ pub(crate) fn together(mut statements: Vec<Statement>) -> Vec<Statement> {
 }
 
 /// Adds `by` to the number of each parameter.
-fn with_later_parameters(sql: &str, by: usize) -> String {
+fn shift_parameters(sql: &str, by: usize) -> String {
     let mut parts = sql.split('$');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let digits = part
             .find(|c: char| !c.is_ascii_digit())
             .unwrap_or(part.len());
-        let (number, rest) = part.split_at(digits);
-        let number = number.parse().map_or(0, |number: usize| number + by);
+        let (old_number, rest) = part.split_at(digits);
+        let number = old_number.parse().map_or(0, |number: usize| number + by);
         text.push_str(&format!("${number}{rest}"));
     }
     text

@@ -1,17 +1,17 @@
-//! The types of columns.
+//! Names the types that the definitions of the tables use.
 
 /// The types of columns and the options of tables, in the words of one database.
 pub(crate) struct Types {
-    /// A primary key that counts up.
+    /// A primary key whose values the database generates in ascending order.
     pub(crate) serial: &'static str,
     pub(crate) number: &'static str,
-    /// A small number.
+    /// An integer of at least 32 bits.
     pub(crate) count: &'static str,
     pub(crate) id: &'static str,
     pub(crate) time: &'static str,
     /// A name of up to 64 characters, compared by bytes.
     pub(crate) name: &'static str,
-    /// The same with up to 255 characters.
+    /// A name of up to 255 characters, compared by bytes.
     pub(crate) long_name: &'static str,
     /// A state or a reason: up to 32 ASCII characters.
     pub(crate) state: &'static str,
@@ -23,8 +23,8 @@ pub(crate) struct Types {
     pub(crate) payload: &'static str,
     /// The options after the columns of a table.
     pub(crate) table: &'static str,
-    /// The same for a table whose primary key has several columns.
+    /// The options of a table whose primary key is a UUID or has several columns.
     pub(crate) keyed_table: &'static str,
-    /// The same for an outbox.
+    /// The options of a table whose rows are soon deleted, such as an outbox or a queue.
     pub(crate) queue: &'static str,
 }

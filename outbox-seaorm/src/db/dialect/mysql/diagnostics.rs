@@ -21,7 +21,8 @@ impl DiagnosticSql for MySql {
         &[SettingCheck {
             query: "SELECT CAST(@@innodb_flush_log_at_trx_commit AS SIGNED) AS value",
             safe_values: &["1"],
-            warning: "the server has `innodb_flush_log_at_trx_commit` other than 1: a crash can lose committed transactions whose events \
+            warning: "the server has `innodb_flush_log_at_trx_commit` other than 1: \
+                a crash can lose committed transactions whose events \
              were published. Set it to 1",
         }]
     }
@@ -32,7 +33,8 @@ impl DiagnosticSql for MySql {
             "SELECT CAST(@@global.read_only AS SIGNED) AS is_read_only, CAST(MAX(time) * 1000000 AS SIGNED) AS waited, \
              1 AS blocks_reads, 0 AS in_application, \
              CAST(CONCAT('another session (', MAX(state), ')') AS CHAR) AS description \
-             FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for % lock' AND time >= {WAIT_SECONDS}"
+             FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE 'Waiting for % lock' \
+             AND time >= {WAIT_SECONDS}"
         ))
     }
 
@@ -40,13 +42,15 @@ impl DiagnosticSql for MySql {
     fn public_grants_query(&self, tables: &Tables) -> Option<Statement> {
         let schema = self.database_name(tables);
         let sql = format!(
-            "SELECT DISTINCT CAST(IF(grantee LIKE '''''@%', grantee, 'PUBLIC') AS CHAR) AS grantee, CAST(target AS CHAR) AS target FROM (\
+            "SELECT DISTINCT CAST(IF(grantee LIKE '''''@%', grantee, 'PUBLIC') AS CHAR) AS grantee, CAST(target AS \
+             CHAR) AS target FROM (\
              SELECT grantee, privilege_type, '*.*' AS target FROM information_schema.user_privileges UNION ALL \
              SELECT grantee, privilege_type, CONCAT('`', table_schema, '`.*') FROM information_schema.schema_privileges \
              WHERE {schema} LIKE table_schema UNION ALL \
              SELECT grantee, privilege_type, table_name FROM information_schema.table_privileges \
              WHERE table_schema = {schema} AND table_name IN ({})) AS p \
-             WHERE (grantee LIKE '''''@%' OR grantee = '''PUBLIC''@''''') AND privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')",
+             WHERE (grantee LIKE '''''@%' OR grantee = '''PUBLIC''@''''') \
+             AND privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')",
             tables.literals()
         );
         Some(statement(sql, vec![]))

@@ -1,4 +1,4 @@
-//! MySQL 8.0 or newer, and MariaDB 10.6 or newer.
+//! Implements the dialect of MySQL 8.0 or newer, and of MariaDB 10.6 or newer.
 
 mod diagnostics;
 mod outbox;
@@ -80,7 +80,7 @@ impl Dialect for MySql {
         schema.map_or_else(|| "DATABASE()".to_owned(), |schema| format!("'{schema}'"))
     }
 
-    /// MySQL scans a table whose statistics say that it is empty, with all of its deleted rows.
+    /// If the statistics say that a table is empty, MySQL would scan the table, and so read all its deleted rows.
     fn by_primary_key(&self) -> &'static str {
         " FORCE INDEX (PRIMARY)"
     }
@@ -94,15 +94,17 @@ impl Dialect for MySql {
         "SIGNED"
     }
 
-    /// MariaDB ends a transaction at a deadlock, and then commits each statement separately: an event would be published
-    /// although its transaction was rolled back. So outside a transaction the number is out of range (error 1690). For
-    /// MySQL, which does not have this variable, it is a comment.
+    /// MariaDB ends a transaction at a deadlock, and then commits each statement separately. An event would be published
+    /// although its transaction was rolled back. So outside a transaction, the expression overflows, which is error 1690.
+    ///
+    /// MySQL lacks `@@in_transaction`, and takes the text in `/*M! */` for a comment.
     fn fail_outside_transaction(&self, number: &str) -> String {
         format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
 
     fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
-        let (mut selected, mut defined) = (Vec::new(), Vec::new());
+        let mut selected = Vec::new();
+        let mut defined = Vec::new();
         for ((place, items), name) in columns.iter().enumerate().zip(names()) {
             let (expression, kind) = match items {
                 Items::Numbers(_) => (format!("j.{name}"), "BIGINT"),
@@ -126,11 +128,11 @@ impl Dialect for MySql {
 
     /// With `VALUES`, the server knows the number of rows, and gives them consecutive numbers in their order.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
-        let (sql, values) = insert_values(table, columns, rows);
-        statement(sql, values)
+        let insert = insert_values(table, columns, rows);
+        statement(insert.sql, insert.values)
     }
 
-    /// Finds each row by the primary key.
+    /// The statement names each row's whole primary key, so that MySQL does not scan the table.
     fn prune(
         &self,
         table: &Table,

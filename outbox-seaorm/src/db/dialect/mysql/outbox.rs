@@ -20,8 +20,8 @@ impl OutboxSql for MySql {
         read::read(table, query, &self.micros("o.occurred_at"))
     }
 
-    /// Point by point through the primary key: a scan would wait for rows that others are inserting.
-    /// The form with a join's syntax is the one in which an index can be forced.
+    /// The statement looks each row up by the primary key, because a scan would wait for rows that publishers are
+    /// inserting. Only the form `DELETE t FROM` allows `FORCE INDEX`.
     fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
         let count = padded(rows).count();
         let sql = format!(

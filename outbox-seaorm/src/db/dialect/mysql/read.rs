@@ -1,4 +1,4 @@
-//! Reading the outbox on MySQL and MariaDB.
+//! Builds the relay's query for the outbox on MySQL and MariaDB.
 
 use outbox_core::store::ReadQuery;
 use sea_orm::{Statement, Value};
@@ -6,31 +6,29 @@ use sea_orm::{Statement, Value};
 use super::super::{outbox::MESSAGE, parameters::gaps, statement::mysql as statement};
 use crate::db::tables::Table;
 
-/// The read covers the gaps between the runs, and all numbers after the last one. The
-/// gaps come as one JSON parameter and are looked up one by one: a condition for each run would cost
-/// the square of their number (MariaDB 10.11: 1.6 s for 2,000 runs, 50 ms this way).
+/// Returns the query for the rows in the gaps between the excluded runs, and after the last run.
 ///
-/// The running sum goes over numbers and sizes only; payloads are looked up by number
-/// afterwards, and not sorted.
+/// The gaps are one JSON parameter, and are looked up one by one. With one condition per run, the time would grow with the
+/// square of their number: on MariaDB 10.11, 2,000 runs took 1.6 s instead of 50 ms.
+///
+/// The running sum for `max_bytes` reads only numbers and sizes. The payloads are joined afterwards, so they are never
+/// sorted.
 pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> Statement {
-    let (gaps, low) = gaps(query.low_watermark, &query.exclude);
-    let mut values: Vec<Value> = Vec::new();
+    let gaps = gaps(query.low_watermark, &query.exclude);
+    let limit = i64::from(query.limit);
+    let mut values: Vec<Value> = vec![gaps.last_excluded.into(), limit.into()];
     let mut source = format!(
         "SELECT seq, payload_size FROM {table} FORCE INDEX (PRIMARY) WHERE seq > ? ORDER BY seq LIMIT ?"
     );
-    let limit = Value::from(i64::from(query.limit));
-    if let Some(gaps) = gaps {
+    if let Some(json) = gaps.json {
         source = format!(
             "(SELECT t.seq, t.payload_size \
              FROM JSON_TABLE(?, '$[*]' COLUMNS (low BIGINT PATH '$[0]', high BIGINT PATH '$[1]')) AS g \
              STRAIGHT_JOIN {table} AS t FORCE INDEX (PRIMARY) ON t.seq > g.low AND t.seq < g.high) \
              UNION ALL ({source}) ORDER BY seq LIMIT ?"
         );
-        values.push(gaps.into());
-    }
-    values.extend([low.into(), limit.clone()]);
-    if values.len() == 3 {
-        values.push(limit);
+        values.insert(0, json.into());
+        values.push(limit.into());
     }
     let columns = MESSAGE.replace(", ", ", o.");
     let sql = format!(

@@ -30,10 +30,11 @@ const TYPES: Types = Types {
     message_id: "BINARY(16) NOT NULL",
     event_type: "VARCHAR(255)",
     subject: "VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin",
-    // Binary, as the text collations that both MySQL and MariaDB have ignore blanks at the end.
+    // A key is binary, because the text collations that MySQL and MariaDB share ignore trailing blanks.
     key: "VARBINARY(255)",
     headers: "MEDIUMTEXT",
-    // InnoDB keeps long payloads on separate pages, and would read those for their size.
+    // The size has its own column, because InnoDB keeps long payloads on separate pages, and would read those pages for
+    // the size.
     payload: "LONGBLOB NOT NULL,
     payload_size INT UNSIGNED GENERATED ALWAYS AS (OCTET_LENGTH(payload)) STORED",
     table: TABLE,

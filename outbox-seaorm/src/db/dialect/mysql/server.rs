@@ -1,4 +1,4 @@
-//! The settings of a MySQL or MariaDB server, and those that outbox needs.
+//! Takes the lock of migrations on MySQL and MariaDB, and checks the server's version and settings.
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, RuntimeErr};
 
@@ -7,13 +7,13 @@ use crate::db::tables::Tables;
 
 /// How long to wait for another process's migration.
 const LOCK_SECONDS: i64 = 60;
-/// One second is MySQL's shortest limit.
+/// The statement that saves the session's limit for the wait for a table's lock, and sets MySQL's shortest one.
 const LIMIT_WAIT: &str =
     "SET @outbox_lock_wait = @@SESSION.lock_wait_timeout, SESSION lock_wait_timeout = 1";
 const RESET_WAIT: &str =
     "SET SESSION lock_wait_timeout = CAST(@outbox_lock_wait AS UNSIGNED), @outbox_lock_wait = NULL";
 
-/// DDL commits, so the lock has to belong to the connection.
+/// Takes the lock of migrations. The lock belongs to the session, because each DDL statement commits the transaction.
 pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     let sql = "SELECT COALESCE(GET_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64), ?), 0) AS locked";
     let values = vec![
@@ -22,10 +22,8 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
         LOCK_SECONDS.into(),
     ];
     let row = connection.query_one_raw(statement(sql, values)).await?;
-    match row
-        .map(|row| row.try_get::<i64>("", "locked"))
-        .transpose()?
-    {
+    let locked: Option<i64> = row.map(|row| row.try_get("", "locked")).transpose()?;
+    match locked {
         Some(1) => connection.execute_unprepared(LIMIT_WAIT).await.map(drop),
         _ => Err(DbErr::Exec(RuntimeErr::Internal(
             "another migration held its lock for a minute".to_owned(),
@@ -34,7 +32,7 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
 }
 
 pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
-    // The next migration must see the recorded versions.
+    // The commit precedes the release of the lock, so that the next migration sees the recorded versions.
     connection
         .execute_unprepared(&format!("{RESET_WAIT}; COMMIT"))
         .await?;
@@ -80,9 +78,9 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
                 .to_owned(),
         ));
     }
-    // MariaDB can have the switch on without the library that replicates.
+    // `wsrep_on` alone proves nothing, because MariaDB can have it on without Galera's library.
     let provider = variable(connection, "wsrep_provider").await?;
-    let has_provider = provider.is_some_and(|it| !it.is_empty() && it != "none");
+    let has_provider = provider.is_some_and(|library| !library.is_empty() && library != "none");
     if has_provider && variable(connection, "wsrep_on").await?.as_deref() == Some("ON") {
         return Ok(Err(
             "the server is a node of a Galera cluster (wsrep_on is ON), in which a lock does not hold on the other nodes. \
@@ -99,7 +97,7 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
     Ok(Ok(()))
 }
 
-/// A variable of the server; `None` if its version does not have it.
+/// Reads a variable of the server. `None` if the server's version lacks the variable.
 async fn variable(connection: &dyn Query, name: &str) -> Result<Option<String>, DbErr> {
     let sql = format!("SHOW VARIABLES LIKE '{name}'");
     let row = connection.row(statement(sql, vec![])).await?;
@@ -110,13 +108,14 @@ fn new_enough(version: &str) -> bool {
     let mut numbers = version
         .split(|digit: char| !digit.is_ascii_digit())
         .map(|number| number.parse().unwrap_or(0));
-    let version_number: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let major: u32 = numbers.next().unwrap_or(0);
+    let minor: u32 = numbers.next().unwrap_or(0);
     let least = if version.contains("MariaDB") {
         (10, 6)
     } else {
         (8, 0)
     };
-    version_number >= least
+    (major, minor) >= least
 }
 
 #[cfg(test)]

@@ -29,7 +29,8 @@ impl DiagnosticSql for Postgres {
             SettingCheck {
                 query: "SELECT reset_val AS value FROM pg_settings WHERE name = 'synchronous_commit'",
                 safe_values: &["on", "remote_apply", "remote_write", "local"],
-                warning: "PostgreSQL has `synchronous_commit = off`: a crash can lose committed transactions whose events were published. \
+                warning: "PostgreSQL has `synchronous_commit = off`: \
+                    a crash can lose committed transactions whose events were published. \
                  Set it to `on`",
             },
         ]
@@ -81,17 +82,22 @@ const PUBLIC_GRANTS: &str = "SELECT grantee, string_agg(c.oid::regclass::text, '
     WHERE (rolname ~ '(^|_)anon(ymous)*($|_)' OR rolname = 'authenticated') AND rolname <> current_user) AS r, \
     unnest(string_to_array(?, ',')) AS name JOIN pg_class AS c ON c.oid = to_regclass(name) \
     WHERE has_schema_privilege(grantee::name, c.relnamespace, 'USAGE') \
-    AND (has_any_column_privilege(grantee::name, c.oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege(grantee::name, c.oid, 'DELETE')) \
+    AND (has_any_column_privilege(grantee::name, c.oid, 'SELECT, INSERT, UPDATE') OR \
+    has_table_privilege(grantee::name, c.oid, 'DELETE')) \
     AND (NOT c.relrowsecurity OR EXISTS (SELECT 1 FROM pg_policy WHERE polrelid = c.oid)) GROUP BY grantee";
 
-/// The query for a connection limit that is reached: of a role with sessions in this database, of the database, or of the server.
+/// The query for a connection limit that is reached: of a role with sessions in this database, of the database, or of
+/// the server.
 const REACHED_LIMIT: &str = "\
-    WITH s AS (SELECT usename, datname, application_name FROM pg_stat_activity WHERE usename IS NOT NULL AND datname IS NOT NULL), \
+    WITH s AS (SELECT usename, datname, application_name FROM pg_stat_activity WHERE usename IS NOT NULL \
+    AND datname IS NOT NULL), \
     limits AS (\
       SELECT 'role ' || rolname AS owner, rolconnlimit AS most, rolname, NULL::name AS datname FROM pg_roles \
         WHERE rolconnlimit >= 0 AND rolname IN (SELECT usename FROM s WHERE datname = current_database()) \
-      UNION ALL SELECT 'the database', datconnlimit, NULL, datname FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0 \
-      UNION ALL SELECT 'the server', current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int, NULL, NULL) \
+      UNION ALL SELECT 'the database', datconnlimit, NULL, datname FROM pg_database \
+      WHERE datname = current_database() AND datconnlimit >= 0 \
+      UNION ALL SELECT 'the server', current_setting('max_connections')::int - \
+      current_setting('superuser_reserved_connections')::int, NULL, NULL) \
     SELECT concat(owner, ' has reached its connection limit of ', most, '; most connections are of `', \
       mode() WITHIN GROUP (ORDER BY application_name), '`') AS reason FROM limits AS l \
     JOIN s ON s.usename = COALESCE(l.rolname, s.usename) AND s.datname = COALESCE(l.datname, s.datname) \
@@ -112,7 +118,8 @@ fn missing_privilege(tables: &Tables) -> String {
              THEN concat('row-level security can hide the rows of ', c.relname, ' from role ', r.rolname) END AS reason \
          FROM pg_stat_activity AS a JOIN pg_roles AS r ON r.oid = a.usesysid, pg_class AS c, \
            unnest(ARRAY['SELECT', 'INSERT', 'UPDATE']) AS p(name) \
-         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' AND has_table_privilege(r.oid, c.oid, 'INSERT, UPDATE, DELETE') \
+         WHERE a.datname = current_database() AND a.application_name ~ '{OWN}' \
+         AND has_table_privilege(r.oid, c.oid, 'INSERT, UPDATE, DELETE') \
            AND c.oid = (SELECT tableoid FROM {} LIMIT 1)) AS reasons WHERE reason IS NOT NULL LIMIT 1",
         tables.process
     )
@@ -129,17 +136,20 @@ fn missing_privilege(tables: &Tables) -> String {
 fn obstacles(tables: &Tables) -> String {
     format!(
         "WITH RECURSIVE sessions AS (\
-           SELECT pid, usename, application_name, state, wait_event, state_change, COALESCE(application_name ~ '{OWN}', false) AS is_own \
+           SELECT pid, usename, application_name, state, wait_event, state_change, COALESCE(application_name ~ \
+           '{OWN}', false) AS is_own \
            FROM pg_stat_activity WHERE datname = current_database()\
          ), standby AS (\
-             SELECT * FROM sessions WHERE wait_event = 'SyncRep' AND state_change < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+             SELECT * FROM sessions WHERE wait_event = 'SyncRep' \
+             AND state_change < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
          ), waits AS (\
            SELECT w.pid, w.waitstart, w.locktype, c.relname, a.usename, a.is_own, \
              COALESCE(c.relname IN ({tables}), false) AS is_own_table \
            FROM pg_locks AS w JOIN sessions AS a ON a.pid = w.pid \
            LEFT JOIN pg_class AS c ON c.oid = COALESCE(w.relation, \
              (SELECT t.relation FROM pg_locks AS t WHERE t.pid = w.pid AND t.locktype = 'tuple' LIMIT 1)) \
-           WHERE NOT EXISTS (SELECT 1 FROM standby) AND NOT w.granted AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
+           WHERE NOT EXISTS (SELECT 1 FROM standby) AND NOT w.granted \
+           AND w.waitstart < clock_timestamp() - INTERVAL '{WAIT_SECONDS} s'\
          ), chain(waiter, pid) AS (\
            SELECT pid, unnest(pg_blocking_pids(pid)) FROM waits UNION SELECT waiter, unnest(pg_blocking_pids(pid)) FROM chain\
          ) \

@@ -1,4 +1,4 @@
-//! PostgreSQL 14 or newer.
+//! Implements the dialect of PostgreSQL 14 or newer.
 //!
 //! Rows of parameters are arrays, which keep a statement's text the same for any number of rows.
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
-use self::array::array_of;
+use self::array::{array_of, array_placeholder};
 use super::{
     interface::Dialect,
     parameters::{Column, Items, listed, names},
@@ -72,7 +72,8 @@ impl Dialect for Postgres {
     }
 
     fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
-        let (arrays, values): (Vec<_>, Vec<_>) = columns.iter().map(array_of).unzip();
+        let arrays: Vec<_> = columns.iter().map(array_placeholder).collect();
+        let values = columns.iter().map(array_of).collect();
         let names: Vec<_> = names().take(columns.len()).map(String::from).collect();
         let table = format!("unnest({}) AS r({})", arrays.join(", "), names.join(", "));
         (table, values)
@@ -82,34 +83,37 @@ impl Dialect for Postgres {
         "JOIN"
     }
 
-    /// `pg_current_xact_id()` runs before the first number is taken from the sequence. So each transaction that has a number
-    /// also has an id, on which the proof of a low watermark rests.
+    /// The statement calls `pg_current_xact_id()` before it takes the first number from the sequence. So each
+    /// transaction that has a number also has an id. The proof of a low watermark relies on that order.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
-        let names_of_all = listed(columns);
-        let mut letters = names();
-        let (mut places, mut arrays, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unused_letters = names();
+        let mut expressions = Vec::new();
+        let mut arrays = Vec::new();
+        let mut letters = Vec::new();
+        let mut values = Vec::new();
         for column in columns {
-            let Some(items) = &column.items else {
-                places.push(column.sql.clone());
-                continue;
-            };
-            if rows == 1 {
-                places.push(column.sql.clone());
-                values.push(items.value(0));
-                continue;
+            match &column.items {
+                None => expressions.push(column.sql.clone()),
+                // A single row needs no arrays.
+                Some(items) if rows == 1 => {
+                    expressions.push(column.sql.clone());
+                    values.push(items.value(0));
+                }
+                Some(items) => {
+                    let letter = unused_letters.next().unwrap_or_default();
+                    expressions.push(column.sql.replace('?', &format!("r.{letter}")));
+                    arrays.push(array_placeholder(items));
+                    letters.push(letter.to_string());
+                    values.push(array_of(items));
+                }
             }
-            let (array, value) = array_of(items);
-            let letter = letters.next().unwrap_or_default();
-            places.push(column.sql.replace('?', &format!("r.{letter}")));
-            arrays.push((array, letter.to_string()));
-            values.push(value);
         }
-        let places = places.join(", ");
         let mut sql = format!(
-            "INSERT INTO {table} ({names_of_all}) SELECT {places} FROM pg_current_xact_id()"
+            "INSERT INTO {table} ({}) SELECT {} FROM pg_current_xact_id()",
+            listed(columns),
+            expressions.join(", ")
         );
         if rows != 1 {
-            let (arrays, letters): (Vec<_>, Vec<_>) = arrays.into_iter().unzip();
             sql.push_str(&format!(
                 ", unnest({}) WITH ORDINALITY AS r({}, position) ORDER BY r.position",
                 arrays.join(", "),
@@ -139,7 +143,7 @@ impl Dialect for Postgres {
         portable(DbBackend::Postgres, &sql, values)
     }
 
-    /// Arrays have no limit that matters.
+    /// The rows are passed in arrays, so the limit on the number of parameters does not apply.
     fn max_rows_per_move(&self) -> usize {
         5000
     }
@@ -156,9 +160,11 @@ impl Dialect for Postgres {
                 "SET LOCAL idle_in_transaction_session_timeout = {millis}"
             ));
         }
-        // The statement returns no row, because the rows of its text show whether the inbox row is new.
+        // The statement must return no row. It shares a round trip with the inbox's INSERT, whose caller counts the
+        // rows of both.
         Some(format!(
-            "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN '1 ms' AND '{millis} ms' \
+            "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN \
+             '1 ms' AND '{millis} ms' \
              THEN set_config('idle_in_transaction_session_timeout', '{millis}', true) END = ''"
         ))
     }
@@ -169,9 +175,11 @@ impl Dialect for Postgres {
         } else {
             ", set_config('synchronous_commit', 'off', true)"
         };
-        // A plan that was made while a table was nearly empty would read the whole table later.
+        // Sequential scans are off, because a plan that was made while a table was nearly empty would later read the
+        // whole table.
         Some(format!(
-            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', '{}', true){flush} \
+            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', \
+             '{}', true){flush} \
              WHERE current_setting('transaction_isolation') = 'read committed'",
             idle.as_millis()
         ))

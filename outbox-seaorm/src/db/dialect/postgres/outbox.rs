@@ -23,11 +23,13 @@ const WATERMARK_QUERIES: WatermarkQueries = WatermarkQueries {
 };
 
 impl OutboxSql for Postgres {
-    /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such roles.
+    /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such
+    /// roles.
     fn inserted_seq(&self, table: &Table) -> Option<String> {
         let table = literal::text(DbBackend::Postgres, &table.to_string());
         Some(format!(
-            "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
+            "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name \
+             WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
         ))
     }
 

@@ -24,7 +24,7 @@ impl QueueSql for Postgres {
 
     /// A queue without a backlog has no claims. When the statistics say so, all indexes seem equally cheap, and the planner
     /// can choose one that matches only `queue`. The statement then reads all deleted claims. With this expression, each
-    /// statement can use either this index or the primary key, and never both.
+    /// statement can use either this index or the primary key, and the planner has no choice between the two.
     fn due_claims_index(&self) -> &'static str {
         "(queue || ' ' || state), due_at"
     }

@@ -109,8 +109,8 @@ impl SchemaSql for Postgres {
     }
 
     fn list_columns(&self, tables: &Tables) -> Statement {
-        let names = tables.all().map(|(table, _)| table.to_string());
-        let (names, values) = self.parameter_rows(&[Items::Texts(names.collect())]);
+        let quoted = tables.all().map(|(table, _)| table.to_string());
+        let (names, values) = self.parameter_rows(&[Items::Texts(quoted.collect())]);
         let sql = format!(
             "SELECT c.relname::text AS table_name, a.attname::text AS column_name, \
              NULLIF(n.nspname, current_schema())::text AS other_schema FROM {names} \

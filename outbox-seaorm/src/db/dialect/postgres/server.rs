@@ -1,19 +1,20 @@
-//! The settings of a PostgreSQL server, and those that outbox needs.
+//! Takes the lock of migrations on PostgreSQL, and checks the server's version and the outboxes' sequences.
 
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 
 use super::super::{query::Query, statement::postgres as statement};
 use crate::db::tables::Tables;
 
-/// The least version that knows multiranges.
+/// The first version with multiranges, which the relay's read uses.
 const MIN_VERSION: i32 = 140_000;
 
-/// The lock is given back by the end of the transaction, so it works behind a pooler.
+/// Takes the lock of migrations. The end of the transaction releases the lock, so it also works behind a pooler.
 pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     let sql = "SELECT 1 FROM (SELECT pg_advisory_xact_lock(hashtextextended($1, 0))) AS locked";
     let name = format!("outbox migration {}", tables.migration);
-    // Above the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that is in the way. It also limits the wait
-    // for another migration, whose `CREATE INDEX CONCURRENTLY` waits for the snapshot of our statement.
+    // The limit exceeds the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that holds a
+    // needed lock. It also ends the wait for another migration, whose `CREATE INDEX CONCURRENTLY` would wait for this
+    // statement's snapshot.
     connection
         .execute_unprepared("SET LOCAL lock_timeout = 1200")
         .await?;
@@ -27,13 +28,10 @@ pub(super) async fn requirements(
     connection: &dyn Query,
     tables: &Tables,
 ) -> Result<Result<(), String>, DbErr> {
-    let version = "SELECT current_setting('server_version_num')::int AS version";
-    let version = connection.row(statement(version, vec![])).await?;
-    if version
-        .map(|row| row.try_get::<i32>("", "version"))
-        .transpose()?
-        .is_some_and(|version| version < MIN_VERSION)
-    {
+    let sql = "SELECT current_setting('server_version_num')::int AS version";
+    let row = connection.row(statement(sql, vec![])).await?;
+    let version: Option<i32> = row.map(|row| row.try_get("", "version")).transpose()?;
+    if version.is_some_and(|version| version < MIN_VERSION) {
         return Ok(Err("PostgreSQL 14 or newer is needed".to_owned()));
     }
     for (_, table) in tables.outboxes() {

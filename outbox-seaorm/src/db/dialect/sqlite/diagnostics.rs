@@ -1,4 +1,5 @@
-//! Asks SQLite about its settings. SQLite has no users and no view of its locks, and its errors name a lock or a read-only file.
+//! Asks SQLite about its settings. SQLite has no users and no view of its locks, and its errors name a lock or a
+//! read-only file.
 
 use super::Sqlite;
 use crate::db::dialect::diagnostics::{DiagnosticSql, SettingCheck};
@@ -12,7 +13,8 @@ impl DiagnosticSql for Sqlite {
         &[SettingCheck {
             query: "SELECT synchronous AS value FROM pragma_synchronous",
             safe_values: &["2", "3"],
-            warning: "SQLite has `synchronous` below FULL: a power failure can lose committed transactions whose events were published. \
+            warning: "SQLite has `synchronous` below FULL: \
+                a power failure can lose committed transactions whose events were published. \
              Set it to FULL",
         }]
     }

@@ -1,4 +1,4 @@
-//! SQLite 3.42 or newer.
+//! Implements the dialect of SQLite 3.42 or newer.
 
 mod diagnostics;
 mod outbox;
@@ -33,7 +33,7 @@ impl Dialect for Sqlite {
         false
     }
 
-    /// The clock itself shows milliseconds.
+    /// Times are stored in microseconds, although SQLite's clock has only milliseconds.
     fn now(&self, clock: &Clock) -> String {
         match clock {
             Clock::Database => "CAST(unixepoch('subsec') * 1000000 AS INTEGER)".to_owned(),
@@ -61,25 +61,21 @@ impl Dialect for Sqlite {
         "(SELECT COALESCE(NULLIF(file, ''), 'memory') FROM pragma_database_list WHERE name = 'main')".to_owned()
     }
 
-    /// Of a blob; `octet_length` came with SQLite 3.43.
+    /// For a blob, `length` counts bytes. `octet_length` would need SQLite 3.43.
     fn payload_size(&self) -> &'static str {
         "length(payload)"
     }
 
     fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
-        let column = |((place, items), name): ((usize, &Items), char)| {
+        let mut selected = Vec::new();
+        for ((place, items), name) in columns.iter().enumerate().zip(names()) {
             let value = format!("json_extract(value, '$[{place}]')");
-            match items {
+            selected.push(match items {
                 Items::Ids(_) => format!("unhex({value}) AS {name}"),
                 _ => format!("{value} AS {name}"),
-            }
-        };
-        let columns_of_r = columns.iter().enumerate().zip(names()).map(column);
-        let columns_of_r: Vec<_> = columns_of_r.collect();
-        let table = format!(
-            "(SELECT {} FROM json_each(?)) AS r",
-            columns_of_r.join(", ")
-        );
+            });
+        }
+        let table = format!("(SELECT {} FROM json_each(?)) AS r", selected.join(", "));
         (table, vec![json(columns).into()])
     }
 
@@ -88,8 +84,8 @@ impl Dialect for Sqlite {
     }
 
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
-        let (sql, values) = insert_values(table, columns, rows);
-        statement(sql, values)
+        let insert = insert_values(table, columns, rows);
+        statement(insert.sql, insert.values)
     }
 
     fn prune(
@@ -115,7 +111,7 @@ impl Dialect for Sqlite {
         parameters::chunk(rows)
     }
 
-    /// A frozen writer stops all others in any case.
+    /// SQLite has no server that could end the transaction of a frozen process.
     fn transaction_settings(&self, _idle: Duration, _durable: bool) -> Option<String> {
         None
     }

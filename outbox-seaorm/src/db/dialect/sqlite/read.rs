@@ -1,4 +1,4 @@
-//! Reading the outbox on SQLite.
+//! Builds the relay's query for the outbox on SQLite.
 
 use outbox_core::store::ReadQuery;
 use sea_orm::Statement;
@@ -6,11 +6,12 @@ use sea_orm::Statement;
 use super::super::{outbox::MESSAGE, parameters::gaps, statement::sqlite as statement};
 use crate::db::tables::Table;
 
-/// The read covers the gaps between the runs, and all numbers after the last one. The
-/// gaps come as one JSON parameter and are looked up one by one, so their number has no limit.
-/// The running sum goes over numbers and sizes only; a size is in a row's head.
+/// Returns the query for the rows in the gaps between the excluded runs, and after the last run.
+///
+/// The gaps are one JSON parameter, so SQLite's limit on parameters does not apply to them. The running sum for `max_bytes`
+/// reads no payload, because SQLite stores the size of a blob in the row's header.
 pub(super) fn read(table: &Table, query: &ReadQuery) -> Statement {
-    let (gaps, low) = gaps(query.low_watermark, &query.exclude);
+    let gaps = gaps(query.low_watermark, &query.exclude);
     let columns = MESSAGE.replace(", ", ", o.");
     let sql = format!(
         "SELECT o.seq, o.{columns}, o.occurred_at AS occurred_micros, o.attempts FROM (\
@@ -30,8 +31,8 @@ pub(super) fn read(table: &Table, query: &ReadQuery) -> Statement {
     statement(
         sql,
         vec![
-            gaps.unwrap_or_else(|| "[]".to_owned()).into(),
-            low.into(),
+            gaps.json.unwrap_or_else(|| "[]".to_owned()).into(),
+            gaps.last_excluded.into(),
             limit.into(),
             limit.into(),
             max_bytes.into(),

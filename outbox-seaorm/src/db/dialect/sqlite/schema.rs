@@ -17,12 +17,12 @@ use crate::db::{
 
 /// The tables are strict, so that a row edited by hand keeps its columns' types.
 const TYPES: Types = Types {
-    // AUTOINCREMENT: without it the number of a deleted last row would be given again.
+    // Without AUTOINCREMENT, SQLite would reuse the number of a deleted last row.
     serial: "INTEGER PRIMARY KEY AUTOINCREMENT",
     number: "INTEGER",
     count: "INTEGER",
     id: "BLOB",
-    // Microseconds since 1970.
+    // A time is stored as microseconds since 1970.
     time: "INTEGER",
     name: "TEXT",
     long_name: "TEXT",
@@ -93,7 +93,7 @@ impl SchemaSql for Sqlite {
         5..=50
     }
 
-    /// The mode stays with the file. In it readers and the writer do not wait for each other.
+    /// In WAL mode, readers and the writer do not wait for each other. The file keeps the mode for all later connections.
     fn migration_setup(&self) -> Option<&'static str> {
         Some("PRAGMA journal_mode = WAL")
     }
@@ -111,7 +111,7 @@ impl SchemaSql for Sqlite {
         statement(sql, vec![])
     }
 
-    /// The transaction is immediate and so the only one that writes.
+    /// No further lock is needed, because the transaction began with `BEGIN IMMEDIATE` and so is the only writer.
     fn lock_migrations<'a>(
         &'a self,
         _connection: &'a DatabaseTransaction,
