@@ -1,4 +1,4 @@
-//! Where the store takes its times from.
+//! Defines the store's clock, and converts times and durations to and from microseconds.
 
 use std::{
     sync::{
@@ -12,7 +12,7 @@ use std::{
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub enum Clock {
-    /// The database's clock. So wrong clocks of hosts do no harm.
+    /// The database's clock. All processes then use one clock, even if the clocks of their hosts differ.
     #[default]
     Database,
     /// A clock that a test sets.
@@ -50,8 +50,7 @@ impl ManualClock {
 
     /// Moves the clock forward.
     pub fn advance(&self, by: Duration) {
-        self.0
-            .fetch_add(crate::db::clock::duration_micros(by), Ordering::SeqCst);
+        self.0.fetch_add(duration_micros(by), Ordering::SeqCst);
     }
 
     /// Sets the clock. It can also go back.
@@ -71,19 +70,19 @@ impl Default for ManualClock {
     }
 }
 
-/// Microseconds since 1970.
+/// Converts `moment` to microseconds since 1970.
 pub(crate) fn time_micros(moment: SystemTime) -> i64 {
     let since = moment.duration_since(SystemTime::UNIX_EPOCH);
     i64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(i64::MAX)
 }
 
-/// The moment that many microseconds after 1970; the beginning of 1970 if it was before.
+/// Converts microseconds since 1970 to a time. A negative number becomes the start of 1970.
 pub(crate) fn moment(micros: i64) -> SystemTime {
     let since = Duration::from_micros(micros.try_into().unwrap_or_default());
     SystemTime::UNIX_EPOCH + since
 }
 
-/// A duration in microseconds. At most a hundred years, which every database can add to a date.
+/// Converts a duration to microseconds. The result is at most a hundred years, which every database can add to a date.
 pub(crate) fn duration_micros(duration: Duration) -> i64 {
     const CENTURY: i64 = 100 * 366 * 86_400 * 1_000_000;
     i64::try_from(duration.as_micros())
@@ -91,7 +90,7 @@ pub(crate) fn duration_micros(duration: Duration) -> i64 {
         .min(CENTURY)
 }
 
-/// Microseconds as a duration; zero if negative.
+/// Converts microseconds to a duration. A negative number becomes zero.
 pub(crate) fn to_duration(micros: i64) -> Duration {
     Duration::from_micros(u64::try_from(micros).unwrap_or(0))
 }

@@ -1,5 +1,7 @@
-//! The databases' error codes. Never their messages, which come in the server's language; SQLite's alone
-//! come in one language, and it has no separate code for a missing table.
+//! Classifies the error codes of the databases.
+//!
+//! The rules use codes and not messages, because a server translates its messages. The one exception is a missing table or
+//! column on SQLite, which has no separate code for it, and does not translate.
 
 use outbox_core::error::StoreErrorKind;
 use sqlx::error::DatabaseError;
@@ -9,15 +11,15 @@ use sqlx::error::DatabaseError;
 pub(crate) enum Code {
     /// PostgreSQL's SQLSTATE.
     Postgres(String),
-    /// The same, of a statement that the connection prepared before a column's type was changed.
+    /// PostgreSQL's SQLSTATE, for a statement that the connection prepared before a column's type was changed.
     PostgresOutdated(String),
     /// MySQL's or MariaDB's number.
     MySql(u16),
     /// SQLite's extended result code.
     Sqlite(i32),
-    /// The same, of a statement that names a table or column which is not there.
+    /// SQLite's result code, for a statement that names a missing table or column.
     SqliteMissing(i32),
-    /// Of another driver.
+    /// The error has no code, or comes from another driver.
     Unknown,
 }
 
@@ -35,7 +37,8 @@ impl Code {
         #[cfg(feature = "postgres")]
         if let Some(error) = error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>() {
             let code = error.code().to_owned();
-            // The code only means "not supported". The name of the routine is the same in every language.
+            // The code of an outdated statement only means "not supported". The server's routine identifies the case in
+            // any language.
             return match error.routine() {
                 Some("RevalidateCachedQuery") => Self::PostgresOutdated(code),
                 _ => Self::Postgres(code),
@@ -70,7 +73,7 @@ impl Code {
         }
     }
 
-    /// Why the statement can only succeed on another connection.
+    /// Returns why the statement can only succeed on another connection.
     pub(crate) fn staleness(&self) -> Option<Staleness> {
         match self {
             Self::PostgresOutdated(_) | Self::MySql(1615) => Some(Staleness::Statement),
@@ -80,10 +83,11 @@ impl Code {
         }
     }
 
-    /// Whether the error is trouble of the database that no statement causes: a lock time-out, a full disk, or no free connection.
+    /// Returns whether the database answers but cannot do the work, through no fault of the statement: a lock time-out,
+    /// a full disk, or no free connection.
     ///
-    /// A read-only connection is not among them, because a handler can write to a replica by mistake. After a failover, the inbox
-    /// row fails before the handler starts.
+    /// A read-only connection does not count, because a handler can write to a replica by mistake. After a failover,
+    /// the inbox row fails before the handler starts.
     pub(crate) fn is_partial_outage(&self) -> bool {
         match self {
             Self::Postgres(code) => ["55P03", "53100", "53300"].contains(&code.as_str()),
@@ -94,7 +98,7 @@ impl Code {
         }
     }
 
-    /// Whether a text has a character that the database's encoding lacks.
+    /// Returns whether the statement failed for a character that the database's encoding lacks.
     pub(crate) fn is_untranslatable(&self) -> bool {
         match self {
             Self::Postgres(code) => code == "22P05",
@@ -102,16 +106,17 @@ impl Code {
         }
     }
 
-    /// Whether the message that belongs to it can quote values of rows or parameters.
+    /// Returns whether the database's message for this code can quote values of rows or parameters.
     pub(crate) fn may_quote_data(&self) -> bool {
         match self {
             // The message of a unique violation names the index. Only its detail has the values.
             Self::Postgres(code) if code == "23505" => false,
-            // Data exceptions, integrity violations, check option, P0: raised by the user's own code.
+            // These classes are data exceptions, integrity violations, check option violations, and errors that
+            // PL/pgSQL raises.
             Self::Postgres(code) => ["22", "23", "44", "P0"]
                 .iter()
                 .any(|class| code.starts_with(class)),
-            // Only codes whose messages are known to hold names at most.
+            // The messages of the listed codes are known to contain at most names. Any other message may contain data.
             Self::MySql(code) => !matches!(
                 code,
                 1021 | 1037
@@ -143,13 +148,13 @@ impl Code {
                     | 3024
                     | 4031
             ),
-            // Its messages name tables and columns, never values.
+            // These messages name tables and columns, never values.
             Self::PostgresOutdated(_) | Self::Sqlite(_) | Self::SqliteMissing(_) => false,
             Self::Unknown => true,
         }
     }
 
-    /// The text in place of a message that can quote data.
+    /// Returns the text that replaces a message that can quote data.
     pub(crate) const fn description(&self) -> &'static str {
         match self {
             Self::MySql(1064 | 1149) => "the statement has a syntax error",
@@ -171,7 +176,7 @@ impl Code {
     }
 }
 
-/// Whether SQLite says, by its general code 1, that a table or column does not exist.
+/// Returns whether SQLite says, with its general code 1, that a table or column does not exist.
 #[cfg(feature = "sqlite")]
 fn is_missing(code: i32, message: &str) -> bool {
     code == 1
@@ -181,22 +186,23 @@ fn is_missing(code: i32, message: &str) -> bool {
             || message.contains(" has no column named "))
 }
 
-/// <https://www.postgresql.org/docs/current/errcodes-appendix.html>
+/// Classifies a SQLSTATE. See <https://www.postgresql.org/docs/current/errcodes-appendix.html>
 fn postgres(code: &str) -> StoreErrorKind {
     match code {
-        // Serialisation failure, deadlock, lock not available, and a cancelled statement: time-outs.
+        // A retry can succeed after a serialisation failure, a deadlock, a lock time-out, or a cancelled statement.
         "40001" | "40P01" | "55P03" | "57014" => StoreErrorKind::Busy,
-        // Undefined table and column.
+        // A table or a column is missing.
         "42P01" | "42703" => StoreErrorKind::Schema,
-        // No such schema, which no migration makes.
+        // The schema does not exist.
         "3F000" => StoreErrorKind::Configuration,
-        // Read-only: a failover left this connection on a standby.
+        // The connection is read-only, as after a failover that has left it on a standby.
         "25006" => StoreErrorKind::Unavailable,
-        // Shutdown, start-up, and connections that were idle for too long: this process was frozen.
+        // The server is stopping or starting, or has ended a connection that was idle for too long, as that of a frozen
+        // process.
         "57P01" | "57P02" | "57P03" | "57P04" | "57P05" | "25P03" | "25P04" => {
             StoreErrorKind::Unavailable
         }
-        // Connection exceptions, refused log-ins, no such database, too few resources, system errors.
+        // These classes are connection exceptions, refused log-ins, no such database, too few resources, system errors.
         _ if ["08", "28", "3D", "53", "58"]
             .iter()
             .any(|class| code.starts_with(class)) =>
@@ -207,32 +213,33 @@ fn postgres(code: &str) -> StoreErrorKind {
     }
 }
 
-/// <https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html> and
+/// Classifies an error number. See <https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html> and
 /// <https://mariadb.com/kb/en/mariadb-error-code-reference/>
 const fn mysql(code: u16) -> StoreErrorKind {
     match code {
-        // Lock wait time-out, deadlock, changed since last read, XA deadlock, NOWAIT, statement
-        // time-outs, an interrupted query, a prepared statement that no longer fits, a snapshot that is older than an index.
+        // A retry can succeed after a lock time-out, a deadlock, a row that changed since it was read, an XA deadlock,
+        // NOWAIT, a statement time-out, an interrupted query, an outdated prepared statement, or a snapshot that is
+        // older than an index.
         1205 | 1213 | 1020 | 1614 | 3572 | 1969 | 3024 | 1317 | 1615 | 1412 => StoreErrorKind::Busy,
-        // No such column, table.
+        // A column or a table is missing.
         1054 | 1146 => StoreErrorKind::Schema,
-        // No such database, which no migration makes; `sql_safe_updates`; a `binlog_format` that InnoDB refuses.
+        // The database does not exist, `sql_safe_updates` is on, or InnoDB refuses the `binlog_format`.
         1049 | 1175 | 1665 => StoreErrorKind::Configuration,
-        // Too many connections, out of resources, refused log-ins.
+        // The server has too many connections, lacks resources, or refuses the log-in.
         1021 | 1037 | 1040 | 1041 | 1045 | 1114 | 1129 | 1130 | 1135 | 1203 | 1226 => {
             StoreErrorKind::Unavailable
         }
-        // Cluster node not ready, shutdown, lost and killed connections.
+        // A cluster's node is not ready, the server is stopping, or the connection was lost or killed.
         1047 | 1053 | 1152 | 1158..=1161 | 1184 | 1927 | 2006 | 2013 | 4031 => {
             StoreErrorKind::Unavailable
         }
-        // Read-only: a failover left this connection on a replica.
+        // The connection is read-only, as after a failover that has left it on a replica.
         1290 | 1792 | 1836 => StoreErrorKind::Unavailable,
         _ => StoreErrorKind::Other,
     }
 }
 
-/// <https://www.sqlite.org/rescode.html>: the low byte is the primary code.
+/// Classifies a result code by its low byte, the primary code. See <https://www.sqlite.org/rescode.html>.
 const fn sqlite(code: i32) -> StoreErrorKind {
     match code & 0xff {
         // SQLITE_BUSY, SQLITE_LOCKED.

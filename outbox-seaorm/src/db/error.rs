@@ -1,4 +1,4 @@
-//! Database errors without the data that they quote, and their kinds.
+//! Classifies the errors of SeaORM and sqlx, and converts them to store errors that quote no data.
 
 use std::{error::Error, fmt};
 
@@ -10,7 +10,7 @@ use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr, TransactionError};
 
 use crate::db::text::clip;
 
-/// sqlx hides why it could not connect.
+/// The message for a pool's time-out. It lists the possible causes, because sqlx hides why it could not connect.
 const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
     at its connection limit (`max_connections`, `CONNECTION LIMIT`)";
 
@@ -22,11 +22,11 @@ const NO_CONNECTION: &str = "no connection of the pool became free in time: all 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseError {
     code: Option<String>,
-    /// The same code, with its kind of database.
+    /// The value of `code`, with the database that it comes from.
     typed_code: Code,
     message: String,
     duplicate: bool,
-    /// As [`classify`].
+    /// The kind that [`classify`] returns for the original error.
     kind: Option<StoreErrorKind>,
 }
 
@@ -41,7 +41,7 @@ impl DatabaseError {
         }
     }
 
-    /// Whether a unique key refused the row.
+    /// Returns whether a unique key refused the row.
     pub(crate) const fn is_duplicate(&self) -> bool {
         self.duplicate
     }
@@ -66,7 +66,7 @@ impl Error for DatabaseError {}
 
 impl From<&DbErr> for DatabaseError {
     fn from(error: &DbErr) -> Self {
-        let mut told = match error {
+        let mut converted = match error {
             DbErr::Conn(RuntimeErr::SqlxError(error))
             | DbErr::Exec(RuntimeErr::SqlxError(error))
             | DbErr::Query(RuntimeErr::SqlxError(error)) => Self::of_driver(error.as_ref()),
@@ -75,20 +75,20 @@ impl From<&DbErr> for DatabaseError {
                 Self::text("the pool is closed")
             }
             DbErr::Conn(_) => Self::text("not connected"),
-            // Texts of this crate, and of SeaORM about itself.
+            // This crate or SeaORM has written the message, so it contains no data.
             DbErr::Exec(RuntimeErr::Internal(message)) => Self::text(message.as_str()),
             DbErr::Type(_) | DbErr::TryIntoErr { .. } => {
                 Self::text("a column has an unexpected type")
             }
             _ => Self::text("an error of the database library"),
         };
-        told.kind = classify(error);
-        told
+        converted.kind = classify(error);
+        converted
     }
 }
 
 impl DatabaseError {
-    /// Not `From`, which would show the driver's type in the public interface.
+    /// Converts an error of sqlx. An implementation of `From` would show the driver's type in the public interface.
     fn of_driver(error: &sqlx::Error) -> Self {
         match error {
             sqlx::Error::Database(error) => {
@@ -125,20 +125,21 @@ impl DatabaseError {
     }
 }
 
-/// Makes the store's error of `error`.
+/// Returns the store error for an `operation` that has failed with `error`.
 pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
     let kind = kind(error).unwrap_or(StoreErrorKind::Other);
     let mut cause = DatabaseError::from(error);
     if kind == StoreErrorKind::Schema {
-        cause
-            .message
-            .push_str("; if the table belongs to outbox, call `bus.migrate()`. If it exists, this connection has another `search_path` or \
-             database: name outbox's schema with `SeaOrm::builder(..).schema(..)`");
+        cause.message.push_str(
+            "; if the table belongs to outbox, call `bus.migrate()`. \
+                If it exists, this connection has another `search_path` or \
+             database: name outbox's schema with `SeaOrm::builder(..).schema(..)`",
+        );
     }
     StoreError::new(kind, operation, cause).with_original(error.clone())
 }
 
-/// An error without a database error behind it.
+/// Returns a store error with outbox's own `message`, for a failure that the database has not reported.
 pub(crate) fn refused(
     kind: StoreErrorKind,
     operation: &'static str,
@@ -149,45 +150,46 @@ pub(crate) fn refused(
     StoreError::new(kind, operation, cause)
 }
 
-/// The database's error behind `error`.
+/// Returns the database's error behind `error`.
 pub(crate) fn cause(error: &StoreError) -> Option<&DatabaseError> {
     error.source().and_then(|cause| cause.downcast_ref())
 }
 
-/// The kind of the first database error among `error` and its sources.
+/// Returns the kind of the first database error among `error` and its sources.
 ///
-/// This is asked about the errors of handlers, when the database is known to answer. A pool that gives no
-/// connection in time is busy then.
+/// Consumers classify a handler's error while the database is known to answer. So a pool that had no free connection in
+/// time counts as busy, and not as unavailable.
 ///
 /// Some wrappers return the source of the error that they wrap, so that error itself is missing in the chain: `Box<E>`,
 /// `Arc<E>`, thiserror's `transparent`, `anyhow::Error` without context. So each error is also recognised by its
 /// source.
 pub(crate) fn classify(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
-    links(error).find_map(known)
+    chain(error).find_map(own_kind)
 }
 
-/// The database's code in `error` or in one of its sources.
+/// Returns the database's code in `error` or in one of its sources.
 pub(crate) fn find_code(error: &(dyn Error + 'static)) -> Option<Code> {
-    links(error).find_map(|error| match error.downcast_ref::<DatabaseError>() {
+    chain(error).find_map(|error| match error.downcast_ref::<DatabaseError>() {
         Some(error) => Some(error.typed_code.clone()),
-        None => answer(error).map(Code::of),
+        None => server_error(error).map(Code::of),
     })
 }
 
-/// Whether a statement was refused because the database's encoding lacks a character.
+/// Returns whether a statement was refused because the database's encoding lacks a character.
 pub(crate) fn is_untranslatable(error: &StoreError) -> bool {
     find_code(error).is_some_and(|code| code.is_untranslatable())
 }
 
-/// `error` and its sources.
-fn links<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+/// Iterates over `error` and its sources.
+fn chain<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error: &&'e (dyn Error + 'static)| {
         let error = *error;
-        error.source().or_else(|| in_transaction(error))
+        error.source().or_else(|| inside_transaction_error(error))
     })
 }
 
-fn known(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
+/// Returns the kind of `error` itself, without its sources. `None` if `error` is not a database error.
+fn own_kind(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
     if is_exhausted(error) {
         return Some(StoreErrorKind::Busy);
     }
@@ -211,11 +213,13 @@ fn known(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
     if let Some(error) = error.downcast_ref::<sqlx::Error>() {
         return Some(sqlx_kind(error));
     }
-    answer(error).map(|error| Code::of(error).kind())
+    server_error(error).map(|error| Code::of(error).kind())
 }
 
-/// The database's answer, if `error` itself has it.
-fn answer<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e dyn sqlx::error::DatabaseError> {
+/// Returns the error that the database server has sent, if `error` itself contains one.
+fn server_error<'e>(
+    error: &'e (dyn Error + 'static),
+) -> Option<&'e dyn sqlx::error::DatabaseError> {
     if let Some(error) = error.downcast_ref::<DbErr>() {
         return database_error(error);
     }
@@ -225,13 +229,14 @@ fn answer<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e dyn sqlx::error::D
     if let Some(error) = error.downcast_ref::<sqlx::Error>() {
         return error.as_database_error();
     }
-    // The source of `sqlx::Error::Database`.
+    // A wrapper can hide `sqlx::Error::Database`, and expose only this source of it.
     let hidden = error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>();
     hidden.map(|error| error.as_ref())
 }
 
-/// Whether a pool had no free connection in time. These errors have no code, and sqlx's has no source: behind a wrapper
-/// it is recognised by its text.
+/// Returns whether a pool had no free connection in time.
+///
+/// Such an error has no code, and that of sqlx has no source. So behind a wrapper, only its text identifies it.
 fn is_exhausted(error: &(dyn Error + 'static)) -> bool {
     const SEAORM: DbErr = DbErr::ConnectionAcquire(ConnAcquireErr::Timeout);
     if let Some(DbErr::ConnectionAcquire(error)) = error.downcast_ref() {
@@ -240,14 +245,18 @@ fn is_exhausted(error: &(dyn Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref::<ConnAcquireErr>() {
         return *error == ConnAcquireErr::Timeout;
     }
-    error.source().is_none() && {
-        let text = error.to_string();
-        text == SEAORM.to_string() || text == sqlx::Error::PoolTimedOut.to_string()
+    if error.source().is_some() {
+        return false;
     }
+    let text = error.to_string();
+    text == SEAORM.to_string() || text == sqlx::Error::PoolTimedOut.to_string()
 }
 
-/// The error inside SeaORM's `TransactionError`, which returns no source. It is found only for these types.
-fn in_transaction<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e (dyn Error + 'static)> {
+/// Returns the error inside SeaORM's `TransactionError`, which has no `source`. A downcast needs the exact type, so
+/// only the three usual error types are recognised.
+fn inside_transaction_error<'e>(
+    error: &'e (dyn Error + 'static),
+) -> Option<&'e (dyn Error + 'static)> {
     if let Some(error) = error.downcast_ref::<TransactionError<DbErr>>() {
         return Some(match error {
             TransactionError::Connection(error) | TransactionError::Transaction(error) => error,
@@ -266,7 +275,7 @@ fn in_transaction<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e (dyn Error
     })
 }
 
-/// The kind of an error of SeaORM; `None` if it does not come from the database.
+/// Returns the kind of an error of SeaORM. `None` if the error does not come from the database.
 pub(crate) fn kind(error: &DbErr) -> Option<StoreErrorKind> {
     match error {
         DbErr::ConnectionAcquire(_) | DbErr::Conn(RuntimeErr::Internal(_)) => {
@@ -297,21 +306,22 @@ fn sqlx_kind(error: &sqlx::Error) -> StoreErrorKind {
     }
 }
 
-/// Whether a unique key refused the row. By code: messages come in the server's language.
+/// Returns whether a unique key refused the row.
 pub(crate) fn is_duplicate(error: &DbErr) -> bool {
     database_error(error).is_some_and(|error| error.is_unique_violation())
 }
 
-/// Whether the server answered, so that the statement certainly failed.
+/// Returns whether the server has sent the error, so that the statement certainly failed.
 pub(crate) fn was_answered(error: &DbErr) -> bool {
     database_error(error).is_some()
 }
 
-/// Whether the server has refused a query, and the connection still works.
+/// Returns whether the server has refused a query, and the connection still works.
 pub(crate) fn is_refusal(error: &DbErr) -> bool {
     matches!(error, DbErr::Query(_)) && kind(error) != Some(StoreErrorKind::Unavailable)
 }
 
+/// Returns the error for an `operation` that has exceeded the statement time-out.
 pub(crate) fn overdue(operation: &'static str) -> StoreError {
     refused(
         StoreErrorKind::Unavailable,
@@ -320,7 +330,7 @@ pub(crate) fn overdue(operation: &'static str) -> StoreError {
     )
 }
 
-/// The database's own code of the error.
+/// Returns the database's own code of `error`.
 pub(crate) fn code(error: &DbErr) -> Option<Code> {
     database_error(error).map(Code::of)
 }

@@ -1,4 +1,4 @@
-//! The size of statements. MySQL closes the connection after a statement above `max_allowed_packet`.
+//! Limits the size of statements. MySQL closes the connection after a statement above `max_allowed_packet`.
 
 use sea_orm::DbErr;
 
@@ -14,7 +14,7 @@ pub(crate) const SMALL: usize = 256 << 10;
 pub(crate) struct PacketLimit(pub(crate) Option<usize>);
 
 impl PacketLimit {
-    /// The limit for writing rows that have `bytes` together.
+    /// Returns the limit for rows that have `bytes` in total. For small rows, the server is not asked.
     pub(crate) async fn read(db: &Db, connection: &dyn Query, bytes: usize) -> Result<Self, DbErr> {
         if bytes <= SMALL {
             return Ok(Self(None));
@@ -22,6 +22,7 @@ impl PacketLimit {
         db.dialect().packet_limit(connection).await.map(Self)
     }
 
+    /// Returns how many bytes of rows one statement may carry.
     pub(crate) fn per_statement(self) -> usize {
         self.0.map_or(MAX_BYTES, |packet| packet.min(MAX_BYTES))
     }

@@ -27,13 +27,13 @@ pub(crate) fn read_all<T>(
     rows.iter().map(Row).map(read).collect()
 }
 
-/// A value of a column, whose SQL type differs by database.
+/// A type that can be read from a column, although the column's SQL type differs by database.
 pub(crate) trait FromColumn: Sized {
-    /// `None` for NULL.
+    /// Reads `column`. Returns `None` if the value is NULL.
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr>;
 }
 
-/// SeaORM's own `Option` also hides a missing column.
+/// Reads a column that can be NULL. SeaORM's own decoding of an `Option` would also return `None` for a missing column.
 fn nullable<T: sea_orm::TryGetable>(row: &QueryResult, column: &str) -> Result<Option<T>, DbErr> {
     match T::try_get_by(row, column) {
         Ok(value) => Ok(Some(value)),
@@ -54,7 +54,8 @@ impl FromColumn for i64 {
     }
 }
 
-/// A count. The narrow type is tried first, because a failed attempt builds an error.
+/// Reads a count, clamped to this type. `i32` is tried first, as most counts have that type, and a failed attempt
+/// builds an error.
 impl FromColumn for u32 {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         let narrow = nullable::<i32>(row, column).map(|count| count.map(i64::from));
@@ -69,14 +70,14 @@ impl FromColumn for u64 {
     }
 }
 
-/// From 0 or 1.
+/// Reads a flag that is stored as 0 or 1.
 impl FromColumn for bool {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(u32::decode(row, column)?.map(|flag| flag > 0))
     }
 }
 
-/// Also from a binary column, as MySQL has for keys, and from text that is not UTF-8, which SQLite allows.
+/// Reads a text. The column can also be binary, as MySQL's keys are, or hold invalid UTF-8, which SQLite allows.
 impl FromColumn for String {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         nullable(row, column).or_else(|_| {
@@ -98,21 +99,21 @@ impl FromColumn for Uuid {
     }
 }
 
-/// From microseconds since 1970.
+/// Reads a time that the query has converted to microseconds since 1970.
 impl FromColumn for SystemTime {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(moment))
     }
 }
 
-/// From microseconds. Zero if they are negative.
+/// Reads a number of microseconds. A negative number becomes zero.
 impl FromColumn for Duration {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(to_duration))
     }
 }
 
-/// A count as a parameter.
+/// Converts a count to a parameter. The parameter is signed, because not every database has unsigned integers.
 pub(crate) fn signed(count: u64) -> Value {
     i64::try_from(count).unwrap_or(i64::MAX).into()
 }

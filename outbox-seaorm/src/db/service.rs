@@ -1,15 +1,16 @@
-//! The service that a store belongs to. All services of a database share the tables.
+//! Limits a store to the rows of its service, because all services of a database share the tables.
 
 use std::sync::Arc;
 
-/// Qualifies the names of consumers, and selects the rows of one service.
+/// The service of a store. It qualifies the names of consumers, and selects the service's rows.
 ///
 /// A store outside a bus has no service. It uses plain names, and sees all rows.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServiceScope(Option<Arc<str>>);
 
 impl ServiceScope {
-    /// The name is written into statements. So `~` replaces the characters that a bus refuses anyway.
+    /// Creates the scope of the service `name`. The name is written into statements without escapes. To prevent SQL
+    /// injection, `~` replaces each character that is not valid in a service's name.
     pub(crate) fn new(name: &str) -> Self {
         let safe = |c: char| match c {
             'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' => c,
@@ -22,13 +23,13 @@ impl ServiceScope {
         self.0.as_deref()
     }
 
-    /// The value of a column `service`.
+    /// Returns the SQL literal for a column `service`.
     pub(crate) fn literal(&self) -> String {
         self.name()
             .map_or_else(|| "NULL".to_owned(), |name| format!("'{name}'"))
     }
 
-    /// The name of a consumer in the tables: `shop.mails`.
+    /// Returns the name that a consumer has in the tables, such as `shop.mails`.
     pub(crate) fn qualify(&self, consumer: &str) -> String {
         match self.name() {
             Some(service) => format!("{service}.{consumer}"),
@@ -36,7 +37,7 @@ impl ServiceScope {
         }
     }
 
-    /// The plain name of a consumer. `None` if it belongs to another service.
+    /// Returns a consumer's name without the service. `None` if the consumer belongs to another service.
     pub(crate) fn unqualify<'a>(&self, consumer: &'a str) -> Option<&'a str> {
         match self.name() {
             Some(service) => consumer.strip_prefix(service)?.strip_prefix('.'),
@@ -44,13 +45,14 @@ impl ServiceScope {
         }
     }
 
-    /// The condition that `column` has the name of this service.
+    /// Returns the condition that `column` has the name of this service.
     pub(crate) fn owns(&self, column: &str) -> String {
         self.name()
             .map_or_else(|| "1 = 1".to_owned(), |name| format!("{column} = '{name}'"))
     }
 
-    /// The same, or that the row belongs to no service: an event that was inserted by SQL, or the pause of a relay.
+    /// Returns the condition that a row belongs to this service or to none. An event that was inserted by SQL has no
+    /// service, and neither has the pause of a relay.
     pub(crate) fn sees(&self, column: &str) -> String {
         format!("({} OR {column} IS NULL)", self.owns(column))
     }

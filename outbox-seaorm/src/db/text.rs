@@ -1,13 +1,13 @@
-//! Texts that go into columns.
+//! Makes error texts fit for the columns of every database.
 
 /// The longest error text that is stored, in bytes.
 pub(crate) const MAX_ERROR: usize = 2_000;
 
-/// An error's text in at most [`MAX_ERROR`] bytes, with `…` where it was cut. PostgreSQL cannot store NUL.
+/// Cuts an error's text to [`MAX_ERROR`] bytes, and marks the cut with `…`. Also replaces NUL, which PostgreSQL cannot
+/// store.
 pub(crate) fn clip(text: Option<&str>) -> Option<String> {
-    let text = text?;
-    // Before the length is checked, since the replacement is longer.
-    let text = text.replace('\0', "\u{fffd}");
+    // NUL is replaced before the length is checked, because the replacement has more bytes.
+    let text = text?.replace('\0', "\u{fffd}");
     if text.len() <= MAX_ERROR {
         return Some(text);
     }
@@ -15,7 +15,7 @@ pub(crate) fn clip(text: Option<&str>) -> Option<String> {
     Some(format!("{}…", &text[..end]))
 }
 
-/// `text` with a `?` for each character outside ASCII. Every encoding can store the result.
+/// Returns `text` with a `?` for each character outside ASCII. Every encoding can store the result.
 pub(crate) fn ascii(text: &str) -> String {
     text.replace(|character: char| !character.is_ascii(), "?")
 }
