@@ -62,7 +62,7 @@ impl Admin {
     /// Lists the runtimes of all services in this database, in the order of their starts. Runtimes that have ended in
     /// the last hour are included.
     pub async fn processes(&self) -> Result<Vec<Process>, AdminError> {
-        Ok(registry::list(self.store(), true).await?)
+        Ok(registry::list(self.store(), registry::Statuses::OfOwnService).await?)
     }
 
     /// Counts the events that wait in the outbox of the bus's target.
@@ -140,7 +140,7 @@ impl Admin {
 
     /// Lists the processes of this service, including the ones that have ended recently.
     pub(super) async fn own_processes(&self) -> Result<Vec<Process>, StoreError> {
-        let mut processes = registry::list(self.store(), true).await?;
+        let mut processes = registry::list(self.store(), registry::Statuses::OfOwnService).await?;
         processes.retain(|process| process.service == self.bus.service());
         Ok(processes)
     }

@@ -1,7 +1,8 @@
-//! The record of each consumer's loss, for all brokers.
+//! Maintains `outbox_loss`, which records the messages that a broker has deleted before a consumer handled them.
+
+use std::time::Duration;
 
 use outbox_core::{error::StoreError, store::Loss};
-use std::time::Duration;
 use uuid::Uuid;
 
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
 const READ: &str = "read the records of lost messages";
 const WRITE: &str = "record lost messages";
 
+/// Returns the records of this service's consumers.
 pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
     let sql = format!(
         "SELECT consumer, checkpoint, reason, lost, {} AS lost_micros FROM {}",
@@ -34,13 +36,16 @@ pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
     Ok(all.await?.into_iter().flatten().collect())
 }
 
+/// Returns the messages of `consumer` that have waited for a redelivery by the broker for at least `min_age`.
+///
+/// A message that has an inbox row or a dead letter no longer waits.
 pub(super) async fn broker_retries(
     store: &SeaOrm,
     consumer: &str,
     min_age: Duration,
 ) -> Result<Vec<Uuid>, StoreError> {
     let tables = store.tables();
-    // The receipts of queues and of replays begin with these words.
+    // A receipt that begins with `queue` or `replay` belongs to a message that the database redelivers, and not the broker.
     let sql = format!(
         "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
          AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
@@ -63,12 +68,15 @@ pub(super) async fn broker_retries(
         .await
 }
 
+/// Replaces the checkpoint `old` of a consumer, and adds the losses of `new`. Returns `false` if another process has
+/// saved a checkpoint first, so that no loss is counted twice.
 pub(super) async fn save_checkpoint(
     store: &SeaOrm,
     old: Option<&str>,
     new: &Loss,
 ) -> Result<bool, StoreError> {
-    let (table, now) = (&store.tables().loss, store.now());
+    let table = &store.tables().loss;
+    let now = store.now();
     let mut values = vec![
         new.checkpoint.as_str().into(),
         new.reason.clone().into(),
@@ -86,11 +94,8 @@ pub(super) async fn save_checkpoint(
              WHERE consumer = ? AND checkpoint = ?"
         );
         values.push(old.into());
-        store
-            .execute(WRITE, store.sql(&sql, values))
-            .await?
-            .rows_affected()
-            > 0
+        let done = store.execute(WRITE, store.sql(&sql, values)).await?;
+        done.rows_affected() > 0
     } else {
         let sql = format!(
             "INSERT INTO {table} (checkpoint, reason, lost, consumer, lost_at) VALUES (?, ?, ?, ?, {now})"
@@ -105,14 +110,14 @@ pub(super) async fn save_checkpoint(
     Ok(is_saved)
 }
 
-/// Ends the loss that an operator has seen. A later loss stays.
+/// Clears the loss that an operator has seen, with its `count` and `reason`. A loss that was recorded since then stays.
 pub(crate) async fn acknowledge(
     store: &SeaOrm,
     consumer: &str,
     count: u64,
     reason: &str,
 ) -> Result<(), StoreError> {
-    // `reason` comes first, because MySQL would read the new `lost`.
+    // `reason` is assigned first, because on MySQL an assignment sees the new values of the assignments before it.
     let sql = format!(
         "UPDATE {} SET reason = CASE WHEN lost > ? OR reason <> ? THEN reason END, \
          lost = CASE WHEN lost > ? THEN lost - ? ELSE 0 END WHERE consumer = ?",

@@ -1,4 +1,4 @@
-//! The statements of a runtime: its registration, and its maintenance.
+//! Implements [`RuntimeStore`]: a runtime's registration, its schedules, its records of losses, and its periodic clean-up.
 
 pub(crate) mod loss;
 pub(crate) mod registry;
@@ -42,7 +42,7 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn processes(&self) -> Result<Vec<Process>, StoreError> {
-        registry::list(self, false).await
+        registry::list(self, registry::Statuses::Omitted).await
     }
 
     async fn delete_process(&self, id: Uuid) -> Result<(), StoreError> {
@@ -108,7 +108,7 @@ impl RuntimeStore for SeaOrm {
         let entries = self.pause_entries().await?;
         Ok(entries
             .iter()
-            .map(|it| (it.subject.clone(), it.operator_and_reason()))
+            .map(|entry| (entry.subject.clone(), entry.operator_and_reason()))
             .collect())
     }
 

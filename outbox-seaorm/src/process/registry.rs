@@ -1,4 +1,6 @@
-//! The table of runtimes. Its times are always those of the database, since a test clock jumps over heartbeats.
+//! Maintains `outbox_process`, which has one row per runtime.
+//!
+//! The table always uses the database's clock. A test's clock can jump ahead, and live processes would then seem dead.
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
@@ -15,53 +17,46 @@ use crate::{
 const WRITE: &str = "record a runtime";
 const READ: &str = "list the runtimes";
 
+/// Writes the heartbeat and the status of a runtime. Inserts the runtime's row if the row is missing.
 pub(super) async fn heartbeat(
     store: &SeaOrm,
     id: Uuid,
     description: &ProcessDescription,
     status: &ProcessStatus,
 ) -> Result<(), StoreError> {
-    let (table, now) = (
-        &store.tables().process,
-        store.dialect().now(&Clock::Database),
-    );
+    let table = &store.tables().process;
+    let now = store.dialect().now(&Clock::Database);
     let error = status
         .problems
         .first()
-        .filter(|it| it.error().is_some() || !it.is_notice())
+        .filter(|problem| problem.error().is_some() || !problem.is_notice())
         .map(ToString::to_string);
-    let update = format!(
+    let update_sql = format!(
         "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
     );
-    let insert = format!(
+    let insert_sql = format!(
         "INSERT INTO {table} (last_error, status, id, service, description, pool_id, max_connections, started_at, heartbeat_at) \
          VALUES (?, ?, ?, ?, ?, ?, ?, {now}, {now})"
     );
     let mut values: Vec<Value> = vec![clip(error.as_deref()).into(), json(status)?, id.into()];
-    let update = store.sql(&update, values.clone());
+    let update = store.sql(&update_sql, values.clone());
     values.extend([store.service.name().into(), json(description)?]);
     let pools = &store.connections;
+    // Behind a pooler, the process's connections do not count against the server's limit.
     let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().1));
     values.extend([pools.id.into(), at_server.into()]);
-    let insert = store.sql(&insert, values);
-    store
-        .upsert(
-            WRITE,
-            &Upsert {
-                update,
-                insert,
-                key: "id",
-            },
-        )
-        .await
-        .map(drop)
+    let insert = store.sql(&insert_sql, values);
+    let upsert = Upsert {
+        update,
+        insert,
+        key: "id",
+    };
+    store.upsert(WRITE, &upsert).await.map(drop)
 }
 
 pub(super) async fn mark_stopped(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
-    let (table, now) = (
-        &store.tables().process,
-        store.dialect().now(&Clock::Database),
-    );
+    let table = &store.tables().process;
+    let now = store.dialect().now(&Clock::Database);
     let sql = format!("UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now} WHERE id = ?");
     store
         .execute(WRITE, store.sql(&sql, vec![id.into()]))
@@ -70,7 +65,8 @@ pub(super) async fn mark_stopped(store: &SeaOrm, id: Uuid) -> Result<(), StoreEr
 }
 
 pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
-    let (table, own) = (&store.tables().process, store.service.owns("service"));
+    let table = &store.tables().process;
+    let own = store.service.owns("service");
     let sql = format!("DELETE FROM {table} WHERE id = ? AND {own}");
     store
         .execute(WRITE, store.sql(&sql, vec![id.into()]))
@@ -78,13 +74,23 @@ pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), Store
         .map(drop)
 }
 
-pub(crate) async fn list(store: &SeaOrm, with_status: bool) -> Result<Vec<Process>, StoreError> {
-    let status = match with_status {
-        true => format!(
+/// The statuses that [`list`] reads. A status is a JSON document, which most callers do not need.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Statuses {
+    /// The processes of this service have their status. The others have an empty one.
+    OfOwnService,
+    Omitted,
+}
+
+/// Returns the processes of all services, in the order of their starts.
+pub(crate) async fn list(store: &SeaOrm, statuses: Statuses) -> Result<Vec<Process>, StoreError> {
+    let status = match statuses {
+        Statuses::OfOwnService => format!(
             "CASE WHEN {} THEN status END",
             store.service.owns("service")
         ),
-        false => "NULLIF('', '')".to_owned(),
+        // The expression is a NULL that has the type of a text.
+        Statuses::Omitted => "NULLIF('', '')".to_owned(),
     };
     let sql = format!(
         "SELECT id, service, description, {status} AS status, last_error, {} AS started, {} - {} AS heartbeat_age, \
