@@ -1,4 +1,4 @@
-//! The settings of a bus.
+//! Builds a bus from the user's settings.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ impl Bus {
     /// Creates the bus of a service, with default settings.
     ///
     /// `service` is the source of the events, and the owner of the consumers and dead letters. Use the same name in all
-    /// processes of the service, and do not change it: under another name, its consumers are new.
+    /// processes of the service, and do not change it: under another name, the service's consumers start anew.
     ///
     /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With another name, `migrate`, `publish` and the start of a
     /// runtime return an error.
@@ -71,9 +71,9 @@ impl BusBuilder {
     /// Sends the events whose subject matches `subject` to these targets. `publish` writes one row for each target, in the
     /// same transaction and with the same message id.
     ///
-    /// `subject` can contain the wildcards of NATS: `*` for one token, `>` for the rest. If several routes match, the first one
-    /// counts. Without a route, an event goes to the [target](Self::target) of the bus. So a route has to list that target,
-    /// too, if its events are to go there.
+    /// `subject` can contain the wildcards of NATS: `*` for one token, `>` for the rest. If several routes match, the
+    /// first one counts. Without a route, an event goes to the [target](Self::target) of the bus. So a route has to
+    /// list that target, too, if its events are to go there.
     ///
     /// ```
     /// # use {outbox_seaorm::{Bus, SeaOrm}};
@@ -95,10 +95,14 @@ impl BusBuilder {
         Self(self.0.max_message_bytes(bytes))
     }
 
-    /// Whether `publish` deserialises each payload before it writes the event. If a consumer could not read it, because of a NaN or of
-    /// serde attributes that do not match, `publish` returns an error. Default: yes.
+    /// Whether `publish` deserialises each payload before it writes the event. If a consumer could not read it, because
+    /// of a NaN or of serde attributes that do not match, `publish` returns an error. Default: yes.
     ///
     /// Turn it off for events that only other languages read, and whose type cannot read its own output.
+    #[expect(
+        clippy::fn_params_excessive_bools,
+        reason = "the method's name says what the flag means"
+    )]
     pub fn verify_payloads(self, verify: bool) -> Self {
         Self(self.0.verify_payloads(verify))
     }
@@ -117,8 +121,8 @@ impl BusBuilder {
     /// If the header differs between the messages of a batch, `publish` returns an error, unless you call it on the
     /// context of [one message](outbox_core::Context::for_message).
     ///
-    /// `Content-Type` and names that begin with `Nats-`, `ce-` or `outbox-` are reserved. With such a name, `migrate`, `publish`
-    /// and the start of a runtime return an error.
+    /// `Content-Type` and names that begin with `Nats-`, `ce-` or `outbox-` are reserved. With such a name, `migrate`,
+    /// `publish` and the start of a runtime return an error.
     pub fn forward_header(self, name: impl Into<String>) -> Self {
         Self(self.0.forward_header(name))
     }

@@ -1,4 +1,4 @@
-//! The bus of a service.
+//! Defines the `Bus` that users see. Most methods forward to the generic bus of `outbox-core`.
 
 use std::sync::Arc;
 
@@ -87,18 +87,19 @@ impl Bus {
     ///
     /// Returns the message's id.
     ///
-    /// In a handler, and in the functions that it calls, this works like [`Context::publish`](outbox_core::Context::publish).
+    /// In a handler, and in the functions that it calls, this works like
+    /// [`Context::publish`](outbox_core::Context::publish).
     ///
     /// # Errors
     ///
-    /// [`PublishError`](outbox_core::error::PublishError) if the event is not valid, or if the INSERT failed. In both cases nothing was written. After a
-    /// failed INSERT on PostgreSQL, the transaction can only be rolled back. If [routes](crate::BusBuilder::route) name several
-    /// targets, roll back after each error of the database.
+    /// [`PublishError`](outbox_core::error::PublishError) if the event is not valid, or if the INSERT failed. In both
+    /// cases nothing was written. After a failed INSERT on PostgreSQL, the transaction can only be rolled back. If
+    /// [routes](crate::BusBuilder::route) name several targets, roll back after each error of the database.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the event is either written to `tx` or not, and `tx` stays usable. There are two exceptions,
-    /// in which you drop the transaction as well:
+    /// If the future is dropped, the event is either written to `tx` or not, and `tx` stays usable. There are two
+    /// exceptions, in which you drop the transaction as well:
     ///
     /// - The event goes to several targets. It may have been written for some of them.
     /// - On MySQL, if the INSERT was cancelled while it was being prepared, the next statement or the commit can wait for its
@@ -117,8 +118,8 @@ impl Bus {
     ///
     /// # Errors
     ///
-    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back after
-    /// an error of the database, and drop the transaction if you drop the future.
+    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back
+    /// after an error of the database, and drop the transaction if you drop the future.
     pub fn publish_with<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<SeaOrm>,
@@ -128,7 +129,8 @@ impl Bus {
         self.0.publish_with(tx, event, options)
     }
 
-    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the messages.
+    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the
+    /// messages.
     ///
     /// # Errors
     ///
@@ -143,9 +145,9 @@ impl Bus {
 
     /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
     ///
-    /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx` rolls
-    /// back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is due. An
-    /// event with several targets is cancelled for all of them, or for none.
+    /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx`
+    /// rolls back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is
+    /// due. An event with several targets is cancelled for all of them, or for none.
     ///
     /// This waits for other transactions that cancel or replace the same event.
     ///
@@ -182,7 +184,8 @@ impl Bus {
     ///
     /// # Errors
     ///
-    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`. `E` can be SeaORM's `DbErr`.
+    /// The error of `work`, or the [`StoreError`] of a failed begin or commit, converted to `E`. `E` can be SeaORM's
+    /// `DbErr`.
     pub async fn transaction<T, E, F>(&self, work: F) -> Result<T, E>
     where
         F: AsyncFnOnce(&Transaction) -> Result<T, E>,
@@ -196,7 +199,8 @@ impl Bus {
             }
             Err(error) => {
                 if let Err(rollback) = tx.rollback().await {
-                    tracing::debug!(error = %rollback, "a failed transaction could not be rolled back; the database rolls it back when the connection closes");
+                    tracing::debug!(error = %rollback, "a failed transaction could not be rolled back; \
+                        the database rolls it back when the connection closes");
                 }
                 Err(error)
             }

@@ -1,6 +1,7 @@
-//! `Bus`, `Runtime` and `Relay` for the SeaORM store.
+//! Defines `Bus`, `Runtime` and `Relay` for the SeaORM store.
 //!
-//! These types have no parameters, and return boxed futures. So the engine is compiled in this crate, and not in each program.
+//! These types have no type parameters, and return boxed futures. So the engine is compiled in this crate, and not in
+//! each program.
 
 mod builder;
 mod handle;

@@ -1,4 +1,4 @@
-//! The relay without a runtime.
+//! Defines the `Relay` that users can run without a runtime.
 
 use std::borrow::Borrow;
 

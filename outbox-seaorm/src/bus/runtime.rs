@@ -1,4 +1,4 @@
-//! The runtime of a service.
+//! Defines the `Runtime` that users see. Each method forwards to the generic runtime of `outbox-core`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -154,7 +154,7 @@ impl Runtime {
         self.0.start()
     }
 
-    /// The name of the service, and the messages of each handler.
+    /// Returns the name of the service, and the messages that each handler takes.
     #[doc(hidden)]
     #[must_use]
     pub fn handled_messages(&self) -> (&str, Vec<HandledMessages<'_>>) {
