@@ -1,4 +1,4 @@
-//! Settings of a store.
+//! Builds a store from the user's settings.
 
 use std::{
     fmt,
@@ -24,7 +24,7 @@ use crate::{
 };
 
 #[cfg(feature = "replication")]
-use crate::replication::{Replication, Source};
+use crate::replication::{Replication, ReplicationSource};
 
 const BUILD: &str = "set up the store";
 
@@ -74,7 +74,7 @@ pub struct SeaOrmBuilder {
     max_connections: Option<u32>,
     message_retention: Duration,
     #[cfg(feature = "replication")]
-    replication: Option<Result<Source, &'static str>>,
+    replication: Option<Result<ReplicationSource, &'static str>>,
 }
 
 impl SeaOrmBuilder {
@@ -116,7 +116,8 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// How long the broker in the database keeps a message for consumers and handlers that are added later. Default 24 hours.
+    /// How long the broker in the database keeps a message for consumers and handlers that are added later. Default 24
+    /// hours.
     ///
     /// Each runtime deletes older messages once per minute, so the shortest setting of all processes applies. A message
     /// that a consumer has not handled yet stays in that consumer's queue.
@@ -163,16 +164,16 @@ impl SeaOrmBuilder {
     /// Lets PostgreSQL send new events to the relay, by logical replication. The relay still reads the table when it starts
     /// and every few seconds. Default: off.
     ///
-    /// `url` is one of PostgreSQL itself, not of a pooler. Its role needs the attribute `REPLICATION`, and the server the
-    /// setting `wal_level = logical`. The relay reads the table as long as the replication does not work, and logs the
-    /// reason.
+    /// `url` must lead to PostgreSQL itself, not to a pooler. Its role needs the attribute `REPLICATION`, and the
+    /// server the setting `wal_level = logical`. The relay reads the table as long as the replication does not work,
+    /// and logs the reason.
     ///
-    /// For TLS, set `sslmode=verify-full` in the URL, and enable the feature `replication-tls`. `sslrootcert=FILE` names your
-    /// certificate authority. `sslmode=prefer` uses no TLS.
+    /// For TLS, set `sslmode=verify-full` in the URL, and enable the feature `replication-tls`. `sslrootcert=FILE`
+    /// names your certificate authority. `sslmode=prefer` uses no TLS.
     #[cfg(feature = "replication")]
     #[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
     pub fn replication(mut self, url: &str) -> Self {
-        self.replication = Some(Source::parse(url));
+        self.replication = Some(ReplicationSource::parse(url));
         self
     }
 
@@ -201,7 +202,8 @@ impl SeaOrmBuilder {
         Ok(store)
     }
 
-    /// Builds a store whose tables have their default names. That its connection can be used is checked later.
+    /// Builds a store whose tables have their default names. If the connection is not usable, the store's methods
+    /// return errors.
     pub(crate) fn build_default(self) -> SeaOrm {
         match Tables::new(&TableNaming::default(), self.dialect().name_rules()) {
             Ok(tables) => self.build_with(tables),
@@ -223,10 +225,7 @@ impl SeaOrmBuilder {
     /// Returns the error message for a limit that the store would have to ignore.
     fn ineffective_limit(&self) -> Option<&'static str> {
         let limits = &self.limits;
-        if self
-            .max_connections
-            .is_some_and(|connections| connections < 3)
-        {
+        if matches!(self.max_connections, Some(..3)) {
             Some("`max_connections` must be at least 3: for fewer, use `share_connections`")
         } else if limits.shared
             && (self.max_connections.is_some() || limits.acquire_timeout.is_some())
@@ -247,8 +246,9 @@ impl SeaOrmBuilder {
         dialect::of_connection(&self.db).unwrap_or_else(dialect::any)
     }
 
-    fn build_with(self, tables: Tables) -> SeaOrm {
-        let problem = if dialect::of_connection(&self.db).is_none() {
+    /// Returns why the store cannot use its connection.
+    fn connection_problem(&self) -> Option<&'static str> {
+        if dialect::of_connection(&self.db).is_none() {
             Some(
                 "there is no connection, or the feature of its database (`postgres`, `mysql`, `sqlite`) is not enabled. \
                  SeaORM's `MockDatabase` and proxy connections do not work: in tests, connect to `sqlite::memory:`",
@@ -260,7 +260,11 @@ impl SeaOrmBuilder {
             )
         } else {
             None
-        };
+        }
+    }
+
+    fn build_with(self, tables: Tables) -> SeaOrm {
+        let problem = self.connection_problem();
         SeaOrm {
             db: Arc::new(Db {
                 dialect: self.dialect(),

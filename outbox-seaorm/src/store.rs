@@ -1,4 +1,4 @@
-//! The store, and what its clones share.
+//! Defines the store, and the state that its clones share.
 
 use std::{
     collections::HashMap,
@@ -63,24 +63,48 @@ impl Deref for SeaOrm {
 /// Rows of two ids that wait for one statement.
 pub(crate) type CoalescingQueue = Batches<(SeaOrm, (Uuid, Uuid)), bool>;
 
+/// The kind of a lease's renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Renewal {
+    /// The renewal only extends the lease.
+    Plain,
+    /// The renewal also counts, in `times_caught_up`, that the source of a transfer had no more messages.
+    CaughtUp,
+}
+
+/// The lease of a transfer that has caught up with its source. Such leases wait to be renewed by one statement.
+pub(crate) struct CaughtUpLease {
+    pub(crate) store: SeaOrm,
+    pub(crate) lease: Lease,
+}
+
+/// The identity of one set of tables.
+#[derive(Clone)]
+pub(crate) struct InstallationId {
+    pub(crate) id: Uuid,
+    /// The name of the database that has the tables.
+    pub(crate) database: String,
+}
+
+/// The state that all clones of a store share, also those of different services.
 pub(crate) struct Inner {
-    /// Whether the server of the MySQL dialect is MariaDB. Known after the first publish.
+    /// Whether the server of the MySQL dialect is MariaDB. The first publish finds out.
     pub(crate) is_mariadb: OnceLock<bool>,
-    /// The id of the installation, and the name of its database.
-    pub(crate) installation: OnceCell<(Uuid, String)>,
+    pub(crate) installation: OnceCell<InstallationId>,
     pub(crate) message_retention: Duration,
-    /// Rows that this process has moved to the held table.
+    /// The number of rows that this process has moved to the held table.
     pub(crate) held: AtomicU64,
-    /// Those to the broker in the database.
+    /// This process's subscriptions to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) notifier: Notifier,
     pub(crate) poll_rate: PollRate,
-    /// Whether a transaction of `bus.begin()` has lent SeaORM's handle.
+    /// Whether a transaction of `bus.begin()` was ever used as SeaORM's `&DatabaseTransaction`. If so, later
+    /// transactions set their guard savepoint at once.
     pub(crate) has_lent_handle: AtomicBool,
-    /// One per consumer and statement.
+    /// The inbox's rows that wait for a shared statement, with one queue per consumer and statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
     /// The leases of idle transfers that wait for one statement.
-    pub(crate) renewals: OnceLock<Batches<(SeaOrm, Lease), bool>>,
+    pub(crate) renewals: OnceLock<Batches<CaughtUpLease, bool>>,
     pub(crate) handled: Mutex<HandledCounts>,
     #[cfg(feature = "replication")]
     pub(crate) replication: Replication,
@@ -94,7 +118,7 @@ pub(crate) struct Inner {
 }
 
 impl SeaOrm {
-    /// Whether the relay gets its rows by logical replication.
+    /// Returns whether the relay gets its rows by logical replication.
     pub(crate) fn has_replication(&self) -> bool {
         #[cfg(feature = "replication")]
         return self.inner.replication.source.is_some();
@@ -110,14 +134,15 @@ impl SeaOrm {
         self.dialect().replan_comment(held)
     }
 
-    /// After a time-out the COMMIT continues in the database, and its outcome is unknown.
+    /// Waits for `commit`, for at most the statement time-out. After a time-out, the COMMIT continues in the database,
+    /// and the error says that its outcome is unknown.
     pub(crate) async fn committed(
         &self,
         commit: impl Future<Output = Result<(), StoreError>>,
     ) -> Result<(), StoreError> {
         #[cfg(feature = "testing")]
         if self.inner.faults.fails_commit() {
-            // Rolls back.
+            // The future owns the transaction, so dropping the future rolls back.
             drop(commit);
             let message = "a test lets this commit fail";
             return Err(refused(StoreErrorKind::Unavailable, guard::COMMIT, message));
@@ -133,7 +158,8 @@ impl SeaOrm {
         })
     }
 
-    /// A store that sees only the consumers, dead letters and audit log of this service. It shares the connections and the outboxes.
+    /// Returns a store that sees only the consumers, dead letters and audit log of this service. It shares the
+    /// connections and the outboxes.
     pub(crate) fn for_service(&self, service: &str) -> Self {
         Self {
             inner: self.inner.clone(),

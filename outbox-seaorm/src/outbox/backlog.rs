@@ -1,21 +1,49 @@
-//! Counts the events that wait.
+//! Counts the events that wait in the outbox and in the held table, and reads the leader, all with one query.
 
 use outbox_core::{
     error::StoreError,
     store::{Backlog, HeldReason, Leader},
 };
+use sea_orm::Statement;
 
 use crate::{
     SeaOrm,
-    db::clock::{moment, to_duration},
+    db::{
+        clock::{moment, to_duration},
+        tables::Table,
+    },
 };
 
 const BACKLOG: &str = "count what waits";
 
-/// Each count stops at a limit, so that this is as quick for a million rows as for ten thousand.
+/// A row of the backlog's query. `name` is `outbox`, `relay`, or the reason of held events.
+struct BacklogRow {
+    name: String,
+    /// The number of events. For `relay`, the events per minute.
+    number: u64,
+    /// The age of the oldest event, in microseconds. For `relay`, the time at which the leader took the lease.
+    age: Option<i64>,
+    /// For `relay`, the leader's host.
+    holder: String,
+}
+
+/// Returns the backlog of `target`. Each count stops at a limit, so a million rows take no longer than ten thousand.
 pub(crate) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, StoreError> {
     let table = store.outbox(target, BACKLOG)?;
-    let (held, lease) = (&store.tables().held, &store.tables().lease);
+    let rows = store.fetch(BACKLOG, query(store, table, target), |row| {
+        Ok(BacklogRow {
+            name: row.get("name")?,
+            number: row.get("number")?,
+            age: row.get("age")?,
+            holder: row.get("holder")?,
+        })
+    });
+    Ok(summarize(rows.await?))
+}
+
+fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
+    let held = &store.tables().held;
+    let lease = &store.tables().lease;
     let dialect = store.dialect();
     let now = store.now();
     let age = |time| format!("{} - {}", dialect.micros(&now), dialect.micros(time));
@@ -24,11 +52,12 @@ pub(crate) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
     let leader =
         format!("FROM {lease} WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}");
 
-    // Deleted rows stay in the table as long as a snapshot needs them. The leader knows where they end. The outbox is
-    // ordered by number, and its first row is about its oldest one.
+    // Deleted rows stay in the table while a snapshot needs them. The leader's `first_seq` lets the query skip them.
+    // The row with the lowest `seq` counts as the oldest one, which is nearly true and needs no index on the time.
     let waiting =
         format!("FROM {table} WHERE seq >= COALESCE((SELECT first_seq {leader}), 0) ORDER BY seq");
-    // With only `seq` selected, MySQL scans the whole primary key if its statistics say that the table is empty.
+    // The query also selects `attempts`. With only `seq`, MySQL scans the whole primary key if its statistics say that
+    // the table is empty.
     let mut parts = vec![format!(
         "SELECT 'outbox' AS name, (SELECT COUNT(*) FROM (SELECT seq, attempts {waiting} LIMIT {limit}) AS w) AS number, \
          (SELECT {} {waiting} LIMIT 1) AS age, '' AS holder",
@@ -39,7 +68,7 @@ pub(crate) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
             HeldReason::Scheduled => "due_at",
             _ => "occurred_at",
         };
-        // Only dead events concern one service. The others wait for the relay that all services share.
+        // Dead events are counted per service. All other held events wait for the relay, which all services share.
         let selections = match (reason, store.service.name()) {
             (HeldReason::Dead, Some(_)) => vec![
                 format!(
@@ -64,45 +93,43 @@ pub(crate) async fn backlog(store: &SeaOrm, target: &str) -> Result<Backlog, Sto
         dialect.micros(&format!("COALESCE(taken_at, {now})"))
     ));
     let values = vec![target.into(); parts.len() + 1];
-    let statement = store.sql(&parts.join(" UNION ALL "), values);
-    let found = store.fetch(BACKLOG, statement, |row| {
-        let (name, number) = (row.get::<String>("name")?, row.get::<u64>("number")?);
-        Ok((
-            name,
-            number,
-            row.get::<Option<i64>>("age")?,
-            row.get("holder")?,
-        ))
-    });
+    store.sql(&parts.join(" UNION ALL "), values)
+}
 
+fn summarize(rows: Vec<BacklogRow>) -> Backlog {
     let mut backlog = Backlog::default();
     let mut oldest = None;
-    for (name, number, mut age, holder) in found.await? {
-        match (name.as_str(), name.parse::<HeldReason>()) {
-            ("outbox", _) => backlog.pending = number,
+    for row in rows {
+        match (row.name.as_str(), row.name.parse::<HeldReason>()) {
+            ("outbox", _) => {
+                backlog.pending = row.number;
+                oldest = oldest.max(row.age);
+            }
             ("relay", _) => {
-                backlog.relay = Some(Leader::new(
-                    holder,
-                    moment(age.unwrap_or_default()),
-                    number.try_into().unwrap_or(u32::MAX),
-                ));
-                continue;
+                let taken_at = moment(row.age.unwrap_or_default());
+                let per_minute = row.number.try_into().unwrap_or(u32::MAX);
+                backlog.relay = Some(Leader::new(row.holder, taken_at, per_minute));
             }
-            (_, Ok(reason)) if number > 0 => {
+            (_, Ok(reason)) if row.number > 0 => {
                 match backlog.held.iter_mut().find(|held| held.0 == reason) {
-                    Some((_, sum)) => *sum = (*sum + number).min(limit),
-                    None => backlog.held.push((reason, number)),
+                    Some((_, sum)) => *sum = (*sum + row.number).min(Backlog::COUNT_LIMIT),
+                    None => backlog.held.push((reason, row.number)),
                 }
-                // A scheduled row counts as waiting only when it is due.
-                age = age.filter(|age| match reason {
-                    HeldReason::Scheduled => *age >= 0,
-                    reason => reason != HeldReason::Dead,
-                });
+                oldest = oldest.max(row.age.filter(|age| waits_for_relay(reason, *age)));
             }
-            _ => continue,
+            _ => {}
         }
-        oldest = oldest.max(age);
     }
     backlog.oldest_age = oldest.map(to_duration);
-    Ok(backlog)
+    backlog
+}
+
+/// Returns whether a held event counts for the age of the backlog. The age of a scheduled event is negative until it is
+/// due.
+const fn waits_for_relay(reason: HeldReason, age: i64) -> bool {
+    match reason {
+        HeldReason::Scheduled => age >= 0,
+        HeldReason::Dead => false,
+        _ => true,
+    }
 }

@@ -1,4 +1,5 @@
-//! Events that the broker has confirmed, kept for a while in case it loses them.
+//! Keeps confirmed events in `outbox_confirmed` for a while, so that the relay can publish them again if the broker
+//! loses them.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use outbox_core::{
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
 
-use super::reinsert::{Origin, reinsert};
+use super::reinsert::{Origin, ReturningRow, reinsert};
 use crate::{
     SeaOrm,
     db::{
@@ -22,9 +23,10 @@ use crate::{
 
 const KEEP: &str = "keep confirmed events";
 const PRUNE: &str = "delete events that were kept for long enough";
-const LOOK: &str = "look for confirmed events";
+const FIND: &str = "look for confirmed events";
 const RETURN: &str = "return lost events to the outbox";
 
+/// Moves confirmed rows from the outbox to `outbox_confirmed`. Returns how many rows were moved.
 pub(super) async fn keep(
     store: &SeaOrm,
     target: &str,
@@ -43,7 +45,7 @@ pub(super) async fn keep(
         let deleted = tx
             .execute(store.dialect().delete_outbox_rows(table, &pairs))
             .await?;
-        // Some may be gone before: another relay has deleted them.
+        // Another relay can have deleted some rows before, so only the copied rows must have been deleted.
         tx.all_moved(copied, copied, deleted)
             .await?
             .commit()
@@ -53,6 +55,7 @@ pub(super) async fn keep(
     Ok(moved)
 }
 
+/// Returns the statement that copies `rows` from the outbox `table`, with their positions in the broker's stream.
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
     let dialect = store.dialect();
     let (rows, values) = dialect.parameter_rows(&[
@@ -78,7 +81,9 @@ fn number(sequence: u64) -> i64 {
     i64::try_from(sequence).unwrap_or(i64::MAX)
 }
 
-/// The lowest sequences of a stream are its oldest, so no index by time is needed.
+/// Deletes up to `limit` kept events of `stream` that are older than `age`.
+///
+/// The oldest events have the lowest `stream_seq`, so the query needs no index on the time.
 pub(super) async fn prune(
     store: &SeaOrm,
     target: &str,
@@ -113,7 +118,7 @@ pub(super) async fn prune(
     Ok(deleted)
 }
 
-/// Goes from one to the next through the index, however many events each has.
+/// Returns the streams that have kept events. One index lookup per stream is cheaper than `DISTINCT` over all events.
 pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>, StoreError> {
     let sql = format!(
         "SELECT MIN(stream) AS stream FROM {} WHERE target = ? AND stream > ?",
@@ -123,17 +128,17 @@ pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>,
     loop {
         let last = streams.last().cloned().unwrap_or_default();
         let statement = store.sql(&sql, vec![target.into(), last.into()]);
-        match store
-            .fetch_one(LOOK, statement, |row| row.get("stream"))
-            .await?
-            .flatten()
-        {
+        let found = store
+            .fetch_one(FIND, statement, |row| row.get("stream"))
+            .await?;
+        match found.flatten() {
             Some(next) => streams.push(next),
             None => return Ok(streams),
         }
     }
 }
 
+/// Returns the `stream_seq` and the id of the last kept event of `stream` at or below `up_to`.
 pub(super) async fn last(
     store: &SeaOrm,
     target: &str,
@@ -147,12 +152,13 @@ pub(super) async fn last(
     );
     let values = vec![target.into(), stream.into(), number(up_to).into()];
     store
-        .fetch_one(LOOK, store.sql(&sql, values), |row| {
+        .fetch_one(FIND, store.sql(&sql, values), |row| {
             Ok((row.get("stream_seq")?, row.get("message_id")?))
         })
         .await
 }
 
+/// Moves up to `limit` kept events back to the outbox, beginning at the `stream_seq` `from`. Returns how many were moved.
 pub(super) async fn return_to_outbox(
     store: &SeaOrm,
     lease: &Lease,
@@ -172,7 +178,10 @@ pub(super) async fn return_to_outbox(
     ];
     let rows = store
         .fetch(RETURN, store.sql(&sql, values), |row| {
-            Ok((row.get("id")?, row.get("seq")?))
+            Ok(ReturningRow {
+                id: row.get("id")?,
+                old_seq: row.get("seq")?,
+            })
         })
         .await?;
     let columns = format!("{MESSAGE}, occurred_at, service");

@@ -1,13 +1,15 @@
-//! Transactions of the relay, which move rows from one table to another.
+//! Fences the transactions that move rows between tables, so that only the holder of the lease can commit a move.
+
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    store::Lease,
+};
 
 use super::lease;
 use crate::{
     SeaOrm,
     db::{error::refused, system_transaction::SystemTransaction},
-};
-use outbox_core::{
-    error::{StoreError, StoreErrorKind},
-    store::Lease,
+    store::Renewal,
 };
 
 impl<'a> SystemTransaction<'a> {
@@ -18,25 +20,31 @@ impl<'a> SystemTransaction<'a> {
         operation: &'static str,
         lease: &Lease,
     ) -> Result<Self, StoreError> {
-        Self::fenced_with(store, operation, lease, false).await
+        Self::fenced_with(store, operation, lease, Renewal::Plain).await
     }
 
-    /// The same for a transfer, which can have `caught_up` with its source.
+    /// Begins a [fenced](Self::fenced) transaction with the given kind of renewal.
     pub(crate) async fn fenced_with(
         store: &'a SeaOrm,
         operation: &'static str,
         lease: &Lease,
-        caught_up: bool,
+        renewal: Renewal,
     ) -> Result<Self, StoreError> {
+        // If this process freezes, the server ends the transaction before the lease expires, so a standby can take over.
         let tx = Self::begin_with(store, operation, lease.length / 2, true).await?;
-        if tx.execute(lease::renewal(store, lease, caught_up)).await? == 0 {
+        if tx
+            .execute(lease::renew_statement(store, lease, renewal))
+            .await?
+            == 0
+        {
             tx.rollback().await;
             return Err(lease::lost(operation));
         }
         Ok(tx)
     }
 
-    /// Goes on if all rows were copied and deleted. Otherwise another process has taken some, and nothing is moved.
+    /// Returns the transaction if exactly `rows` rows were copied and deleted. Otherwise another process has changed
+    /// some of the rows, and the transaction is rolled back.
     pub(crate) async fn all_moved(
         self,
         rows: u64,

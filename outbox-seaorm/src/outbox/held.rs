@@ -1,4 +1,4 @@
-//! Looking at held rows.
+//! Reads rows of the held table, mostly for operators.
 
 use std::time::Duration;
 
@@ -17,11 +17,12 @@ use crate::{
 const LIST: &str = "read held rows";
 const NEXT_DUE: &str = "read when the next held row is due";
 
-/// The columns that [`rows::held`] reads.
+/// Returns the columns that [`rows::held`] reads. The held table must have the alias `h`.
 pub(crate) fn columns(store: &SeaOrm) -> String {
     let dialect = store.dialect();
     format!(
-        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, h.attempts, {} - {} AS due_in, h.first_error, \
+        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, h.attempts, {} - \
+         {} AS due_in, h.first_error, \
          h.last_error, {} AS held_micros, {} AS changed_micros",
         MESSAGE.replace(", ", ", h."),
         dialect.micros("h.occurred_at"),
@@ -32,7 +33,9 @@ pub(crate) fn columns(store: &SeaOrm) -> String {
     )
 }
 
-/// As with the outbox, the running sum goes over sizes only.
+/// Returns the service's held rows that match `filter`.
+///
+/// The query applies `max_bytes` to a running sum of sizes, and reads the payloads of only the rows that fit.
 pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
     if filter.limit == 0 {
         return Ok(Vec::new());
@@ -45,7 +48,8 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     } else {
         "blocks_key DESC, seq, due_at, id"
     };
-    let (mut condition, mut values) = (own(store), Vec::<Value>::new());
+    let mut condition = own(store);
+    let mut values: Vec<Value> = Vec::new();
     if !filter.reasons.is_empty() {
         condition.push_str(&format!(" AND reason IN ({})", binds(filter.reasons.len())));
         values.extend(filter.reasons.iter().map(|reason| reason.as_str().into()));
@@ -70,6 +74,7 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     store.fetch(LIST, store.sql(&sql, values), rows::held).await
 }
 
+/// Returns the service's held row `id`, unless it was discarded or superseded.
 pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, StoreError> {
     let sql = format!(
         "SELECT {} FROM {} AS h WHERE h.id = ? AND h.reason NOT IN ('discarded', 'superseded') AND {}",
@@ -99,6 +104,7 @@ pub(crate) async fn first(
         .await
 }
 
+/// Returns the time until the next retrying or scheduled event of `target` is due. `None` if there is no such event.
 pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Duration>, StoreError> {
     let held = &store.tables().held;
     let next = |reason: &str| {
@@ -117,7 +123,8 @@ pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Dura
         .await
 }
 
-/// The condition for the service's rows. It names the targets, with which the indexes begin.
+/// Returns the condition for the service's held rows. The condition lists all targets, because the indexes begin with
+/// `target`.
 pub(crate) fn own(store: &SeaOrm) -> String {
     let targets: Vec<_> = store
         .tables()

@@ -1,4 +1,4 @@
-//! Moving rows from the outbox to the held table.
+//! Moves events that cannot be published now from the outbox to the held table.
 
 use std::sync::atomic::Ordering;
 
@@ -22,6 +22,10 @@ use crate::{
 
 const HOLD: &str = "move rows to the held table";
 
+/// The most rows per statement if rows have error texts. A server may accept only 1 MiB per statement.
+const MAX_ROWS_WITH_ERRORS: usize = 64;
+
+/// Moves all rows of `moves`, or none, in one transaction that the lease fences.
 pub(super) async fn hold(
     store: &SeaOrm,
     lease: &Lease,
@@ -30,8 +34,7 @@ pub(super) async fn hold(
 ) -> Result<(), StoreError> {
     let table = store.outbox(&lease.target, HOLD)?;
     let mut tx = SystemTransaction::fenced(store, HOLD, lease).await?;
-    let size = at_once(store, moves.iter().any(|one| one.error.is_some()));
-    for chunk in moves.chunks(size) {
+    for chunk in moves.chunks(rows_per_statement(store, moves)) {
         let copied = tx
             .execute(copy(store, table, &lease.target, chunk, on_dead_event))
             .await?;
@@ -47,16 +50,15 @@ pub(super) async fn hold(
     Ok(())
 }
 
-/// How many rows go into one statement: few if they have error texts, since a server may accept only 1 MiB in one
-/// statement.
-fn at_once(store: &SeaOrm, with_errors: bool) -> usize {
-    if with_errors {
-        64
+fn rows_per_statement(store: &SeaOrm, moves: &[HoldMove]) -> usize {
+    if moves.iter().any(|row| row.error.is_some()) {
+        MAX_ROWS_WITH_ERRORS
     } else {
         store.dialect().max_rows_per_move()
     }
 }
 
+/// Returns the statement that copies the rows of `moves` from the outbox `table` into the held table.
 fn copy(
     store: &SeaOrm,
     table: &Table,
@@ -64,16 +66,20 @@ fn copy(
     moves: &[HoldMove],
     on_dead_event: DeadKeyPolicy,
 ) -> Statement {
-    let (dialect, held, now) = (store.dialect(), &store.tables().held, store.now());
+    let dialect = store.dialect();
+    let held = &store.tables().held;
+    let now = store.now();
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
     let text = |text: fn(&HoldMove) -> String| Items::Texts(moves.iter().map(text).collect());
+    // The statement names these columns `r.a` to `r.f`.
     let (rows, values) = dialect.parameter_rows(&[
         number(|row| row.seq),
         Items::Ids(moves.iter().map(|row| row.id).collect()),
         text(|row| row.reason.as_str().to_owned()),
         number(|row| duration_micros(row.due_in)),
         number(|row| i64::from(row.attempts).min(i32::MAX.into())),
-        // A character that the database's encoding lacks would fail the whole transaction, again and again.
+        // The error is stored as ASCII. A character that the database's encoding lacks would fail each attempt to move
+        // the rows.
         text(|row| ascii(&clip(row.error.as_deref()).unwrap_or_default())),
     ]);
     let blocks_key = if on_dead_event == DeadKeyPolicy::Block {

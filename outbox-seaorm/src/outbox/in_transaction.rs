@@ -1,4 +1,4 @@
-//! The bound for generic code that queries and publishes.
+//! Defines the bound for generic code that queries and publishes.
 
 use outbox_core::OpenTx;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};

@@ -1,4 +1,4 @@
-//! Writing events in the publisher's transaction.
+//! Writes events in the publisher's transaction. An event goes into the outbox, or into the held table if it has a delay.
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
@@ -22,11 +22,15 @@ const INSERT: &str = "write to the outbox";
 pub(super) const ENDED: &str = "the database rolled this transaction back after an error, such as a deadlock, and the program \
     ignored that error; begin a new transaction";
 
+/// The error with which `Dialect::fail_outside_transaction` fails on MariaDB: a number is out of range.
+pub(super) const OUTSIDE_TRANSACTION: Code = Code::MySql(1690);
 const NO_SUCH_SAVEPOINT: Code = Code::MySql(1305);
 
-/// An event grows on its way: a queue adds headers, and a dead letter adds two errors.
+/// The bytes by which an event must stay below the server's packet limit. Later statements for the event are larger,
+/// because a queue adds headers, and a dead letter adds two errors.
 const HEADROOM: usize = 16 << 10;
 
+/// Writes `records` for `target`. If one record is not valid, nothing is written.
 pub(crate) async fn insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -52,7 +56,8 @@ pub(crate) async fn insert(
     Ok(())
 }
 
-/// Writes an event without a delay. Returns its row if the INSERT can tell the row's number.
+/// Writes an event without a delay. Returns the event's row if the INSERT can return its `seq`, so that a relay in this
+/// process need not read the row.
 pub(super) async fn insert_returning(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -61,11 +66,11 @@ pub(super) async fn insert_returning(
 ) -> Result<Option<OutboxRow>, StoreError> {
     let dialect = store.dialect();
     let table = store.outbox(target, INSERT)?;
-    // Logical replication brings each row to the relay anyway.
-    let number = dialect
+    // With logical replication, the relay receives each row anyway.
+    let seq = dialect
         .inserted_seq(table)
         .filter(|_| !store.has_replication());
-    let Some(number) = number else {
+    let Some(seq) = seq else {
         insert(store, tx, target, std::slice::from_ref(record)).await?;
         return Ok(None);
     };
@@ -73,19 +78,20 @@ pub(super) async fn insert_returning(
     check(record)?;
     let mut statement = dialect.insert(table, &message(store, &[record]), 1);
     let now = dialect.micros(&store.now());
-    statement.sql += &format!(" RETURNING {number} AS seq, {now} AS occurred_at");
+    statement.sql += &format!(" RETURNING {seq} AS seq, {now} AS occurred_at");
     let written = tx
         .query_all_raw(store.connections.always_tagged(statement))
         .await;
-    let rows = written.and_then(|rows| read_all(&rows, |row| with_position(record, row)));
-    let mut rows = rows.map_err(|error| failed(INSERT, &error))?;
+    let mut rows = written
+        .and_then(|rows| read_all(&rows, |row| inserted_row(record, row)))
+        .map_err(|error| failed(INSERT, &error))?;
     Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
     Ok(rows.pop().flatten())
 }
 
-/// The row that a read would return for `record`.
-fn with_position(record: &OutboxRecord, position: Row<'_>) -> Result<Option<OutboxRow>, DbErr> {
-    let Some(seq) = position.get("seq")? else {
+/// Builds the row that the relay would read for `record`. `None` if the role may not read the sequence.
+fn inserted_row(record: &OutboxRecord, returned: Row<'_>) -> Result<Option<OutboxRow>, DbErr> {
+    let Some(seq) = returned.get("seq")? else {
         return Ok(None);
     };
     Ok(Some(OutboxRow {
@@ -97,12 +103,14 @@ fn with_position(record: &OutboxRecord, position: Row<'_>) -> Result<Option<Outb
         key: record.key.clone().filter(|key| !key.is_empty()),
         headers: record.headers.clone(),
         payload: record.payload.clone(),
-        occurred_at: position.get("occurred_at")?,
+        occurred_at: returned.get("occurred_at")?,
         attempts: 0,
     }))
 }
 
-/// Writes one of the `copies` of a delayed event, and returns the id of its row in the held table.
+/// Writes a delayed event for one of its targets. `copies` is the number of the event's targets.
+///
+/// Returns the id of the row in the held table. For an event without a name, the id can be 0.
 pub(super) async fn insert_copy(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -117,13 +125,15 @@ pub(super) async fn insert_copy(
     if store.dialect().reports_inserted_id() {
         return Ok(written.map_or(0, |done| done.last_insert_id().cast_signed()));
     }
-    // PostgreSQL does not report the id. Only a name needs it.
+    // The id costs a query here, and only the table of timer names needs the id.
     let Some(name) = &record.name else {
         return Ok(0);
     };
-    // `+ 0` and `|| ''` leave the planner only the index of message ids.
+    // `+ 0` and `|| ''` keep PostgreSQL from scanning the indexes on `id` and `target`, so it uses the index on
+    // `message_id`.
     let sql = format!(
-        "SELECT MAX(id + 0) AS id FROM {} WHERE message_id = ? AND reason = 'scheduled' AND target || '' = ? AND timer_name = ? AND {}",
+        "SELECT MAX(id + 0) AS id FROM {} WHERE message_id = ? AND reason = 'scheduled' AND target || '' = ? \
+         AND timer_name = ? AND {}",
         store.tables().held,
         store.service.owns("service")
     );
@@ -133,6 +143,7 @@ pub(super) async fn insert_copy(
     id.map_err(|error| failed(INSERT, &error))
 }
 
+/// Refuses a transaction of another kind of database, which would not understand the store's SQL.
 pub(super) fn check_backend(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<(), StoreError> {
     if tx.get_database_backend() == store.dialect().backend() {
         return Ok(());
@@ -141,13 +152,15 @@ pub(super) fn check_backend(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<
     Err(refused(StoreErrorKind::Other, INSERT, message))
 }
 
+/// Returns the INSERT of delayed events into the held table.
 fn insert_scheduled(
     store: &SeaOrm,
     target: &str,
     rows: &[&OutboxRecord],
     copies: usize,
 ) -> Statement {
-    let (dialect, mut columns) = (store.dialect(), message(store, rows));
+    let dialect = store.dialect();
+    let mut columns = message(store, rows);
     let names = rows.iter().map(|row| row.name.clone().unwrap_or_default());
     let name = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     columns.extend(schedule(store, target, rows));
@@ -160,12 +173,14 @@ fn insert_scheduled(
     dialect.insert(&store.tables().held, &columns, rows.len())
 }
 
+/// Returns the columns that the outbox and the held table have in common.
 fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
     let dialect = store.dialect();
     let text = |text: fn(&OutboxRecord) -> &str| {
         Items::Texts(rows.iter().map(|row| text(row).to_owned()).collect())
     };
     let versions = Items::Numbers(rows.iter().map(|row| row.version.into()).collect());
+    // `Items` cannot hold NULL, so an empty text stands for a missing key.
     let key = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     vec![
         Column::new(
@@ -194,7 +209,7 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
     ]
 }
 
-/// The columns of a held row besides the message.
+/// Returns the columns that make a held row a scheduled event.
 fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7] {
     let now = store.now();
     let delay = |row: &&OutboxRecord| duration_micros(row.delay.unwrap_or_default());
@@ -243,27 +258,23 @@ async fn is_mariadb(store: &SeaOrm, tx: &DatabaseTransaction, sql: &str) -> Resu
     Ok(*store.inner.is_mariadb.get_or_init(|| row.is_some()))
 }
 
+/// Returns the error for a write into a transaction that the database has ended.
 pub(super) fn ended() -> StoreError {
     refused(StoreErrorKind::TransactionLost, INSERT, ENDED)
 }
 
-/// Returns the result of the last statement.
+/// Inserts `rows` with as few statements as the database's limits allow. Returns the result of the last statement.
 async fn write(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     mut rows: &[&OutboxRecord],
-    statement: impl Fn(&[&OutboxRecord]) -> Statement,
+    build_insert: impl Fn(&[&OutboxRecord]) -> Statement,
 ) -> Result<Option<ExecResult>, StoreError> {
-    let most = most_bytes(store, tx, rows).await?;
+    let max_bytes = max_statement_bytes(store, tx, rows).await?;
     let mut last = None;
     while !rows.is_empty() {
-        let mut bytes = 0;
-        let fit = rows.iter().take_while(|row| {
-            bytes += size(row);
-            bytes <= most
-        });
-        let (chunk, rest) = rows.split_at(store.dialect().insert_chunk_size(fit.count().max(1)));
-        let statement = statement(chunk);
+        let (chunk, rest) = rows.split_at(next_chunk_size(store, rows, max_bytes));
+        let statement = build_insert(chunk);
         // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
         let open = is_open(store, tx).await;
         if !open.map_err(|error| failed(INSERT, &error))? {
@@ -271,27 +282,40 @@ async fn write(
         }
         let written = tx
             .execute_raw(store.connections.always_tagged(statement))
-            .await;
-        let written = written.map_err(|error| match code(&error) {
-            // The statement finds out that there is no transaction.
-            Some(Code::MySql(1690)) => ended(),
-            _ => failed(INSERT, &error),
-        })?;
+            .await
+            .map_err(|error| match code(&error) {
+                Some(OUTSIDE_TRANSACTION) => ended(),
+                _ => failed(INSERT, &error),
+            })?;
         Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
-        (rows, last) = (rest, Some(written));
+        rows = rest;
+        last = Some(written);
     }
     Ok(last)
 }
 
-/// How many bytes of rows one statement may carry. MySQL ends the connection, and with it the transaction,
-/// if a statement is larger than it accepts; so a single row that is too large is refused here.
-async fn most_bytes(
+/// Returns how many of `rows` the next INSERT takes. The INSERT takes at least one row, even one above `max_bytes`.
+fn next_chunk_size(store: &SeaOrm, rows: &[&OutboxRecord], max_bytes: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = rows.iter().take_while(|row| {
+        bytes += size(row);
+        bytes <= max_bytes
+    });
+    store.dialect().insert_chunk_size(fitting.count().max(1))
+}
+
+/// Returns how many bytes of rows one statement may carry.
+///
+/// Fails if a single row is too large for the server. MySQL would close the connection, and the transaction would be lost.
+async fn max_statement_bytes(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     rows: &[&OutboxRecord],
 ) -> Result<usize, StoreError> {
-    let limit = PacketLimit::read(store, tx, rows.iter().map(|row| size(row)).sum());
-    let limit = limit.await.map_err(|error| failed(INSERT, &error))?;
+    let total_bytes = rows.iter().map(|row| size(row)).sum();
+    let limit = PacketLimit::read(store, tx, total_bytes)
+        .await
+        .map_err(|error| failed(INSERT, &error))?;
     let packet = limit.0.unwrap_or(usize::MAX);
     match rows.iter().find(|row| size(row) + HEADROOM > packet) {
         None => Ok(limit.per_statement()),
@@ -306,7 +330,7 @@ async fn most_bytes(
     }
 }
 
-/// The size of a row in a statement, rounded up.
+/// Estimates the bytes of a row in a statement. The constant is a generous allowance for the columns of fixed size.
 const fn size(row: &OutboxRecord) -> usize {
     let key = match &row.key {
         Some(key) => key.len(),
@@ -315,7 +339,7 @@ const fn size(row: &OutboxRecord) -> usize {
     row.payload.len() + row.headers.len() + row.subject.len() + row.event_type.len() + key + 200
 }
 
-/// Finds values that some database would cut, or refuse without a clear error.
+/// Refuses a record with values that some database would cut, or refuse without a clear error.
 pub(super) fn check(record: &OutboxRecord) -> Result<(), StoreError> {
     let refuse = |message: &str| Err(refused(StoreErrorKind::Other, INSERT, message));
     let key = record.key.as_deref().unwrap_or_default();

@@ -1,4 +1,7 @@
-//! A transaction of `bus.begin()` that gets its [guard](crate::db::guard) only when it needs one.
+//! Gives a transaction of `bus.begin()` its [guard](crate::db::guard) only when the transaction needs one.
+//!
+//! The guard is a savepoint, by which the commit detects that the transaction has ended early. It costs two round trips.
+//! A transaction *lends its handle* when it gives SeaORM's `&DatabaseTransaction` to the application.
 //!
 //! | the guard is set | because |
 //! |---|---|
@@ -6,8 +9,8 @@
 //! | at the beginning, once any transaction of the store has lent SeaORM's handle | outbox cannot see the statements on that handle |
 //! | at the beginning, on SQLite | a savepoint outside a transaction would begin a new one |
 //!
-//! A transaction that lends its handle before it has a guard never gets one, because a nested transaction could lie below the
-//! savepoint. Its commit finds all that the guard finds, except a `ROLLBACK` that was followed by a `BEGIN`.
+//! A transaction that lends its handle before it has a guard never gets one, because a nested transaction could lie
+//! below the savepoint. Its commit finds all that the guard finds, except a `ROLLBACK` that was followed by a `BEGIN`.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -30,10 +33,20 @@ use crate::{
 pub(super) struct LazyGuard {
     store: SeaOrm,
     tx: DatabaseTransaction,
-    /// Empty until the guard is needed. `false` if the handle was lent first.
-    is_guarded: OnceCell<bool>,
+    /// The cell is empty until the guard is needed. Concurrent statements wait here while the first one sets the guard.
+    guard: OnceCell<GuardState>,
+    /// Whether the application has begun a nested transaction, or has sent a statement that is not plain.
     was_needed: AtomicBool,
+    /// Whether the application has received SeaORM's handle.
     is_lent: AtomicBool,
+}
+
+/// The outcome of setting the guard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GuardState {
+    Set,
+    /// The handle was lent first, so the transaction has no guard that its commit could trust.
+    TooLate,
 }
 
 impl LazyGuard {
@@ -49,7 +62,7 @@ impl LazyGuard {
         Ok(Self {
             store: store.clone(),
             tx,
-            is_guarded: OnceCell::new_with(guards_at_once.then_some(true)),
+            guard: OnceCell::new_with(guards_at_once.then_some(GuardState::Set)),
             was_needed: AtomicBool::new(false),
             is_lent: AtomicBool::new(false),
         })
@@ -59,12 +72,13 @@ impl LazyGuard {
         &self.store
     }
 
-    /// The handle for plain statements. The caller notes their failures.
+    /// Returns the handle for plain statements, which need no guard. The caller must record whether such a statement fails.
     pub(super) const fn plain(&self) -> &DatabaseTransaction {
         &self.tx
     }
 
-    /// The handle for this statement. The caller notes its failure.
+    /// Returns the handle for `sql`, and first sets the guard if `sql` is not plain. The caller must record whether
+    /// `sql` fails.
     pub(super) async fn for_statement(&self, sql: &str) -> Result<&DatabaseTransaction, DbErr> {
         if is_plain(sql) {
             return Ok(&self.tx);
@@ -72,37 +86,47 @@ impl LazyGuard {
         self.guarded().await
     }
 
-    /// The handle for any statement, and for nested transactions.
+    /// Sets the guard, and returns the handle for any statement or nested transaction.
     pub(super) async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.was_needed.store(true, SeqCst);
         let set = || async {
             if !self.is_lent.load(SeqCst) {
                 self.tx.execute_unprepared(guard::SAVEPOINT).await?;
             }
-            // A concurrent future can have got the handle meanwhile, and can have been first.
-            Ok::<_, DbErr>(!self.is_lent.load(SeqCst))
+            // A concurrent future can have borrowed the handle meanwhile, and have used it before the savepoint.
+            let state = if self.is_lent.load(SeqCst) {
+                GuardState::TooLate
+            } else {
+                GuardState::Set
+            };
+            Ok::<_, DbErr>(state)
         };
-        self.is_guarded.get_or_try_init(set).await?;
+        self.guard.get_or_try_init(set).await?;
         Ok(&self.tx)
     }
 
-    /// The handle for code that reports nothing.
+    /// Returns the handle for code whose statements outbox cannot see. The store's later transactions get their guard
+    /// at once.
     pub(super) fn lend(&self) -> &DatabaseTransaction {
         self.is_lent.store(true, SeqCst);
         self.store.inner.has_lent_handle.store(true, SeqCst);
         &self.tx
     }
 
+    /// Returns whether the transaction has run only plain statements, all of which outbox has seen.
     pub(super) fn coverage(&self) -> Coverage {
-        match self.is_lent.load(SeqCst) || self.was_needed.load(SeqCst) {
-            true => Coverage::Partial,
-            false => Coverage::Complete,
+        if self.is_lent.load(SeqCst) || self.was_needed.load(SeqCst) {
+            Coverage::Partial
+        } else {
+            Coverage::Complete
         }
     }
 
-    /// `None` if the transaction has a guard. `seen` is the history of the statements that were seen.
-    fn history(&self, seen: TransactionHistory) -> Option<TransactionHistory> {
-        if self.is_guarded.get() == Some(&true) {
+    /// Returns what is known about a transaction without a guard. `None` if the transaction has a guard.
+    ///
+    /// `seen` describes the statements that have passed through outbox.
+    fn unguarded_history(&self, seen: TransactionHistory) -> Option<TransactionHistory> {
+        if self.guard.get() == Some(&GuardState::Set) {
             None
         } else if self.is_lent.load(SeqCst) {
             Some(TransactionHistory::Lent)
@@ -112,7 +136,7 @@ impl LazyGuard {
     }
 
     pub(super) async fn commit(self, seen: TransactionHistory) -> Result<(), StoreError> {
-        let Some(history) = self.history(seen) else {
+        let Some(history) = self.unguarded_history(seen) else {
             return self.store.commit(self.tx).await;
         };
         let commit = unguarded::commit(&self.store.connections, self.tx, history);
@@ -120,7 +144,7 @@ impl LazyGuard {
     }
 
     pub(super) async fn rollback(self, seen: TransactionHistory) -> Result<(), StoreError> {
-        let Some(history) = self.history(seen) else {
+        let Some(history) = self.unguarded_history(seen) else {
             return self.store.rollback(self.tx).await;
         };
         self.store

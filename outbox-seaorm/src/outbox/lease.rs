@@ -1,4 +1,12 @@
-//! The lease that makes one relay the leader. A transfer into a queue has one, too.
+//! Takes, renews and releases leases. A lease makes one relay the leader, or lets one process transfer messages into a
+//! queue.
+//!
+//! | the row of a lease | state |
+//! |---|---|
+//! | is missing, or has no `owner` | free: never taken, or released |
+//! | has a `leased_until` in the past | free, but the owner can still renew the lease until another process takes it |
+//! | has a `leased_until` more than twice its length ahead | free: the database's clock has jumped back |
+//! | any other | taken |
 
 use std::time::Duration;
 
@@ -18,15 +26,18 @@ use crate::{
         dialect::{binds, padded},
         error::refused,
     },
+    store::{CaughtUpLease, Renewal},
 };
 
 pub(super) const ACQUIRE: &str = "take a lease";
 const RENEW: &str = "renew a lease";
 const RELEASE: &str = "release a lease";
 
-/// The condition that a lease can be taken.
+/// Returns the condition that a lease can be taken.
 fn free(store: &SeaOrm) -> String {
     let now = store.now();
+    // A lease that ends more than twice its length ahead was written before the clock jumped back. The unit is
+    // microseconds.
     let far = store.dialect().add_micros(&now, "(2000 * lease_ms)");
     format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
 }
@@ -48,8 +59,10 @@ pub(crate) async fn is_taken(
     Ok((owned.row.is_some(), owned.read_at))
 }
 
-/// Looks first, so that the standbys write nothing. What is taken is decided by the
-/// conditional UPDATE, or by the primary key if there is no row yet.
+/// Tries to take the lease `target` for `owner`, and returns whether `owner` now has the lease.
+///
+/// The function reads the row first, so that standbys write nothing. If several processes find the lease free, the
+/// conditional UPDATE chooses one of them. If the row is missing, the primary key does.
 pub(crate) async fn acquire(
     store: &SeaOrm,
     target: &str,
@@ -62,13 +75,14 @@ pub(crate) async fn acquire(
 
     let sql =
         format!("SELECT CASE WHEN {free} THEN 1 ELSE 0 END AS free FROM {lease} WHERE name = ?");
-    let seen = store
+    let is_free = store
         .fetch_one(ACQUIRE, store.sql(&sql, vec![target.into()]), |row| {
             row.get("free")
         })
         .await?;
     let length_ms = i64::try_from(length.as_millis()).unwrap_or(i64::MAX / 2000);
-    match seen {
+    match is_free {
+        // The row is missing.
         None => {
             let until = store.later();
             let sql = format!(
@@ -93,7 +107,8 @@ pub(crate) async fn acquire(
         Some(false) => return Ok(false),
     }
     let until = store.later();
-    // These statements may run twice if a connection is lost.
+    // After a lost connection, the INSERT or this UPDATE can run twice. `OR owner = ?` recognises a first run that has
+    // succeeded.
     let sql = format!(
         "UPDATE {lease} SET owner = ?, leased_until = {until}, lease_ms = ?, holder = ?, taken_at = {now}, per_minute = 0, \
          first_seq = 0 WHERE name = ? AND ({free} OR owner = ?)"
@@ -110,10 +125,14 @@ pub(crate) async fn acquire(
     Ok(done.rows_affected() > 0)
 }
 
-/// A lease that ran out and that nobody has taken may be renewed: nothing happened meanwhile.
+/// Returns the UPDATE that renews `lease`. It changes no row if another process has taken the lease.
 ///
-/// `caught_up` counts that the source of a transfer had no more messages.
-pub(super) fn renewal(store: &SeaOrm, lease: &Lease, caught_up: bool) -> Statement {
+/// An expired lease can still be renewed if no other process has taken it, because no other leader has acted meanwhile.
+pub(super) fn renew_statement(store: &SeaOrm, lease: &Lease, renewal: Renewal) -> Statement {
+    let times_caught_up: i64 = match renewal {
+        Renewal::Plain => 0,
+        Renewal::CaughtUp => 1,
+    };
     let sql = format!(
         "UPDATE {} SET leased_until = {}, per_minute = ?, first_seq = ?, times_caught_up = times_caught_up + ? \
          WHERE name = ? AND owner = ?",
@@ -124,53 +143,58 @@ pub(super) fn renewal(store: &SeaOrm, lease: &Lease, caught_up: bool) -> Stateme
         duration_micros(lease.length).into(),
         i64::from(lease.per_minute).into(),
         lease.first_seq.into(),
-        i64::from(caught_up).into(),
+        times_caught_up.into(),
         lease.target.as_str().into(),
         lease.owner.into(),
     ];
     store.sql(&sql, values)
 }
 
+/// Renews `lease`. Fails with [`Fenced`](StoreErrorKind::Fenced) if another process has taken the lease.
 pub(crate) async fn renew(
     store: &SeaOrm,
     lease: &Lease,
-    caught_up: bool,
+    renewal: Renewal,
 ) -> Result<(), StoreError> {
-    match store
-        .execute(RENEW, renewal(store, lease, caught_up))
-        .await?
-        .rows_affected()
-    {
-        0 => Err(lost(RENEW)),
-        _ => Ok(()),
+    let done = store
+        .execute(RENEW, renew_statement(store, lease, renewal))
+        .await?;
+    if done.rows_affected() == 0 {
+        return Err(lost(RENEW));
     }
+    Ok(())
 }
 
 /// Renews the lease of a transfer whose source has no more messages, and counts that. Concurrent calls share a statement.
 pub(crate) async fn renew_caught_up(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
     const LEASES: usize = 128;
     const PAUSE: Duration = Duration::from_millis(20);
-    let renewals = || Batches::new(LEASES, PAUSE, renew_all);
-    let renewals = store.inner.renewals.get_or_init(renewals);
-    match renewals.ask((store.clone(), lease.clone())).await {
+    let new_batches = || Batches::new(LEASES, PAUSE, renew_all);
+    let renewals = store.inner.renewals.get_or_init(new_batches);
+    let request = CaughtUpLease {
+        store: store.clone(),
+        lease: lease.clone(),
+    };
+    match renewals.ask(request).await {
         Some(true) => Ok(()),
-        // Finds out whether this lease has failed, and why. It must not be counted twice.
-        Some(false) => renew(store, lease, false).await,
-        None => renew(store, lease, true).await,
+        // The shared statement has failed, or has missed some lease. A separate renewal shows whether this lease is
+        // lost. That renewal is plain, because the shared statement may have counted this lease already.
+        Some(false) => renew(store, lease, Renewal::Plain).await,
+        None => renew(store, lease, Renewal::CaughtUp).await,
     }
 }
 
-/// Each result says whether all leases were renewed.
-async fn renew_all(leases: Vec<(SeaOrm, Lease)>) -> Vec<bool> {
-    let Some((store, _)) = leases.first() else {
+/// Renews several leases with one statement. All results are equal, and say whether every lease was renewed.
+async fn renew_all(leases: Vec<CaughtUpLease>) -> Vec<bool> {
+    let Some(CaughtUpLease { store, .. }) = leases.first() else {
         return Vec::new();
     };
     let mut values: Vec<Value> = padded(&leases)
-        .map(|(_, it)| it.target.as_str().into())
+        .map(|request| request.lease.target.as_str().into())
         .collect();
     let list = binds(values.len());
-    // No two leases have the same owner, so two lists are as exact as pairs.
-    values.extend(padded(&leases).map(|(_, it)| Value::from(it.owner)));
+    // No two leases have the same owner, so a list of names and a list of owners match the same rows as a list of pairs.
+    values.extend(padded(&leases).map(|request| Value::from(request.lease.owner)));
     let sql = format!(
         "UPDATE {}{} SET leased_until = {}, times_caught_up = times_caught_up + 1 WHERE name IN ({list}) AND owner IN ({list})",
         store.tables().lease,
@@ -180,7 +204,8 @@ async fn renew_all(leases: Vec<(SeaOrm, Lease)>) -> Vec<bool> {
             .add_micros(&store.now(), "(1000 * lease_ms)")
     );
     let done = store.execute(RENEW, store.sql(&sql, values)).await;
-    vec![done.is_ok_and(|done| done.rows_affected() == leases.len() as u64); leases.len()]
+    let all_renewed = done.is_ok_and(|done| done.rows_affected() == leases.len() as u64);
+    vec![all_renewed; leases.len()]
 }
 
 pub(super) fn lost(operation: &'static str) -> StoreError {
@@ -191,6 +216,7 @@ pub(super) fn lost(operation: &'static str) -> StoreError {
     )
 }
 
+/// Frees `lease`, so that a standby need not wait until the lease expires.
 pub(super) async fn release(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
     let sql = format!(
         "UPDATE {} SET owner = NULL, leased_until = {} WHERE name = ? AND owner = ?",

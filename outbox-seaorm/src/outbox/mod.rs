@@ -1,7 +1,15 @@
-//! The outbox: writing events, and the statements of the relay.
+//! Implements the outbox: publishers write events, and the relay reads, deletes and moves them.
+//!
+//! | step | files |
+//! |---|---|
+//! | A publisher begins a transaction, and writes events | `transaction`, `lazy_guard`, `publishing`, `insert` |
+//! | A publisher sets or cancels a delayed event | `timers`, `timer_names`, `timer_lock`, `schedules` |
+//! | A relay becomes the leader | `lease`, `fencing` |
+//! | The leader reads rows, and deletes or keeps the confirmed ones | `read`, `low_watermark`, `replicated`, `confirmed` |
+//! | The leader moves rows to the held table, and back | `hold`, `requeue`, `reinsert`, `timer_claims` |
+//! | Operators and health checks read the tables | `backlog`, `held` |
 
 pub(crate) mod backlog;
-mod claim;
 mod confirmed;
 mod fencing;
 pub(crate) mod held;
@@ -19,8 +27,9 @@ mod replicated;
 mod requeue;
 pub(crate) mod rows;
 pub(crate) mod schedules;
+mod timer_claims;
+mod timer_lock;
 pub(crate) mod timer_names;
-mod timer_turns;
 mod timers;
 pub(crate) mod transaction;
 
@@ -38,7 +47,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::{SeaOrm, queue};
+use crate::{SeaOrm, queue, store::Renewal};
 
 pub(crate) use read::select;
 
@@ -48,7 +57,7 @@ impl RelayStore for SeaOrm {
     async fn read(&self, target: &str, query: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError> {
         let rows = select(self, target, query).await?;
         #[cfg(feature = "replication")]
-        let rows = self.compare(target, query, rows).await?;
+        let rows = self.reconcile_with_feed(target, query, rows).await?;
         Ok(rows)
     }
 
@@ -106,7 +115,7 @@ impl RelayStore for SeaOrm {
         from: &HeldFrom,
         limit: u32,
     ) -> Result<Vec<HeldSummary>, StoreError> {
-        requeue::from(self, target, from, limit).await
+        requeue::blocking_from(self, target, from, limit).await
     }
 
     async fn lowest_held(
@@ -114,7 +123,7 @@ impl RelayStore for SeaOrm {
         target: &str,
         keys: &[&str],
     ) -> Result<Vec<(String, i64)>, StoreError> {
-        requeue::lowest(self, target, keys).await
+        requeue::lowest_blocking(self, target, keys).await
     }
 
     async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError> {
@@ -135,12 +144,13 @@ impl RelayStore for SeaOrm {
         owner: Uuid,
         length: Duration,
     ) -> Result<bool, StoreError> {
+        // Only a relay's lease must be that of a known target. The leases of transfers have other names.
         self.outbox(target, lease::ACQUIRE)?;
         lease::acquire(self, target, owner, length).await
     }
 
     async fn renew(&self, lease: &Lease) -> Result<(), StoreError> {
-        lease::renew(self, lease, false).await
+        lease::renew(self, lease, Renewal::Plain).await
     }
 
     async fn release(&self, lease: &Lease) -> Result<(), StoreError> {

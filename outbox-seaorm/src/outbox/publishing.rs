@@ -1,4 +1,4 @@
-//! Writing events in transactions, and what else each process asks of its store.
+//! Implements [`Store`], the trait that each process needs: transactions, writing events, and checks of the database.
 
 use std::{convert::Infallible, error::Error, time::Duration};
 
@@ -10,7 +10,10 @@ use outbox_core::{
 };
 use sea_orm::DatabaseTransaction;
 
-use super::{insert, timers::Timers};
+use super::{
+    insert,
+    timers::{EarlierEvent, Timers},
+};
 use crate::{
     db::{
         error::{self, failed, overdue, refused},
@@ -20,6 +23,9 @@ use crate::{
     schema::migrate,
     store::SeaOrm,
 };
+
+const WRITE: &str = "write events";
+const CANCEL: &str = "cancel a delayed event";
 
 #[async_trait]
 #[doc(hidden)]
@@ -40,11 +46,12 @@ impl Store for SeaOrm {
         target: &str,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
-        self.check_connection("write events")?;
-        // On MySQL, the answer may never come after a statement that was cancelled.
+        self.check_connection(WRITE)?;
+        // The wait is limited, because on MySQL a connection may never answer again after the caller has cancelled a
+        // statement.
         let insert = insert::insert(self, tx, target, records);
         let done = self.connections.bounded(Duration::ZERO, insert).await;
-        done.unwrap_or_else(|| Err(overdue("write events")))
+        done.unwrap_or_else(|| Err(overdue(WRITE)))
     }
 
     async fn insert_returning(
@@ -53,10 +60,10 @@ impl Store for SeaOrm {
         target: &str,
         record: &OutboxRecord,
     ) -> Result<Option<OutboxRow>, StoreError> {
-        self.check_connection("write events")?;
+        self.check_connection(WRITE)?;
         let insert = insert::insert_returning(self, tx, target, record);
         let done = self.connections.bounded(Duration::ZERO, insert).await;
-        done.unwrap_or_else(|| Err(overdue("write events")))
+        done.unwrap_or_else(|| Err(overdue(WRITE)))
     }
 
     async fn set_timer(
@@ -65,12 +72,11 @@ impl Store for SeaOrm {
         targets: &[&str],
         record: &OutboxRecord,
     ) -> Result<(), StoreError> {
-        self.check_connection("write events")?;
+        self.check_connection(WRITE)?;
         let timers = Timers::new(self, tx)?;
-        let set: BoxFuture<'_, _> = Box::pin(timers.set(targets, record, true));
+        let set: BoxFuture<'_, _> = Box::pin(timers.set(targets, record, EarlierEvent::Cancel));
         let done = self.connections.bounded(Duration::ZERO, set).await;
-        done.unwrap_or_else(|| Err(overdue("write events")))
-            .map(drop)
+        done.unwrap_or_else(|| Err(overdue(WRITE))).map(drop)
     }
 
     async fn cancel_timer(
@@ -78,17 +84,18 @@ impl Store for SeaOrm {
         tx: &DatabaseTransaction,
         timer: &TimerRef,
     ) -> Result<Cancellation, StoreError> {
-        self.check_connection("cancel a delayed event")?;
+        self.check_connection(CANCEL)?;
         let timers = Timers::new(self, tx)?;
         let cancel: BoxFuture<'_, _> = Box::pin(timers.cancel(timer));
         let done = self.connections.bounded(Duration::ZERO, cancel).await;
-        done.unwrap_or_else(|| Err(overdue("cancel a delayed event")))
+        done.unwrap_or_else(|| Err(overdue(CANCEL)))
     }
 
     async fn begin(&self, pool: PoolKind) -> Result<DatabaseTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
         if pool != PoolKind::Consumer {
-            let (db, guard) = (self.connections.user().clone(), self.dialect().guard(false));
+            let db = self.connections.user().clone();
+            let guard = self.dialect().guard(false);
             return self
                 .in_turn(move || guard::begin(db.clone(), Some(guard)))
                 .await;
@@ -117,6 +124,7 @@ impl Store for SeaOrm {
         const TIMEOUT: Duration = Duration::from_secs(5);
         const OPERATION: &str = "reach the database";
         let connections = &self.connections;
+        // Without a connection for the monitor, the ping is an ordinary query.
         if connections.shared() || !self.dialect().has_server() {
             let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
             return match tokio::time::timeout(TIMEOUT, answer).await {
@@ -149,8 +157,9 @@ impl Store for SeaOrm {
     async fn check_schema(&self) -> Result<(), StoreError> {
         let connections = &self.connections;
         let check = migrate::check(self);
-        let checked = connections.bounded(connections.acquire_timeout(), check);
-        let checked = checked.await;
+        let checked = connections
+            .bounded(connections.acquire_timeout(), check)
+            .await;
         checked.unwrap_or_else(|| Err(overdue("check the tables")))
     }
 }

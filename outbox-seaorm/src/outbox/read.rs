@@ -1,4 +1,4 @@
-//! Reading rows, and deleting those that the broker acknowledged.
+//! Reads the outbox for the relay, and deletes the rows that the broker has confirmed.
 
 use outbox_core::{
     error::StoreError,
@@ -11,7 +11,9 @@ use crate::{SeaOrm, db::rows::Row};
 const READ: &str = "read the outbox";
 const SETTLE: &str = "delete published rows";
 
-/// A single statement has one snapshot, with any isolation level.
+/// Returns the next rows of the outbox, ordered by `seq`.
+///
+/// The read needs no transaction, because a single statement sees one snapshot at any isolation level.
 pub(crate) async fn select(
     store: &SeaOrm,
     target: &str,
@@ -20,16 +22,18 @@ pub(crate) async fn select(
     if query.limit == 0 {
         return Ok(Vec::new());
     }
-    let statement = store
-        .dialect()
-        .read_outbox(store.outbox(target, READ)?, query);
-    let rows = store.query(READ, statement).await?;
-    let mut rows: Vec<_> = rows.iter().map(Row).map(rows::outbox).collect();
-    // They mostly are; where the database would have to sort them, payloads would go through the sort.
+    let table = store.outbox(target, READ)?;
+    let found = store
+        .query(READ, store.dialect().read_outbox(table, query))
+        .await?;
+    let mut rows: Vec<_> = found.iter().map(Row).map(rows::outbox).collect();
+    // The queries of MySQL and SQLite have no final `ORDER BY`, because the database would copy the payloads through
+    // its sort.
     rows.sort_by_key(|row| row.seq);
     Ok(rows)
 }
 
+/// Deletes confirmed rows from the outbox. Returns how many of the rows were still there.
 pub(super) async fn settle(
     store: &SeaOrm,
     target: &str,

@@ -1,11 +1,12 @@
-//! Moving rows of other tables back to the outbox.
+//! Moves held or kept events back to the outbox. An event gets its old `seq` if possible, and so keeps its place in the
+//! order.
 
 use std::collections::HashSet;
 
 use outbox_core::{error::StoreError, store::Lease};
 use sea_orm::Value;
 
-use super::{claim::claim, low_watermark::last_number};
+use super::{low_watermark::last_number, timer_claims::claim};
 use crate::{
     SeaOrm,
     db::{
@@ -15,26 +16,36 @@ use crate::{
     },
 };
 
-/// Where rows come from.
+/// The table from which rows return, and the way to copy them.
 pub(super) struct Origin<'a> {
     pub(super) table: &'a Table,
-    /// The columns of the outbox that they fill, without the number, and what they are filled with.
+    /// The columns of the outbox to fill, without `seq`.
     pub(super) columns: String,
+    /// The expressions for `columns`, over a row of `table`.
     pub(super) values: String,
-    /// The order of rows that get new numbers.
+    /// The `ORDER BY` for the rows that get a new `seq`.
     pub(super) order: &'static str,
-    /// The rows that are scheduled events. They move only if they can be [claimed](claim).
+    /// The ids of the rows that are scheduled events. Such a row moves only if it can be [claimed](claim).
     pub(super) scheduled: Vec<i64>,
 }
 
-/// Moves rows, given by their ids and old numbers, all or none. They get their old numbers, or new ones if they have none
-/// or if the old ones were handed out again.
+/// A row that returns to the outbox.
+#[derive(Clone, Copy)]
+pub(super) struct ReturningRow {
+    /// The row's id in the origin's table.
+    pub(super) id: i64,
+    /// The `seq` that the event had in the outbox. `None` if the event is to get a new one.
+    pub(super) old_seq: Option<i64>,
+}
+
+/// Moves `rows` to the outbox in one fenced transaction. A row gets a new `seq` if it has no old one, or if the old one
+/// is in use.
 pub(super) async fn reinsert(
     store: &SeaOrm,
     operation: &'static str,
     lease: &Lease,
     origin: &Origin<'_>,
-    rows: &[(i64, Option<i64>)],
+    rows: &[ReturningRow],
 ) -> Result<(), StoreError> {
     let table = store.outbox(&lease.target, operation)?;
     let Origin {
@@ -45,40 +56,40 @@ pub(super) async fn reinsert(
         scheduled,
     } = origin;
     let index = store.dialect().by_primary_key();
-    // After a table was emptied together with its sequence, writers would get the old numbers, too.
-    let last = last_number(store, table, operation).await?;
+    // If the sequence was reset, it will generate the numbers above its last one again. So a row cannot get such a number.
+    let last_generated = last_number(store, table, operation).await?;
     let mut tx = SystemTransaction::fenced(store, operation, lease).await?;
     let claimed = claim(&tx, &lease.target, scheduled).await?;
     let mut rows = rows.to_vec();
-    rows.retain(|row| claimed.contains(&row.0) || !scheduled.contains(&row.0));
+    rows.retain(|row| claimed.contains(&row.id) || !scheduled.contains(&row.id));
     for chunk in rows.chunks(512) {
-        let mut taken = taken(store, &tx, table, chunk).await?;
-        let mut keeps = |row: &&(i64, Option<i64>)| {
-            let mut free = |seq| last.is_none_or(|last| seq <= last) && taken.insert(seq);
-            row.1.is_some_and(&mut free)
-        };
-        let (numbered, others): (Vec<_>, Vec<_>) = chunk.iter().partition(&mut keeps);
-        let ids = |rows: &[&(i64, Option<i64>)]| -> (String, Vec<Value>) {
-            let ids: Vec<Value> = padded(rows).map(|row| row.0.into()).collect();
-            (binds(ids.len()), ids)
-        };
+        let mut in_use = seqs_in_use(store, &tx, table, chunk).await?;
+        // Two rows of the chunk can have the same old `seq`. The first one reserves it.
+        let mut reserve = |seq| last_generated.is_none_or(|last| seq <= last) && in_use.insert(seq);
+        let (with_old_seq, with_new_seq): (Vec<ReturningRow>, Vec<ReturningRow>) = chunk
+            .iter()
+            .partition(|row| row.old_seq.is_some_and(&mut reserve));
         let mut copied = 0;
-        if !numbered.is_empty() {
-            let (list, ids) = ids(&numbered);
+        if !with_old_seq.is_empty() {
+            let ids = id_parameters(&with_old_seq);
+            let list = binds(ids.len());
             let sql = format!(
-                "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY seq",
+                "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from}{index} \
+                 WHERE id IN ({list}) ORDER BY seq",
                 store.dialect().explicit_seq_clause(),
             );
             copied += tx.execute(store.sql(&sql, ids)).await?;
         }
-        if !others.is_empty() {
-            let (list, ids) = ids(&others);
+        if !with_new_seq.is_empty() {
+            let ids = id_parameters(&with_new_seq);
+            let list = binds(ids.len());
             let sql = format!(
                 "INSERT INTO {table} ({columns}) SELECT {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY {order}"
             );
             copied += tx.execute(store.sql(&sql, ids)).await?;
         }
-        let (list, ids) = ids(&chunk.iter().collect::<Vec<_>>());
+        let ids = id_parameters(chunk);
+        let list = binds(ids.len());
         let sql = store.dialect().delete_by_ids(from, &list, "target <> ''");
         let deleted = tx.execute(store.sql(&sql, ids)).await?;
         tx = tx.all_moved(chunk.len() as u64, copied, deleted).await?;
@@ -86,16 +97,21 @@ pub(super) async fn reinsert(
     tx.commit().await
 }
 
-/// The old numbers that other rows have meanwhile.
-async fn taken(
+/// Returns the ids of `rows`, as the parameters of an `IN` list.
+fn id_parameters(rows: &[ReturningRow]) -> Vec<Value> {
+    padded(rows).map(|row| row.id.into()).collect()
+}
+
+/// Returns the old `seq`s of `rows` that other rows of the outbox `table` have by now.
+async fn seqs_in_use(
     store: &SeaOrm,
     tx: &SystemTransaction<'_>,
     table: &Table,
-    rows: &[(i64, Option<i64>)],
+    rows: &[ReturningRow],
 ) -> Result<HashSet<i64>, StoreError> {
     let numbers: Vec<Value> = rows
         .iter()
-        .filter_map(|row| row.1)
+        .filter_map(|row| row.old_seq)
         .map(Value::from)
         .collect();
     if numbers.is_empty() {

@@ -8,24 +8,40 @@ use outbox_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::replication::{
-    feed::{Feed, Snapshot},
-    stream::{self, Outbox},
+use crate::{
+    SeaOrm,
+    db::error::refused,
+    outbox::select,
+    replication::{
+        feed::{Feed, FeedStatus, Snapshot},
+        stream::{self, ReplicatedOutbox},
+    },
 };
-use crate::{SeaOrm, db::error::refused, outbox::select};
 
 const PREPARE: &str = "prepare logical replication";
 const SNAPSHOT: &str = "read the current snapshot";
-/// How often it is looked whether a commit can be seen, before the relay reads the table, and the pause in between.
-const LOOKS: u32 = 30;
-const AT_ONCE: u32 = 5;
+/// How often the relay checks whether a received commit is visible, before it reads the table instead.
+const VISIBILITY_CHECKS: u32 = 30;
+/// The index of the last check after which the relay does not pause. Most commits are visible by then.
+const LAST_CHECK_WITHOUT_PAUSE: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
+/// The state of a feed at the time at which the relay has read the table.
+struct FeedAtRead {
+    /// The number of the replication stream.
+    stream: u64,
+    /// How often the feed had dropped its rows.
+    drops: u32,
+    /// Whether the relay must read the table to its end before it can use the feed.
+    is_behind: bool,
+}
+
 impl SeaOrm {
-    /// Rows that the stream has delivered; `None` if the table is to be read.
+    /// Returns the next rows that the replication stream has delivered. `None` if the relay must read the table.
     ///
-    /// The stream tells of a commit when it is on the disk. Others see its rows a moment later, or when a synchronous standby
-    /// has them. Until then the rows wait here: a handler must find what its event tells of.
+    /// The stream reports a commit when the commit is on the disk. Other sessions see its rows a moment later, or only
+    /// when a synchronous standby has them. The rows wait here until then, so that a handler finds the data that its
+    /// event refers to.
     pub(crate) async fn take_received(
         &self,
         target: &str,
@@ -33,16 +49,16 @@ impl SeaOrm {
         max_bytes: usize,
     ) -> Result<Option<Vec<OutboxRow>>, StoreError> {
         let feeds = &self.inner.replication.feeds;
-        for look in 0..LOOKS {
-            let waiting = {
+        for check in 0..VISIBILITY_CHECKS {
+            let status = {
                 let mut open = feeds.lock();
-                open.asked = Some(Instant::now());
-                open.feeds.get(target).and_then(Feed::is_waiting)
+                open.last_used = Some(Instant::now());
+                open.feeds.get(target).map(Feed::status)
             };
-            match waiting {
-                None => return Ok(None),
-                Some(false) => return Ok(Some(Vec::new())),
-                Some(true) => {}
+            match status {
+                None | Some(FeedStatus::Behind) => return Ok(None),
+                Some(FeedStatus::Empty) => return Ok(Some(Vec::new())),
+                Some(FeedStatus::HasRows) => {}
             }
             let visible = self.snapshot().await?;
             let mut rows = None;
@@ -52,17 +68,18 @@ impl SeaOrm {
             if rows.as_ref().is_none_or(|rows| !rows.is_empty()) {
                 return Ok(rows);
             }
-            // Most commits can be seen at once.
-            if look > AT_ONCE {
+            if check > LAST_CHECK_WITHOUT_PAUSE {
                 sleep(PAUSE).await;
             }
         }
         Ok(None)
     }
 
-    /// Compares rows that were read from the table with the stream, so that none comes twice. If the table is empty for the
-    /// relay, the stream takes over.
-    pub(crate) async fn compare(
+    /// Records in the feed that the relay has read `rows` from the table, so that the feed does not deliver them again.
+    ///
+    /// If `rows` is empty, the relay has caught up. This method then opens the replication stream, or lets the feed
+    /// take over.
+    pub(crate) async fn reconcile_with_feed(
         &self,
         target: &str,
         query: &ReadQuery,
@@ -72,35 +89,40 @@ impl SeaOrm {
         if replication.source.is_none() {
             return Ok(rows);
         }
-        // The stream, how often its changes were dropped, and whether the relay is behind it.
-        let state = {
+        let at_read = {
             let mut open = replication.feeds.lock();
-            open.asked = Some(Instant::now());
+            open.last_used = Some(Instant::now());
             let stream = open.stream;
             open.feeds.get_mut(target).map(|feed| {
                 if query.all {
                     feed.fall_behind();
                 }
-                let behind = feed.read(&rows);
-                (stream, feed.drops(), behind)
+                let is_behind = feed.record_table_read(&rows);
+                FeedAtRead {
+                    stream,
+                    drops: feed.drops(),
+                    is_behind,
+                }
             })
         };
-        let Some((stream, drops, behind)) = state else {
+        let Some(at_read) = at_read else {
             if rows.is_empty() {
                 self.open_stream().await;
             }
             return Ok(rows);
         };
-        if !behind || !rows.is_empty() {
+        if !at_read.is_behind || !rows.is_empty() {
             return Ok(rows);
         }
+        // If a read after this snapshot finds nothing, the relay has all rows that the snapshot sees. The feed has all
+        // others, unless the stream was replaced or the feed has dropped rows meanwhile.
         let snapshot = self.snapshot().await?;
         let rows = select(self, target, query).await?;
         if rows.is_empty() {
             let mut open = replication.feeds.lock();
-            if open.stream == stream
+            if open.stream == at_read.stream
                 && let Some(feed) = open.feeds.get_mut(target)
-                && feed.drops() == drops
+                && feed.drops() == at_read.drops
             {
                 feed.catch_up(snapshot);
             }
@@ -126,17 +148,16 @@ impl SeaOrm {
     /// Opens a stream in the background, unless one is open or has just ended.
     async fn open_stream(&self) {
         let replication = &self.inner.replication;
-        let Some(source) = replication
-            .source
-            .as_ref()
-            .filter(|_| !replication.has_stream())
-        else {
+        let Some(source) = &replication.source else {
             return;
         };
+        if replication.has_stream() {
+            return;
+        }
         let outboxes = match self.publications().await {
             Ok(outboxes) => outboxes,
             Err(error) => {
-                // The cause has the statement that an operator can run.
+                // The warning includes the cause, whose text has the `CREATE PUBLICATION` that an operator can run.
                 match std::error::Error::source(&error) {
                     Some(cause) => stream::warn(&format!("{error}: {cause}")),
                     None => stream::warn(&error),
@@ -145,8 +166,10 @@ impl SeaOrm {
                 Vec::new()
             }
         };
-        let (source, feeds) = (source.clone(), Arc::clone(&replication.feeds));
+        let source = source.clone();
+        let feeds = Arc::clone(&replication.feeds);
         let wake = self.inner.notifier.waker();
+        // The task is spawned even after a failure, because the pause before the next attempt counts from the task's start.
         let task = tokio::spawn(async move {
             if !outboxes.is_empty() {
                 stream::follow(&source, &outboxes, &feeds, &wake).await;
@@ -155,14 +178,15 @@ impl SeaOrm {
         replication.started(task);
     }
 
-    /// The publication of each outbox, named after the table's id, which no other table has. Creates those that are missing.
-    async fn publications(&self) -> Result<Vec<Outbox>, StoreError> {
+    /// Returns the publication of each outbox, and creates the missing ones. A publication is named after its table's
+    /// unique OID.
+    async fn publications(&self) -> Result<Vec<ReplicatedOutbox>, StoreError> {
         let mut outboxes = Vec::new();
         for (target, table) in self.tables().outboxes() {
             let sql = "SELECT t.id, EXISTS(SELECT FROM pg_publication WHERE pubname = 'outbox_' || t.id)::int AS published \
                        FROM (SELECT to_regclass(?)::oid::bigint AS id) AS t WHERE t.id IS NOT NULL";
-            let found = self.sql(sql, vec![table.to_string().into()]);
-            let found = self.fetch_one(PREPARE, found, |row| {
+            let query = self.sql(sql, vec![table.to_string().into()]);
+            let found = self.fetch_one(PREPARE, query, |row| {
                 Ok((row.get::<i64>("id")?, row.get::<bool>("published")?))
             });
             let Some((id, exists)) = found.await? else {
@@ -179,7 +203,7 @@ impl SeaOrm {
                     refused(error.kind(), PREPARE, message)
                 })?;
             }
-            outboxes.push(Outbox {
+            outboxes.push(ReplicatedOutbox {
                 id: u32::try_from(id).unwrap_or_default(),
                 target: target.to_owned(),
                 publication,

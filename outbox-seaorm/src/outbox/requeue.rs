@@ -1,4 +1,4 @@
-//! Finding the held rows that may come back to the outbox, and moving them there.
+//! Finds the held rows that may return to the outbox, and moves them there.
 
 use outbox_core::{
     error::StoreError,
@@ -7,7 +7,7 @@ use outbox_core::{
 use sea_orm::{DbErr, Value};
 
 use super::{
-    reinsert::{Origin, reinsert},
+    reinsert::{Origin, ReturningRow, reinsert},
     rows::reason,
 };
 use crate::{
@@ -20,16 +20,17 @@ use crate::{
 };
 
 const REQUEUE: &str = "return held rows to the outbox";
-/// The reasons of held events that return at their time.
+/// The reasons of the held events that return to the outbox at their due time.
 pub(super) const TIMED: [&str; 2] = ["retrying", "scheduled"];
 
 const DUE: &str = "look for held rows that are due";
 const WALK: &str = "look through the held rows";
 const LOWEST: &str = "look for earlier rows that are held";
 
-/// The columns that [`head`] reads.
+/// Returns the columns that [`summary`] reads.
 fn columns(store: &SeaOrm) -> String {
-    let (size, now) = (store.dialect().payload_size(), store.now());
+    let size = store.dialect().payload_size();
+    let now = store.now();
     format!(
         "id, seq, blocks_key, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
          CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
@@ -37,14 +38,13 @@ fn columns(store: &SeaOrm) -> String {
     )
 }
 
-fn head(row: Row<'_>) -> Result<HeldSummary, DbErr> {
+fn summary(row: Row<'_>) -> Result<HeldSummary, DbErr> {
+    let blocks_key: bool = row.get("blocks_key")?;
     Ok(HeldSummary {
         id: row.get("id")?,
-        // Later events of its key may have passed the row, so it returns with a new number.
-        seq: match row.get("blocks_key")? {
-            true => row.get("seq")?,
-            false => None,
-        },
+        // If the row has not blocked its key, later events of the key may have passed it. The row then returns with a
+        // new `seq`.
+        seq: if blocks_key { row.get("seq")? } else { None },
         key: row.get("ordering_key")?,
         subject: row.get("subject")?,
         reason: reason(row)?,
@@ -54,20 +54,23 @@ fn head(row: Row<'_>) -> Result<HeldSummary, DbErr> {
     })
 }
 
+/// Returns up to `limit` due retrying rows and up to `limit` due scheduled rows, without those of the subjects in `except`.
 pub(super) async fn due(
     store: &SeaOrm,
     target: &str,
     except: &[String],
     limit: u32,
 ) -> Result<Vec<HeldSummary>, StoreError> {
-    let (columns, held) = (columns(store), &store.tables().held);
+    let columns = columns(store);
+    let held = &store.tables().held;
     let except: Vec<Value> = except
         .iter()
         .map(|subject| subject.as_str().into())
         .collect();
-    let others = match binds(padded(&except).count()) {
-        list if list.is_empty() => String::new(),
-        list => format!("AND subject NOT IN ({list})"),
+    let others = if except.is_empty() {
+        String::new()
+    } else {
+        format!("AND subject NOT IN ({})", binds(padded(&except).count()))
     };
     let select = |reason: &str| {
         format!(
@@ -82,53 +85,60 @@ pub(super) async fn due(
     let parts = TIMED.map(|reason| format!("SELECT * FROM ({}) AS {reason}", select(reason)));
     let both = TIMED.iter().flat_map(|_| values.clone()).collect();
     let statement = store.sql(&parts.join(" UNION ALL "), both);
-    let mut heads = store.fetch(DUE, statement, head).await?;
+    let mut rows = store.fetch(DUE, statement, summary).await?;
     let lock = store.dialect().skip_locked();
-    if lock.is_empty() || !heads.iter().any(is_scheduled) {
-        return Ok(heads);
+    if lock.is_empty() || !rows.iter().any(is_scheduled) {
+        return Ok(rows);
     }
-    // Rows that an open transaction cancels would be found again and again, and would hide the later ones.
+    // The scheduled rows are read again, without the locked ones. Rows that an open transaction is cancelling would
+    // otherwise fill each result, and hide the rows that are due later.
     let tx = SystemTransaction::begin_volatile(store, DUE).await?;
     let unlocked = store.sql(&(select("scheduled") + lock), values);
-    heads.retain(|head| !is_scheduled(head));
-    heads.extend(tx.fetch(unlocked, head).await?);
+    rows.retain(|row| !is_scheduled(row));
+    rows.extend(tx.fetch(unlocked, summary).await?);
     tx.rollback().await;
-    Ok(heads)
+    Ok(rows)
 }
 
-fn is_scheduled(head: &HeldSummary) -> bool {
-    head.reason == HeldReason::Scheduled
+fn is_scheduled(row: &HeldSummary) -> bool {
+    row.reason == HeldReason::Scheduled
 }
 
-pub(super) async fn from(
+/// Returns the next `limit` held rows that have `blocks_key`, in the order of key and `seq`, beginning at `from`.
+pub(super) async fn blocking_from(
     store: &SeaOrm,
     target: &str,
     from: &HeldFrom,
     limit: u32,
 ) -> Result<Vec<HeldSummary>, StoreError> {
-    let (place, order, value) = match from {
-        HeldFrom::Number(seq) => (
-            "ordering_key IS NULL AND seq >= ?".to_owned(),
-            "seq",
-            Value::from(*seq),
-        ),
-        HeldFrom::Key(key) => (
-            format!("ordering_key >= {}", store.dialect().ordering_key("?")),
-            "ordering_key, seq",
-            key.as_str().into(),
-        ),
-    };
+    let start;
+    let order;
+    let value;
+    match from {
+        HeldFrom::Number(seq) => {
+            start = "ordering_key IS NULL AND seq >= ?".to_owned();
+            order = "seq";
+            value = Value::from(*seq);
+        }
+        HeldFrom::Key(key) => {
+            start = format!("ordering_key >= {}", store.dialect().ordering_key("?"));
+            order = "ordering_key, seq";
+            value = Value::from(key.as_str());
+        }
+    }
     let sql = format!(
-        "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {place} ORDER BY {order} LIMIT ?",
+        "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {start} ORDER BY {order} LIMIT ?",
         columns(store),
         store.tables().held
     );
     let values = vec![target.into(), value, i64::from(limit).into()];
-    store.fetch(WALK, store.sql(&sql, values), head).await
+    store.fetch(WALK, store.sql(&sql, values), summary).await
 }
 
-/// One step into an index for each key, however many rows of it are held.
-pub(super) async fn lowest(
+/// Returns, for each of `keys` that is blocked, the lowest `seq` of the held rows that block the key.
+///
+/// The query does one index lookup per key, however many rows of the key are held.
+pub(super) async fn lowest_blocking(
     store: &SeaOrm,
     target: &str,
     keys: &[&str],
@@ -152,6 +162,7 @@ pub(super) async fn lowest(
     Ok(lowest.await?.into_iter().flatten().collect())
 }
 
+/// Moves held rows back to the outbox. A scheduled row stays if a transaction is cancelling it.
 pub(super) async fn requeue(
     store: &SeaOrm,
     lease: &Lease,
@@ -162,15 +173,22 @@ pub(super) async fn requeue(
     let origin = Origin {
         table: &store.tables().held,
         columns: format!("{MESSAGE}, occurred_at, attempts, first_error, service"),
-        // A scheduled row counts as written when it was due: before that it was not late. A recurring event keeps the
-        // time of its period, even if an operator has rescheduled it.
+        // A scheduled event gets its due time as `occurred_at`, so that its delay does not count as the relay's lag. A
+        // recurring event keeps the time of its period, even if an operator has rescheduled it.
         values: format!(
-            "{MESSAGE}, CASE WHEN reason <> 'scheduled' OR SUBSTR(timer_name, 1, {prefix}) = '{SCHEDULE_PREFIX}' THEN occurred_at ELSE due_at END, \
+            "{MESSAGE}, CASE WHEN reason <> 'scheduled' OR SUBSTR(timer_name, 1, {prefix}) = '{SCHEDULE_PREFIX}' \
+             THEN occurred_at ELSE due_at END, \
              attempts, first_error, service"
         ),
         order: "due_at, id",
         scheduled: scheduled.map(|row| row.id).collect(),
     };
-    let rows: Vec<_> = rows.iter().map(|row| (row.id, row.seq)).collect();
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|row| ReturningRow {
+            id: row.id,
+            old_seq: row.seq,
+        })
+        .collect();
     reinsert(store, REQUEUE, lease, &origin, &rows).await
 }

@@ -1,7 +1,7 @@
-//! Events as they come from the outbox and the held table.
+//! Decodes the rows of the outbox and of the held table.
 //!
-//! A row edited by hand must not break the batch. So an event's column that cannot be decoded becomes empty, zero or nil, and
-//! the relay refuses only that row.
+//! A row edited by hand must not break the batch. So an event's column that cannot be decoded becomes empty, zero or
+//! nil, and the relay refuses only that row.
 
 use outbox_core::store::{HeldReason, HeldRow, OutboxRow};
 use sea_orm::DbErr;
@@ -29,7 +29,7 @@ pub(crate) fn outbox(row: Row<'_>) -> OutboxRow {
     }
 }
 
-/// Reads an event, and the other columns of [`super::held`].
+/// Reads an event, and the other columns that [`columns`](super::held::columns) lists.
 pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
     let event = outbox(row);
     Ok(HeldRow {
@@ -51,7 +51,8 @@ pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
     })
 }
 
-/// An unknown reason is a newer build's. It counts as dead, because the relay does not move dead rows.
+/// Reads the column `reason`. An unknown reason comes from a newer build. Such a row counts as dead, because the relay
+/// does not move dead rows.
 pub(super) fn reason(row: Row<'_>) -> Result<HeldReason, DbErr> {
     let reason: String = row.get("reason")?;
     Ok(reason.parse().unwrap_or(HeldReason::Dead))

@@ -1,4 +1,7 @@
-//! The table of schedules. A change of a row and of its timer commit together.
+//! Reads and changes the table of schedules.
+//!
+//! A schedule's row and its timer change in one transaction. Each change applies only if the row is still as the caller has
+//! read it, and returns `false` otherwise. So only one of several processes sets a period.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,10 +13,13 @@ use outbox_core::{
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
 
-use super::timers::Timers;
+use super::timers::{EarlierEvent, Timers};
 use crate::{
     SeaOrm,
-    db::{clock::time_micros, error::overdue, system_transaction::SystemTransaction},
+    db::{
+        clock::time_micros, dialect::Fragment, error::overdue,
+        system_transaction::SystemTransaction,
+    },
 };
 
 const READ: &str = "read the schedules";
@@ -41,6 +47,7 @@ pub(crate) async fn schedules(store: &SeaOrm) -> Result<Vec<StoredSchedule>, Sto
     schedules.await
 }
 
+/// Inserts the row of a new schedule, which has no period yet. Returns `false` if the row exists.
 pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, StoreError> {
     let sql = format!(
         "INSERT INTO {} (service, name, definition, period_at, state) VALUES ({}, ?, ?, {}, 'spent')",
@@ -54,6 +61,7 @@ pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, Sto
         .await
 }
 
+/// Records `period` as the schedule's latest period, and sets the timer that publishes `record` at that time.
 pub(crate) async fn set_period(
     store: &SeaOrm,
     old: &StoredSchedule,
@@ -72,8 +80,11 @@ pub(crate) async fn set_period(
         return Ok(false);
     };
     let timers = Timers::new(store, tx.connection()?)?;
-    let ids = bounded(store, Box::pin(timers.set(targets, record, false))).await?;
-    let (held, time) = (&store.tables().held, store.time_parameter());
+    let set_timer = Box::pin(timers.set(targets, record, EarlierEvent::Keep));
+    let ids = bounded(store, set_timer).await?;
+    // A timer is written with a delay. The UPDATE gives it the exact time of the period.
+    let held = &store.tables().held;
+    let time = store.time_parameter();
     let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
     let period = time_micros(period);
     for id in ids {
@@ -83,6 +94,8 @@ pub(crate) async fn set_period(
     tx.commit().await.map(|()| true)
 }
 
+/// Cancels the timer of the schedule's latest period. The period becomes withdrawn, or spent if a relay has already
+/// taken the timer.
 pub(crate) async fn withdraw_period(
     store: &SeaOrm,
     old: &StoredSchedule,
@@ -91,7 +104,8 @@ pub(crate) async fn withdraw_period(
         state,
         ..old.clone()
     };
-    let (spent, withdrawn) = (with(PeriodState::Spent), with(PeriodState::Withdrawn));
+    let spent = with(PeriodState::Spent);
+    let withdrawn = with(PeriodState::Withdrawn);
     let Some(tx) = begin_change(store, old, &spent).await? else {
         return Ok(false);
     };
@@ -108,7 +122,10 @@ pub(crate) async fn delete_schedule(
     store: &SeaOrm,
     old: &StoredSchedule,
 ) -> Result<bool, StoreError> {
-    let (condition, values) = unchanged(store, old);
+    let Fragment {
+        sql: condition,
+        values,
+    } = unchanged(store, old);
     let sql = format!("DELETE FROM {} WHERE {condition}", store.tables().schedule);
     let done = store.execute(CHANGE, store.sql(&sql, values)).await?;
     Ok(done.rows_affected() > 0)
@@ -135,19 +152,22 @@ async fn begin_change<'a>(
 }
 
 fn update(store: &SeaOrm, old: &StoredSchedule, new: &StoredSchedule) -> Statement {
-    let (condition, old) = unchanged(store, old);
+    let Fragment {
+        sql: condition,
+        values: old_values,
+    } = unchanged(store, old);
     let sql = format!(
         "UPDATE {} SET definition = ?, period_at = {}, state = '{}' WHERE {condition}",
         store.tables().schedule,
         store.time_parameter(),
         state(new.state)
     );
-    let new: [Value; 2] = [new.definition.into(), time_micros(new.period).into()];
-    store.sql(&sql, new.into_iter().chain(old).collect())
+    let new_values: [Value; 2] = [new.definition.into(), time_micros(new.period).into()];
+    store.sql(&sql, new_values.into_iter().chain(old_values).collect())
 }
 
-/// The condition that the row is still as it was read.
-fn unchanged(store: &SeaOrm, old: &StoredSchedule) -> (String, Vec<Value>) {
+/// Returns the condition that the schedule's row still equals `old`.
+fn unchanged(store: &SeaOrm, old: &StoredSchedule) -> Fragment {
     let condition = format!(
         "{} AND name = ? AND definition = ? AND {} = ? AND state = '{}'",
         store.service.owns("service"),
@@ -159,7 +179,10 @@ fn unchanged(store: &SeaOrm, old: &StoredSchedule) -> (String, Vec<Value>) {
         old.definition.into(),
         time_micros(old.period).into(),
     ];
-    (condition, values)
+    Fragment {
+        sql: condition,
+        values,
+    }
 }
 
 const fn state(state: PeriodState) -> &'static str {
@@ -170,6 +193,7 @@ const fn state(state: PeriodState) -> &'static str {
     }
 }
 
+/// Runs `work` with the store's statement time-out.
 async fn bounded<T>(
     store: &SeaOrm,
     work: BoxFuture<'_, Result<T, StoreError>>,

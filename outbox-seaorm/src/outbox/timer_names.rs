@@ -1,4 +1,4 @@
-//! The table `outbox_timer`, which leads from the name of a scheduled event to its row in the held table.
+//! Maintains the table `outbox_timer`, which leads from the name of a scheduled event to its row in the held table.
 //!
 //! A unique index on the held table cannot do this. On MySQL, in REPEATABLE READ, a search in such an index locks gaps. The
 //! gaps would stop the relay and other names until the transaction ends. An upsert of a primary key locks only its row.
@@ -17,66 +17,71 @@ use crate::{
     },
 };
 
-/// The primary key of a name. Neither a service nor a target contains a blank.
+/// Returns the primary key of a timer's name. The hashed text is unambiguous, because neither a service nor a target
+/// contains a blank.
 pub(crate) fn key(service: Option<&str>, target: &str, name: &str) -> Uuid {
     let text = format!("{} {target} {name}", service.unwrap_or_default());
     Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes())
 }
 
-/// Deletes a name if it still leads to this row.
+/// Returns the statement that deletes a timer's name, if the name still leads to the row `held_id`.
 pub(crate) fn delete(store: &SeaOrm, key: Uuid, held_id: i64) -> Statement {
     let table = &store.tables().timer;
     let sql = format!("DELETE FROM {table} WHERE id = ? AND held_id = ?");
     store.sql(&sql, vec![key.into(), held_id.into()])
 }
 
-/// Deletes the names of held rows that the relay has locked, without waiting. Returns the rows whose names another
-/// transaction has locked. These rows must stay.
+/// Deletes the names of held rows that the relay has locked, without waiting. `keys` maps each row's id to its name's key.
+///
+/// Returns the rows whose names another transaction has locked. That transaction is cancelling or replacing the event, so
+/// these rows must stay in the held table.
 pub(super) async fn release(
     tx: &SystemTransaction<'_>,
     keys: &HashMap<i64, Uuid>,
 ) -> Result<HashSet<i64>, StoreError> {
-    let (dialect, table) = (tx.db.dialect(), &tx.db.tables().timer);
-    // The name of a row can lead to a later event by now.
+    let dialect = tx.db.dialect();
+    let table = &tx.db.tables().timer;
+    // The first query takes no lock. It distinguishes a locked name from a name that is missing or leads to a later event.
     let named = find(tx, keys, keys.keys(), "").await?;
     let locked = find(tx, keys, named.iter(), dialect.skip_locked()).await?;
-    let (list, values) = list(keys, locked.iter());
+    let values = key_parameters(keys, locked.iter());
     if !values.is_empty() {
-        let sql = dialect.delete_by_ids(table, &list, "held_id > 0");
+        let sql = dialect.delete_by_ids(table, &binds(values.len()), "held_id > 0");
         tx.execute(tx.db.sql(&sql, values)).await?;
     }
     Ok(&named - &locked)
 }
 
-/// Those of `rows` that their names lead to.
+/// Returns the ids among `rows` whose names still lead to them. `lock` is the query's locking clause, and can be empty.
 async fn find(
     tx: &SystemTransaction<'_>,
     keys: &HashMap<i64, Uuid>,
     rows: impl Iterator<Item = &i64>,
     lock: &str,
 ) -> Result<HashSet<i64>, StoreError> {
-    let (list, values) = list(keys, rows);
+    let values = key_parameters(keys, rows);
     if values.is_empty() {
         return Ok(HashSet::new());
     }
+    let list = binds(values.len());
     let sql = format!(
         "SELECT id, held_id FROM {}{} WHERE id IN ({list}){lock}",
         tx.db.tables().timer,
         tx.db.dialect().by_primary_key()
     );
     let found = tx.fetch(tx.db.sql(&sql, values), |row| {
-        Ok((row.get::<i64>("held_id")?, row.get::<Uuid>("id")?))
+        let held_id: i64 = row.get("held_id")?;
+        let key: Uuid = row.get("id")?;
+        Ok((keys.get(&held_id) == Some(&key)).then_some(held_id))
     });
-    let found = found.await?.into_iter();
-    let own = found.filter(|(row, key)| keys.get(row) == Some(key));
-    Ok(own.map(|(row, _)| row).collect())
+    Ok(found.await?.into_iter().flatten().collect())
 }
 
-fn list<'a>(
+/// Returns the keys of the names of `rows`, as the parameters of an `IN` list.
+fn key_parameters<'a>(
     keys: &HashMap<i64, Uuid>,
     rows: impl Iterator<Item = &'a i64>,
-) -> (String, Vec<Value>) {
+) -> Vec<Value> {
     let keys: Vec<Uuid> = rows.filter_map(|row| keys.get(row).copied()).collect();
-    let values: Vec<Value> = padded(&keys).map(|key| (*key).into()).collect();
-    (binds(values.len()), values)
+    padded(&keys).map(|key| (*key).into()).collect()
 }

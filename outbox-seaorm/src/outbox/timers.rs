@@ -1,10 +1,10 @@
-//! Setting, replacing and cancelling delayed events in the caller's transaction.
+//! Sets, replaces and cancels delayed events in the caller's transaction.
 //!
-//! The lock on a held row decides between a cancellation and the relay. Names are locked before held rows, and only by primary
-//! keys that exist.
+//! A cancellation races with the relay for the event's held row, and the first to lock the row wins. The relay skips locked
+//! rows, so it never waits for the application.
 //!
-//! The names have a table, and no unique index: a search in such an index locks gaps on MySQL, which would stop the relay.
-//! The relay skips locked timers, so it never waits for the application.
+//! A transaction locks the event's [name](super::timer_names) before the held rows. It locks only by primary keys that
+//! exist, because MySQL would otherwise lock gaps, which would stop the relay.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,13 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
 use uuid::Uuid;
 
 use super::{
-    insert::{check, check_backend, ended, insert_copy, is_open},
-    timer_names, timer_turns,
+    insert::{OUTSIDE_TRANSACTION, check, check_backend, ended, insert_copy, is_open},
+    timer_lock, timer_names,
 };
 use crate::{
     SeaOrm,
     db::{
-        error::{Code, code, failed},
+        error::{code, failed},
         rows::{Row, read_all},
         step,
         tables::DEFAULT_TARGET,
@@ -31,7 +31,7 @@ use crate::{
 };
 
 const CHANGE: &str = "change a delayed event";
-/// The `held_id` of a name that is only locked.
+/// The `held_id` of a name that belongs to no event. Such a name was inserted only to be locked.
 const NO_ROW: i64 = 0;
 
 /// The delayed events of a service, in one transaction.
@@ -40,11 +40,34 @@ pub(super) struct Timers<'a> {
     tx: &'a DatabaseTransaction,
 }
 
-/// A locked name in one target.
-struct Slot<'a> {
+/// The fate of the scheduled event that already has the name of a new event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlierEvent {
+    Cancel,
+    /// The earlier event loses the name, and is still published.
+    Keep,
+}
+
+/// A locked row of `outbox_timer`: a timer's name in one target.
+struct LockedName<'a> {
     target: &'a str,
     key: Uuid,
     held_id: i64,
+}
+
+/// A row of the held table that is to be cancelled. The order by `id` is the order in which such rows are locked.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TimerRow {
+    id: i64,
+    name: Option<String>,
+}
+
+/// A locked row of a scheduled event.
+struct LockedRow {
+    id: i64,
+    message_id: Uuid,
+    /// The number of rows with which the event was written, one per target.
+    copies: u32,
 }
 
 impl<'a> Timers<'a> {
@@ -53,13 +76,12 @@ impl<'a> Timers<'a> {
         Ok(Self { store, tx })
     }
 
-    /// Writes `record` for each target, and returns the ids of the rows if it has a name. With `replace`, cancels the earlier
-    /// event of the name. Otherwise that event is still published.
+    /// Writes the delayed event `record` for each target. Returns the ids of the held rows if the event has a name.
     pub(super) async fn set(
         &self,
         targets: &[&str],
         record: &OutboxRecord,
-        replace: bool,
+        earlier: EarlierEvent,
     ) -> Result<Vec<i64>, StoreError> {
         check(record)?;
         let targets: BTreeSet<&str> = targets.iter().copied().collect();
@@ -72,60 +94,68 @@ impl<'a> Timers<'a> {
             }
             return Ok(Vec::new());
         };
-        let _turn = timer_turns::wait(self.tx).await;
-        let slots = self.lock_name(name).await?;
-        if replace {
-            self.delete_rows(&rows_of(&slots, name)).await?;
+        let _lock = timer_lock::acquire(self.tx).await;
+        let locked_names = self.lock_name(name).await?;
+        if earlier == EarlierEvent::Cancel {
+            self.delete_rows(&rows_of(&locked_names, name)).await?;
         }
         let mut ids = Vec::new();
-        for slot in &slots {
-            if !targets.contains(slot.target) {
-                self.release(slot).await?;
+        for locked in &locked_names {
+            if !targets.contains(locked.target) {
+                self.delete_name(locked).await?;
                 continue;
             }
-            let id = insert_copy(self.store, self.tx, slot.target, record, targets.len()).await?;
+            let id = insert_copy(self.store, self.tx, locked.target, record, targets.len()).await?;
             let table = &self.store.tables().timer;
             let sql = format!("UPDATE {table} SET held_id = ? WHERE id = ?");
-            self.execute(self.store.sql(&sql, vec![id.into(), slot.key.into()]))
+            self.execute(self.store.sql(&sql, vec![id.into(), locked.key.into()]))
                 .await?;
             ids.push(id);
         }
         Ok(ids)
     }
 
+    /// Cancels a delayed event in all its targets, or in none if a relay has already taken one of its rows.
     pub(super) async fn cancel(&self, timer: &TimerRef) -> Result<Cancellation, StoreError> {
-        let _turn = timer_turns::wait(self.tx).await;
-        let (rows, slots) = match timer {
+        let _lock = timer_lock::acquire(self.tx).await;
+        let rows;
+        let locked_names;
+        match timer {
             TimerRef::Name(name) => {
-                let slots = self.lock_name(name).await?;
-                (rows_of(&slots, name), slots)
+                locked_names = self.lock_name(name).await?;
+                rows = rows_of(&locked_names, name);
             }
             TimerRef::Id(id) => {
-                let rows = self.find(*id).await?;
-                let names: BTreeSet<&str> =
-                    rows.iter().filter_map(|row| row.1.as_deref()).collect();
-                let mut slots = Vec::new();
-                for name in names {
-                    slots.extend(self.lock_name(name).await?);
-                }
-                // The name can belong to a later event by now.
-                slots.retain(|slot| {
-                    slot.held_id == NO_ROW || rows.iter().any(|row| row.0 == slot.held_id)
-                });
-                (rows, slots)
+                rows = self.find(*id).await?;
+                locked_names = self.lock_names_of(&rows).await?;
             }
             _ => return Ok(Cancellation::TooLate),
-        };
+        }
         let result = self.delete_rows(&rows).await?;
-        for slot in &slots {
-            self.release(slot).await?;
+        for locked in &locked_names {
+            self.delete_name(locked).await?;
         }
         Ok(result)
     }
 
+    /// Locks the names of `rows`. The result leaves out a name that belongs to a later event by now, so that this event
+    /// keeps it.
+    async fn lock_names_of(&self, rows: &[TimerRow]) -> Result<Vec<LockedName<'a>>, StoreError> {
+        let names: BTreeSet<&str> = rows.iter().filter_map(|row| row.name.as_deref()).collect();
+        let mut locked_names = Vec::new();
+        for name in names {
+            locked_names.extend(self.lock_name(name).await?);
+        }
+        locked_names.retain(|locked| {
+            locked.held_id == NO_ROW || rows.iter().any(|row| row.id == locked.held_id)
+        });
+        Ok(locked_names)
+    }
+
     /// Locks a name in all targets, since its earlier event can have had other targets.
-    async fn lock_name(&self, name: &str) -> Result<Vec<Slot<'a>>, StoreError> {
-        let (store, dialect) = (self.store, self.store.dialect());
+    async fn lock_name(&self, name: &str) -> Result<Vec<LockedName<'a>>, StoreError> {
+        let store = self.store;
+        let dialect = store.dialect();
         let table = &store.tables().timer;
         let values = format!(
             "?, {}",
@@ -134,9 +164,9 @@ impl<'a> Timers<'a> {
         let lock = dialect.insert_or_lock(table, "held_id", &values);
         let lock_clause = dialect.for_update();
         let read = format!("SELECT held_id FROM {table} WHERE id = ?{lock_clause}");
-        let mut slots = Vec::new();
-        // Other transactions wait at the first row. On MySQL, they can deadlock if that row is deleted. The row of the default
-        // target usually stays.
+        let mut locked_names = Vec::new();
+        // Other transactions wait for the row that is locked first. On MySQL, they can deadlock if that row is deleted.
+        // So the default target comes first, whose row usually stays.
         let mut targets = Vec::from_iter(store.tables().outboxes().map(|(target, _)| target));
         targets.sort_by_key(|target| *target != DEFAULT_TARGET);
         for target in targets {
@@ -145,22 +175,22 @@ impl<'a> Timers<'a> {
             self.execute(store.sql(&lock, vec![key.into()])).await?;
             let found = self.fetch(store.sql(&read, vec![key.into()]), |row| row.get("held_id"));
             let held_id = found.await?.pop().unwrap_or(NO_ROW);
-            slots.push(Slot {
+            locked_names.push(LockedName {
                 target,
                 key,
                 held_id,
             });
         }
-        Ok(slots)
+        Ok(locked_names)
     }
 
-    async fn release(&self, slot: &Slot<'_>) -> Result<(), StoreError> {
-        self.execute(timer_names::delete(self.store, slot.key, slot.held_id))
+    async fn delete_name(&self, locked: &LockedName<'_>) -> Result<(), StoreError> {
+        self.execute(timer_names::delete(self.store, locked.key, locked.held_id))
             .await
     }
 
-    /// The ids and names of the rows of a message. This takes no lock, because it would lock gaps on MySQL.
-    async fn find(&self, message_id: Uuid) -> Result<Vec<(i64, Option<String>)>, StoreError> {
+    /// Finds the scheduled rows of a message. The query takes no lock, because it would lock gaps on MySQL.
+    async fn find(&self, message_id: Uuid) -> Result<Vec<TimerRow>, StoreError> {
         let store = self.store;
         let from = format!(
             "FROM {} WHERE message_id = ? AND reason = 'scheduled' AND {}",
@@ -171,10 +201,16 @@ impl<'a> Timers<'a> {
         let sql = format!("SELECT id, timer_name, {is_open} AS is_open {from}");
         self.check_open().await?;
         let statement = store.sql(&sql, vec![message_id.into()]);
-        let read = |row: Row<'_>| Ok((row.get("id")?, row.get("timer_name")?));
-        let mut rows: Vec<(i64, Option<String>)> = self.fetch(statement, read).await?;
-        // MySQL's snapshot can be older than the timer. Another connection finds the rows, and the transaction can lock them.
-        // In a shared pool, the callers could have all connections.
+        let read = |row: Row<'_>| {
+            Ok(TimerRow {
+                id: row.get("id")?,
+                name: row.get("timer_name")?,
+            })
+        };
+        let mut rows = self.fetch(statement, read).await?;
+        // The transaction's snapshot can be older than the timer. Another connection then finds the rows, and the
+        // transaction can still lock them. A shared pool is not asked, because callers like this one could hold all its
+        // connections.
         if rows.is_empty() && store.dialect().reads_old_snapshot() && !store.connections.shared() {
             let sql = format!("SELECT id, timer_name {from}");
             let statement = store.sql(&sql, vec![message_id.into()]);
@@ -184,50 +220,60 @@ impl<'a> Timers<'a> {
         Ok(rows)
     }
 
-    /// Deletes the rows of an event, unless the relay of one of its targets has taken it.
-    async fn delete_rows(
-        &self,
-        rows: &[(i64, Option<String>)],
-    ) -> Result<Cancellation, StoreError> {
-        let (store, held) = (self.store, &self.store.tables().held);
-        let lock = format!(
-            "SELECT message_id, copies, timer_name, service, reason FROM {held} WHERE id = ?{}",
-            store.dialect().for_update()
-        );
-        let mut locked = Vec::new();
-        for (id, name) in rows {
-            let found = self.fetch(store.sql(&lock, vec![(*id).into()]), |row| {
-                // After a TRUNCATE of the held table, a name can lead to the row of another event.
-                let is_own = row.get::<Option<String>>("timer_name")? == *name
-                    && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
-                    && row.get::<String>("reason")? != "discarded";
-                let copy = (
-                    *id,
-                    row.get::<Uuid>("message_id")?,
-                    row.get::<u32>("copies")?,
-                );
-                Ok(is_own.then_some(copy))
-            });
-            locked.extend(found.await?.into_iter().flatten());
-        }
+    /// Deletes the rows of an event, unless the relay of one of the event's targets has already taken a row.
+    async fn delete_rows(&self, rows: &[TimerRow]) -> Result<Cancellation, StoreError> {
+        let locked = self.lock_rows(rows).await?;
+        let held = &self.store.tables().held;
         let delete = format!("DELETE FROM {held} WHERE id = ?");
         let mut result = Cancellation::TooLate;
-        for (id, message_id, copies) in &locked {
-            let waiting = locked.iter().filter(|other| other.1 == *message_id).count();
-            if waiting >= *copies as usize {
-                self.execute(store.sql(&delete, vec![(*id).into()])).await?;
+        for row in &locked {
+            let remaining = locked
+                .iter()
+                .filter(|other| other.message_id == row.message_id)
+                .count();
+            if remaining >= row.copies as usize {
+                self.execute(self.store.sql(&delete, vec![row.id.into()]))
+                    .await?;
                 result = Cancellation::Cancelled;
             }
         }
         Ok(result)
     }
 
-    /// On MariaDB, the next statement checks this instead.
+    /// Locks `rows`, and returns the ones that are still in the held table and are not discarded.
+    async fn lock_rows(&self, rows: &[TimerRow]) -> Result<Vec<LockedRow>, StoreError> {
+        let store = self.store;
+        let held = &store.tables().held;
+        let lock = format!(
+            "SELECT message_id, copies, timer_name, service, reason FROM {held} WHERE id = ?{}",
+            store.dialect().for_update()
+        );
+        let mut locked = Vec::new();
+        for TimerRow { id, name } in rows {
+            let found = self.fetch(store.sql(&lock, vec![(*id).into()]), |row| {
+                // After a TRUNCATE of the held table, a name can lead to the row of another event.
+                let is_own = row.get::<Option<String>>("timer_name")? == *name
+                    && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
+                    && row.get::<String>("reason")? != "discarded";
+                let locked_row = LockedRow {
+                    id: *id,
+                    message_id: row.get("message_id")?,
+                    copies: row.get("copies")?,
+                };
+                Ok(is_own.then_some(locked_row))
+            });
+            locked.extend(found.await?.into_iter().flatten());
+        }
+        Ok(locked)
+    }
+
+    /// Fails if the database has ended the transaction. On MariaDB and PostgreSQL, the next statement fails instead.
     async fn check_open(&self) -> Result<(), StoreError> {
         let open = is_open(self.store, self.tx).await;
-        match open.map_err(|error| failure(&error))? {
-            true => Ok(()),
-            false => Err(ended()),
+        if open.map_err(|error| failure(&error))? {
+            Ok(())
+        } else {
+            Err(ended())
         }
     }
 
@@ -247,26 +293,27 @@ impl<'a> Timers<'a> {
         statement: Statement,
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
-        let rows = self
-            .tx
-            .query_all_raw(self.store.connections.always_tagged(statement))
-            .await;
-        let rows = rows.and_then(|rows| read_all(&rows, read));
-        rows.map_err(|error| failure(&error))
+        let tagged = self.store.connections.always_tagged(statement);
+        let rows = self.tx.query_all_raw(tagged).await;
+        rows.and_then(|rows| read_all(&rows, read))
+            .map_err(|error| failure(&error))
     }
 }
 
-fn rows_of(slots: &[Slot<'_>], name: &str) -> Vec<(i64, Option<String>)> {
-    let ids = slots.iter().map(|slot| slot.held_id);
+/// Returns the held rows to which the timer `name` leads.
+fn rows_of(locked_names: &[LockedName<'_>], name: &str) -> Vec<TimerRow> {
+    let ids = locked_names.iter().map(|locked| locked.held_id);
     ids.filter(|id| *id != NO_ROW)
-        .map(|id| (id, Some(name.to_owned())))
+        .map(|id| TimerRow {
+            id,
+            name: Some(name.to_owned()),
+        })
         .collect()
 }
 
 fn failure(error: &DbErr) -> StoreError {
     match code(error) {
-        // The statement finds out that there is no transaction.
-        Some(Code::MySql(1690)) => ended(),
+        Some(OUTSIDE_TRANSACTION) => ended(),
         _ => failed(CHANGE, error),
     }
 }

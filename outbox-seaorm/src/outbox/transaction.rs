@@ -1,4 +1,7 @@
-//! The transaction that `bus.begin()` returns.
+//! Defines the transaction that `bus.begin()` returns.
+//!
+//! The transaction passes each statement on to SeaORM, and records failures. Its commit can so report a transaction
+//! that the database has already rolled back.
 
 use std::{
     fmt,
@@ -63,19 +66,21 @@ use crate::{
 ///
 /// # Round trips
 ///
-/// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of SeaORM.
-/// Any other statement, or a nested transaction, adds two for a savepoint. So does each transaction after the first one that was
-/// used as a `&DatabaseTransaction`. Take `&impl InTransaction` or `&impl ConnectionTrait` in your functions to avoid that.
+/// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of
+/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint. So does each transaction after the
+/// first one that was used as a `&DatabaseTransaction`. Take `&impl InTransaction` or `&impl ConnectionTrait` in your
+/// functions to avoid that.
 ///
 /// A transaction that began before that first use has a limit: if code sends `ROLLBACK` and then `BEGIN` through its
 /// `&DatabaseTransaction`, `commit` reports success.
 pub struct Transaction {
-    /// `None` only after `commit` or `rollback` has consumed this value.
+    /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<LazyGuard>,
     unit: UnitOfWork,
-    /// MySQL rolls a transaction back at a deadlock. Later statements on this connection would each commit separately.
+    /// Whether MySQL has rolled the transaction back, as it does at a deadlock. Later statements are then refused, because
+    /// each would commit separately.
     ended: AtomicBool,
-    /// Runs the rollback after a drop, which can happen on any thread.
+    /// The Tokio runtime for the rollback after a drop. The drop can happen on a thread outside any runtime.
     runtime: Handle,
 }
 
@@ -99,7 +104,8 @@ impl Transaction {
     ///
     /// # Cancel safety
     ///
-    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
+    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its
+    /// outcome is unknown.
     pub async fn commit(mut self) -> Result<(), StoreError> {
         let Some(open) = self.open.take() else {
             return Ok(());
@@ -110,7 +116,8 @@ impl Transaction {
             if !self.ended.load(Ordering::Relaxed) {
                 return open.commit(self.history()).await;
             }
-            // With `autocommit = 0`, a probe would find the session's next transaction open.
+            // The database is not asked whether the transaction is open. With `autocommit = 0`, the session can be in a
+            // new one.
             let _ = open.rollback(self.history()).await;
             Err(refused(StoreErrorKind::TransactionLost, COMMIT, ENDED))
         };
@@ -129,10 +136,12 @@ impl Transaction {
         }
     }
 
+    /// Returns whether all statements that passed through this value have succeeded.
     fn history(&self) -> TransactionHistory {
-        match self.unit.has_succeeded() {
-            true => TransactionHistory::Intact,
-            false => TransactionHistory::Interrupted,
+        if self.unit.has_succeeded() {
+            TransactionHistory::Intact
+        } else {
+            TransactionHistory::Interrupted
         }
     }
 
@@ -144,7 +153,8 @@ impl Transaction {
         }
     }
 
-    fn check(&self) -> Result<&LazyGuard, StoreError> {
+    /// Returns the open transaction, or an error if the database is known to have rolled it back.
+    fn open_unless_ended(&self) -> Result<&LazyGuard, StoreError> {
         if self.ended.load(Ordering::Relaxed) {
             return Err(refused(
                 StoreErrorKind::TransactionLost,
@@ -155,25 +165,28 @@ impl Transaction {
         Ok(self.open())
     }
 
-    /// Runs a statement of the application, and notes its failure.
+    /// Runs a statement of the application, and records whether the statement fails.
     async fn watch<T>(&self, work: impl Future<Output = Result<T, DbErr>>) -> Result<T, DbErr> {
         if self.ended.load(Ordering::Relaxed) {
             return Err(DbErr::Custom(ENDED.to_owned()));
         }
         let result = self.unit.watch(work).await;
-        if let Err(error) = &result
-            // Deadlock, changed since last read (MariaDB), too many locks.
-            && matches!(code(error), Some(Code::MySql(1213 | 1020 | 1206)))
-        {
+        if result.as_ref().is_err_and(ends_transaction) {
             self.ended.store(true, Ordering::Relaxed);
         }
         result
     }
 
-    /// The handle with which a nested transaction begins.
+    /// Sets the guard, and returns the handle on which a nested transaction can begin.
     async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.watch(self.open().guarded()).await
     }
+}
+
+/// Returns whether MySQL has rolled back the whole transaction: after a deadlock (1213), a row that has changed since
+/// it was read (1020, on MariaDB), or too many locks (1206).
+fn ends_transaction(error: &DbErr) -> bool {
+    matches!(code(error), Some(Code::MySql(1213 | 1020 | 1206)))
 }
 
 impl Drop for Transaction {
@@ -182,7 +195,8 @@ impl Drop for Transaction {
             let rollback = open.rollback(self.history());
             self.runtime.spawn(async move {
                 if let Err(error) = rollback.await {
-                    tracing::debug!(%error, "a dropped transaction could not be rolled back; the database rolls it back when the connection closes");
+                    tracing::debug!(%error, "a dropped transaction could not be rolled back; \
+                        the database rolls it back when the connection closes");
                 }
             });
         }
@@ -191,12 +205,12 @@ impl Drop for Transaction {
 
 impl OpenTx<SeaOrm> for Transaction {
     fn open_tx(&self) -> Result<&DatabaseTransaction, StoreError> {
-        Ok(self.check()?.lend())
+        Ok(self.open_unless_ended()?.lend())
     }
 
     fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
         Ok(BusTx {
-            tx: self.check()?.plain(),
+            tx: self.open_unless_ended()?.plain(),
             unit: Some(&self.unit),
         })
     }
@@ -253,7 +267,7 @@ impl ConnectionTrait for Transaction {
     }
 }
 
-/// Nested transactions are savepoints of SeaORM's own.
+/// A nested transaction is an ordinary `DatabaseTransaction`, which SeaORM implements with a savepoint.
 #[async_trait]
 impl TransactionTrait for Transaction {
     type Transaction = DatabaseTransaction;

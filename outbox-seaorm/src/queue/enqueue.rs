@@ -32,6 +32,7 @@ use crate::{
         prefetch::{ClaimedFor, PrefetchBuffer},
         stored::{ClaimedMessage, StoredMessage},
     },
+    store::Renewal,
 };
 
 pub(super) const STORE: &str = "store messages in the queues";
@@ -224,7 +225,12 @@ pub(crate) async fn add(
     lease: &Lease,
     caught_up: bool,
 ) -> Result<(), StoreError> {
-    let tx = SystemTransaction::fenced_with(store, STORE, lease, caught_up).await?;
+    let renewal = if caught_up {
+        Renewal::CaughtUp
+    } else {
+        Renewal::Plain
+    };
+    let tx = SystemTransaction::fenced_with(store, STORE, lease, renewal).await?;
     let Some(head) = queue_row::lock(&tx, queue).await? else {
         tx.rollback().await;
         let message = format!("the queue `{queue}` was deleted, and is created again");
@@ -265,7 +271,8 @@ pub(super) struct Copy<'a> {
     pub(super) message: &'a WireMessage,
 }
 
-/// Inserts messages into their queues, or all into the stream. The last statement is returned, to be run together with others.
+/// Inserts messages into their queues, or all into the stream. The last statement is returned, to be run together with
+/// others.
 pub(super) async fn insert(
     tx: &SystemTransaction<'_>,
     mut copies: &[Copy<'_>],
@@ -319,7 +326,8 @@ pub(super) async fn insert(
     Ok(last)
 }
 
-/// Fails if the queues' table is missing, locked or forbidden. A source that is opened in vain uses up a delivery of its messages.
+/// Fails if the queues' table is missing, locked or forbidden. A source that is opened in vain uses up a delivery of
+/// its messages.
 pub(crate) async fn check_insert(store: &SeaOrm) -> Result<(), StoreError> {
     let columns = "queue, seq, subject, headers, payload, stored_at, origin_stream, origin_seq";
     let sql = format!(

@@ -1,4 +1,11 @@
-//! The rows that a relay takes from the stream, without those that it has read from the table.
+//! Buffers the rows that the replication stream delivers, and filters out those that the relay has read from the table.
+//!
+//! Each outbox has one *feed*. Its [status](FeedStatus) tells the relay where to read:
+//!
+//! | status | the relay | the status ends when |
+//! |---|---|---|
+//! | `Behind` | reads the table | a read finds nothing, and the stream has reached the log position of that read |
+//! | `Empty`, `HasRows` | takes rows from the feed | the feed overflows, the stream is late, or the relay starts anew |
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,21 +15,21 @@ use tokio::time::Instant;
 
 /// The received rows of each target, while a stream is open.
 #[derive(Debug, Default)]
-pub(crate) struct Feeds(Mutex<Open>);
+pub(crate) struct Feeds(Mutex<FeedsState>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Open {
-    /// Counts the streams. A snapshot fits only the one that was open when it was taken.
+pub(crate) struct FeedsState {
+    /// The number of the current stream. A snapshot is valid only for the stream that was open when the snapshot was taken.
     pub(crate) stream: u64,
     pub(crate) feeds: HashMap<String, Feed>,
     /// How many streams in a row could not be opened.
     pub(crate) failures: u32,
-    /// When a relay has asked for rows last.
-    pub(crate) asked: Option<Instant>,
+    /// The time at which a relay last asked for rows.
+    pub(crate) last_used: Option<Instant>,
 }
 
-impl Open {
-    /// The stream has told of everything up to here.
+impl FeedsState {
+    /// Records in all feeds that the stream has delivered the log up to `position`.
     pub(crate) fn reached(&mut self, position: u64) {
         for feed in self.feeds.values_mut() {
             feed.reached(position);
@@ -31,49 +38,59 @@ impl Open {
 }
 
 impl Feeds {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Open> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, FeedsState> {
         self.0.lock()
     }
 }
 
 /// A row that a transaction has inserted.
 #[derive(Debug)]
-pub(crate) struct Change {
-    /// Where the transaction's commit is in the database's log.
+pub(crate) struct ReceivedRow {
+    /// The position of the transaction's commit in the database's log.
     pub(crate) commit: u64,
     pub(crate) transaction: u32,
     pub(crate) row: OutboxRow,
 }
 
-/// The rows of one outbox, in the order of their commits.
+/// The state of a feed, as the relay sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FeedStatus {
+    /// The feed can lack rows, so the relay must read the table.
+    Behind,
+    Empty,
+    HasRows,
+}
+
+/// The received rows of one outbox, in the order of their commits.
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
-    changes: VecDeque<Change>,
+    received: VecDeque<ReceivedRow>,
     bytes: usize,
-    /// Whether the relay has read everything from the table that was committed before the first change that it takes.
+    /// Whether the relay has read from the table all rows that were committed before the feed's first row.
     caught_up: bool,
-    /// Changes that this snapshot sees were read from the table.
+    /// The snapshot at which the relay caught up. The relay has read from the table all rows that this snapshot sees.
     snapshot: Option<Snapshot>,
-    /// Rows that were read from the table since, and how often each of them is still to come.
-    read: HashMap<i64, u32>,
-    /// Up to where the stream has come.
+    /// The rows that the relay has read from the table since it caught up: per `seq`, how often the feed must skip that
+    /// row.
+    read_from_table: HashMap<i64, u32>,
+    /// The position in the database's log that the stream has reached.
     position: u64,
-    /// Counts how often changes were dropped.
+    /// How often the feed has dropped all its rows.
     drops: u32,
 }
 
 impl Feed {
-    pub(crate) fn push(&mut self, change: Change) {
-        self.bytes += change.row.size();
-        self.changes.push_back(change);
+    pub(crate) fn push(&mut self, received: ReceivedRow) {
+        self.bytes += received.row.size();
+        self.received.push_back(received);
     }
 
-    /// How much memory the rows take.
+    /// Returns how much memory the rows take.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Drops the changes that the relay has not taken. The table still has their rows.
+    /// Drops the rows that the relay has not taken. The relay then reads them from the table.
     pub(crate) fn drop_all(&mut self) {
         *self = Self {
             position: self.position,
@@ -86,121 +103,135 @@ impl Feed {
         self.drops
     }
 
-    /// The stream has told of everything up to here.
+    /// Records that the stream has delivered the log up to `position`.
     pub(crate) fn reached(&mut self, position: u64) {
         self.position = self.position.max(position);
     }
 
-    /// Whether there are changes; `None` while the table is to be read.
-    pub(crate) fn is_waiting(&self) -> Option<bool> {
-        let late = |snapshot: &Snapshot| self.position < snapshot.end;
-        let ready = self.caught_up && !self.snapshot.as_ref().is_some_and(late);
-        ready.then_some(!self.changes.is_empty())
+    pub(crate) fn status(&self) -> FeedStatus {
+        let is_stream_late = self
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| self.position < snapshot.end);
+        if !self.caught_up || is_stream_late {
+            FeedStatus::Behind
+        } else if self.received.is_empty() {
+            FeedStatus::Empty
+        } else {
+            FeedStatus::HasRows
+        }
     }
 
-    /// The next rows that a statement with this snapshot sees; `None` while the table is to be read.
+    /// Takes the next rows, up to the first one that the snapshot `visible` does not see. `None` if the relay must read
+    /// the table.
     pub(crate) fn take(
         &mut self,
         limit: u32,
         max_bytes: usize,
         visible: &Snapshot,
     ) -> Option<Vec<OutboxRow>> {
-        self.is_waiting()?;
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        if self.status() == FeedStatus::Behind {
+            return None;
+        }
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while rows.len() < limit as usize
-            && let Some(next) = self.changes.front()
+            && let Some(next) = self.received.front()
             && visible.sees(next.transaction)
         {
             bytes += next.row.payload.len();
             if bytes > max_bytes && !rows.is_empty() {
                 break;
             }
-            if let Some(change) = self.changes.pop_front() {
-                self.bytes -= change.row.size();
-                if !self.was_read(&change) {
-                    rows.push(change.row);
+            if let Some(received) = self.received.pop_front() {
+                self.bytes -= received.row.size();
+                if !self.was_read(&received) {
+                    rows.push(received.row);
                 }
             }
         }
         Some(rows)
     }
 
-    fn was_read(&mut self, change: &Change) -> bool {
+    /// Returns whether the relay has already read this row from the table. Each such read skips only one received row.
+    fn was_read(&mut self, received: &ReceivedRow) -> bool {
         if let Some(snapshot) = &self.snapshot {
-            if change.commit >= snapshot.end {
-                // So are all that follow.
+            if received.commit >= snapshot.end {
+                // This commit and all later ones came after the snapshot, so the snapshot is no longer needed.
                 self.snapshot = None;
-            } else if snapshot.sees(change.transaction) {
+            } else if snapshot.sees(received.transaction) {
                 return true;
             }
         }
-        let Some(count) = self.read.get_mut(&change.row.seq) else {
+        let Some(count) = self.read_from_table.get_mut(&received.row.seq) else {
             return false;
         };
         *count -= 1;
         if *count == 0 {
-            self.read.remove(&change.row.seq);
+            self.read_from_table.remove(&received.row.seq);
         }
         true
     }
 
-    /// These rows were read from the table. Returns whether the table is still to be read.
-    pub(crate) fn read(&mut self, rows: &[OutboxRow]) -> bool {
-        if !self.read.is_empty() {
-            // The stream has not told of rows that were read seconds ago.
+    /// Records that the relay has read `rows` from the table. Returns whether the relay must still catch up with the table.
+    pub(crate) fn record_table_read(&mut self, rows: &[OutboxRow]) -> bool {
+        if !self.read_from_table.is_empty() {
+            // The stream has still not delivered the rows of the previous read, seconds ago. It is too late to be
+            // relied on.
             self.fall_behind();
         }
         if self.caught_up {
             for row in rows {
-                *self.read.entry(row.seq).or_default() += 1;
+                *self.read_from_table.entry(row.seq).or_default() += 1;
             }
         }
         !self.caught_up
     }
 
-    /// The relay has forgotten its rows, and begins with the table.
+    /// Makes the relay read the table to its end before it uses the feed again.
     pub(crate) fn fall_behind(&mut self) {
         self.caught_up = false;
-        self.read.clear();
+        self.read_from_table.clear();
     }
 
-    /// A read that began after this snapshot has found nothing.
+    /// Lets the feed take over, because a read of the table that began after `snapshot` has found nothing.
     pub(crate) fn catch_up(&mut self, snapshot: Snapshot) {
         self.caught_up = true;
         self.snapshot = Some(snapshot);
     }
 }
 
-/// Which transactions a statement sees.
+/// A snapshot of PostgreSQL, which says whose commits a statement sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     /// All transactions below this one have ended.
     lowest: u64,
-    /// Those from this one on have not begun.
+    /// The snapshot sees no transaction from this id on.
     next: u64,
-    /// Those between the two that have not ended.
+    /// The transactions between `lowest` and `next` that had not ended.
     running: Vec<u64>,
-    /// The end of the database's log, a moment later.
+    /// The end of the database's log, read just after the snapshot. Each commit that the snapshot sees lies before it.
     end: u64,
 }
 
 impl Snapshot {
-    /// From the text of `pg_current_snapshot()`, such as `10:20:10,14`.
+    /// Parses the text of `pg_current_snapshot()`, such as `10:20:10,14`.
     pub(crate) fn parse(text: &str, end: u64) -> Option<Self> {
         let mut parts = text.split(':');
-        let (lowest, next) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        let running = parts.next()?.split(',').filter(|id| !id.is_empty());
-        let running: Result<_, _> = running.map(str::parse).collect();
+        let lowest = parts.next()?.parse().ok()?;
+        let next = parts.next()?.parse().ok()?;
+        let running_ids = parts.next()?.split(',').filter(|id| !id.is_empty());
+        let running = running_ids.map(str::parse).collect::<Result<_, _>>().ok()?;
         Some(Self {
             lowest,
             next,
-            running: running.ok()?,
+            running,
             end,
         })
     }
 
     fn sees(&self, transaction: u32) -> bool {
-        // The stream has the lower half of a transaction's number. The number is near the snapshot.
+        // The stream reports only the lower 32 bits of a transaction id. The full id is the one that is nearest to `next`.
         let distance = transaction.wrapping_sub(self.next as u32).cast_signed();
         let transaction = self.next.saturating_add_signed(distance.into());
         transaction < self.lowest || transaction < self.next && !self.running.contains(&transaction)
@@ -231,8 +262,8 @@ mod tests {
         }
     }
 
-    fn change(commit: u64, transaction: u32, seq: i64) -> Change {
-        Change {
+    fn change(commit: u64, transaction: u32, seq: i64) -> ReceivedRow {
+        ReceivedRow {
             commit,
             transaction,
             row: row(seq),
@@ -255,7 +286,7 @@ mod tests {
             feed.push(change(commit, transaction, seq));
         }
         assert_eq!(taken(&mut feed), None, "the table comes first");
-        assert!(feed.read(&[row(1)]));
+        assert!(feed.record_table_read(&[row(1)]));
         feed.catch_up(snapshot("11:13:11", 4));
         assert_eq!(taken(&mut feed), None, "there may be more");
         feed.reached(4);
@@ -269,14 +300,14 @@ mod tests {
     fn what_is_read_from_the_table_does_not_come_again() {
         let mut feed = Feed::default();
         feed.catch_up(snapshot("11:11:", 0));
-        assert!(!feed.read(&[row(7)]));
+        assert!(!feed.record_table_read(&[row(7)]));
         feed.push(change(1, 11, 6));
         feed.push(change(2, 12, 7));
         // It was held, and came back under its number.
         feed.push(change(3, 13, 7));
         assert_eq!(taken(&mut feed), Some(vec![6, 7]));
-        assert!(!feed.read(&[row(8)]));
-        assert!(feed.read(&[row(9)]), "the stream is late");
+        assert!(!feed.record_table_read(&[row(8)]));
+        assert!(feed.record_table_read(&[row(9)]), "the stream is late");
         assert_eq!(taken(&mut feed), None);
     }
 
@@ -315,7 +346,8 @@ mod tests {
     #[test]
     fn transactions_are_compared_across_the_end_of_their_numbers() {
         let high = 1_u64 << 32;
-        let (first, last) = (high + 5, high + 7);
+        let first = high + 5;
+        let last = high + 7;
         let snapshot = snapshot(&format!("{first}:{last}:{first}"), 1);
         let sees = [u32::MAX, 4, 5, 6, 7, 8].map(|transaction| snapshot.sees(transaction));
         assert_eq!(sees, [true, true, false, true, false, false]);

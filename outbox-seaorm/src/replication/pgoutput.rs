@@ -1,4 +1,4 @@
-//! The messages of PostgreSQL's output plugin `pgoutput` that tell of inserted rows.
+//! Parses the messages with which PostgreSQL's output plugin `pgoutput` reports inserted rows.
 
 use bytes::{Buf, Bytes};
 use outbox_core::store::OutboxRow;
@@ -6,13 +6,13 @@ use uuid::Uuid;
 
 use crate::db::clock::moment;
 
-/// PostgreSQL counts microseconds from the year 2000 on.
+/// The start of the year 2000, in microseconds since 1970. PostgreSQL's binary timestamps count from there.
 const YEAR_2000: i64 = 946_684_800_000_000;
 
-/// The content of a message.
+/// A message of the plugin.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Message {
-    /// The names of a table's columns. It comes before the first row.
+pub(super) enum PgOutput {
+    /// The names of a table's columns. This message precedes the table's first row.
     Table {
         id: u32,
         columns: Vec<String>,
@@ -24,12 +24,13 @@ pub(super) enum Message {
     Other,
 }
 
-/// Reads a message; `None` if it is cut off or unknown.
-pub(super) fn read(mut data: Bytes) -> Option<Message> {
+/// Parses a message. Returns `None` if the message is cut off or malformed.
+pub(super) fn read(mut data: Bytes) -> Option<PgOutput> {
     match data.try_get_u8().ok()? {
         b'R' => {
             let id = data.try_get_u32().ok()?;
-            let (_schema, _name) = (text(&mut data)?, text(&mut data)?);
+            let _schema = text(&mut data)?;
+            let _name = text(&mut data)?;
             let _identity = data.try_get_u8().ok()?;
             let columns = (0..data.try_get_u16().ok()?).map(|_| {
                 let _key = data.try_get_u8().ok()?;
@@ -37,7 +38,7 @@ pub(super) fn read(mut data: Bytes) -> Option<Message> {
                 let _type = data.try_get_u64().ok()?;
                 Some(name)
             });
-            Some(Message::Table {
+            Some(PgOutput::Table {
                 id,
                 columns: columns.collect::<Option<_>>()?,
             })
@@ -46,21 +47,23 @@ pub(super) fn read(mut data: Bytes) -> Option<Message> {
             let table = data.try_get_u32().ok()?;
             let _new = data.try_get_u8().ok()?;
             let values = (0..data.try_get_u16().ok()?).map(|_| match data.try_get_u8().ok()? {
+                // The value is NULL, or is unchanged and not sent.
                 b'n' | b'u' => Some(None),
                 _ => {
                     let length = data.try_get_u32().ok()? as usize;
                     (length <= data.len()).then(|| Some(data.split_to(length)))
                 }
             });
-            Some(Message::Insert {
+            Some(PgOutput::Insert {
                 table,
                 values: values.collect::<Option<_>>()?,
             })
         }
-        _ => Some(Message::Other),
+        _ => Some(PgOutput::Other),
     }
 }
 
+/// Takes a text that ends with a NUL byte from the front of `data`.
 fn text(data: &mut Bytes) -> Option<String> {
     let end = data.iter().position(|byte| *byte == 0)?;
     let text = data.split_to(end);
@@ -68,7 +71,8 @@ fn text(data: &mut Bytes) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// A row of the outbox from its values in binary form. As in a read of the table, what cannot be decoded becomes empty.
+/// Builds a row of the outbox from its binary values. As in a read of the table, a column that cannot be decoded
+/// becomes empty.
 pub(super) fn row(columns: &[String], values: &[Option<Bytes>]) -> OutboxRow {
     let value = |name: &str| {
         let index = columns.iter().position(|column| column == name)?;
@@ -109,14 +113,14 @@ mod tests {
         let insert = b"I\0\0\0\x07N\0\x02b\0\0\0\x02abn";
         assert_eq!(
             read(Bytes::from_static(table)),
-            Some(Message::Table {
+            Some(PgOutput::Table {
                 id: 7,
                 columns: vec!["seq".to_owned()],
             })
         );
         assert_eq!(
             read(Bytes::from_static(insert)),
-            Some(Message::Insert {
+            Some(PgOutput::Insert {
                 table: 7,
                 values: vec![Some(Bytes::from_static(b"ab")), None],
             })
@@ -126,6 +130,6 @@ mod tests {
                 assert_eq!(read(Bytes::copy_from_slice(&whole[..length])), None);
             }
         }
-        assert_eq!(read(Bytes::from_static(b"Y")), Some(Message::Other));
+        assert_eq!(read(Bytes::from_static(b"Y")), Some(PgOutput::Other));
     }
 }

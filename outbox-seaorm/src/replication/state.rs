@@ -1,4 +1,4 @@
-//! The state of a store's replication.
+//! Holds a store's replication task, and decides when the next one may start.
 
 use std::sync::Arc;
 
@@ -7,48 +7,51 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{feed::Feeds, stream::Source};
+use super::{feed::Feeds, stream::ReplicationSource};
 
-const MOST_DOUBLINGS: u32 = 6;
+/// How often the pause between two attempts doubles while the stream cannot be opened.
+const MAX_DOUBLINGS: u32 = 6;
 
-/// The stream of one store, and what it has delivered.
+/// The replication stream of one store, and the rows that the stream has delivered.
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
-    /// Where to connect; none if the table alone is read.
-    pub(crate) source: Option<Source>,
+    /// The server to connect to. `None` if replication is off.
+    pub(crate) source: Option<ReplicationSource>,
     pub(crate) feeds: Arc<Feeds>,
-    stream: Mutex<Option<Stream>>,
+    stream: Mutex<Option<StreamTask>>,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct StreamTask {
     began: Instant,
     task: AbortOnDropHandle<()>,
 }
 
 impl Replication {
-    pub(crate) fn new(source: Option<Source>) -> Self {
+    pub(crate) fn new(source: Option<ReplicationSource>) -> Self {
         Self {
             source,
             ..Self::default()
         }
     }
 
-    fn stream(&self) -> MutexGuard<'_, Option<Stream>> {
+    fn stream(&self) -> MutexGuard<'_, Option<StreamTask>> {
         self.stream.lock()
     }
 
-    /// Whether a stream is open, is being opened, or was opened a moment ago.
+    /// Returns whether no new stream may be opened now: a task is running, or the pause after the last task's start is
+    /// not over.
     pub(crate) fn has_stream(&self) -> bool {
-        let failures = self.feeds.lock().failures.min(MOST_DOUBLINGS);
+        let failures = self.feeds.lock().failures.min(MAX_DOUBLINGS);
         let pause = Periods::current().replication_retry * 2_u32.pow(failures);
         let stream = self.stream();
-        let stream = stream.as_ref();
-        stream.is_some_and(|stream| !stream.task.is_finished() || stream.began.elapsed() < pause)
+        stream
+            .as_ref()
+            .is_some_and(|stream| !stream.task.is_finished() || stream.began.elapsed() < pause)
     }
 
     pub(crate) fn started(&self, task: JoinHandle<()>) {
-        *self.stream() = Some(Stream {
+        *self.stream() = Some(StreamTask {
             began: Instant::now(),
             task: AbortOnDropHandle::new(task),
         });

@@ -1,4 +1,4 @@
-//! The connection that receives inserted rows.
+//! Opens the replication connection, and passes the inserted rows to the feeds.
 //!
 //! The relay never confirms a position of the log. With `synchronous_standby_names = '*'`, PostgreSQL takes every client
 //! that confirms positions for a standby, and acknowledges commits that no real standby has. So the slot does not
@@ -18,18 +18,18 @@ use url::Url;
 use uuid::Uuid;
 
 use super::{
-    feed::{Change, Feed, Feeds},
-    pgoutput::{self, Message},
+    feed::{Feed, Feeds, ReceivedRow},
+    pgoutput::{self, PgOutput},
 };
 
-/// PostgreSQL sends something every 30 seconds, unless it is set up otherwise.
-const SILENCE: Duration = Duration::from_secs(120);
-/// A slot is created when all transactions have ended that are open now.
-const OPENING: Duration = Duration::from_secs(300);
+/// The silence after which the connection counts as broken. By default, PostgreSQL sends a message at least every 30
+/// seconds.
+const MAX_SILENCE: Duration = Duration::from_secs(120);
+/// The longest wait for a new slot. PostgreSQL creates a slot only after all currently open transactions have ended.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
 /// A stream ends when no relay has asked for rows for this long: another process has the lease.
-const UNUSED: Duration = Duration::from_secs(60);
-/// Rows of an outbox that no relay has taken may use this much memory. With more of them, they are dropped, and a relay
-/// reads them from the table.
+const MAX_UNUSED: Duration = Duration::from_secs(60);
+/// The most memory for one feed. Above this limit, the feed drops its rows, and the relay reads them from the table.
 const MAX_BYTES: usize = 32 << 20;
 /// A slot is replaced when it keeps this many bytes of PostgreSQL's log.
 const MAX_LOG_BYTES: u64 = 128 << 20;
@@ -39,24 +39,24 @@ const MAX_SLOT_AGE: Duration = Duration::from_secs(600);
 /// `wal_sender_timeout` is two seconds or less.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Where to connect.
+/// The settings of the replication connection.
 #[derive(Clone)]
-pub(crate) struct Source(ReplicationConfig);
+pub(crate) struct ReplicationSource(ReplicationConfig);
 
-impl fmt::Debug for Source {
+impl fmt::Debug for ReplicationSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.display_connection())
     }
 }
 
-impl Source {
-    /// From a URL as SeaORM takes it; the error says what is wrong with it.
+impl ReplicationSource {
+    /// Parses a URL in the form that SeaORM accepts. The error says what is wrong with the URL.
     pub(crate) fn parse(url: &str) -> Result<Self, &'static str> {
         let url = Url::parse(url).map_err(|_| "its URL is not valid")?;
         if !matches!(url.scheme(), "postgres" | "postgresql") {
             return Err("its URL does not begin with `postgres://`");
         }
-        // Errors would show the parts of such a password, as the port and the database.
+        // A password with unescaped characters is parsed as the port and the database, which later errors would show.
         if url.username().is_empty() && url.as_str().contains('@') || url.path().contains('@') {
             return Err(
                 "its URL has a misplaced `@`: percent-encode special characters in the password",
@@ -109,14 +109,14 @@ impl Source {
 
 /// An outbox whose rows are received.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct ReplicatedOutbox {
     /// The table's id in the database.
     pub(crate) id: u32,
     pub(crate) target: String,
     pub(crate) publication: String,
 }
 
-/// Says why the relay goes on reading the table.
+/// Logs why the relay must keep reading the table.
 pub(crate) fn warn(reason: &dyn fmt::Display) {
     tracing::warn!(
         %reason,
@@ -126,8 +126,8 @@ pub(crate) fn warn(reason: &dyn fmt::Display) {
 
 /// Receives rows until the stream ends.
 pub(crate) async fn follow(
-    source: &Source,
-    outboxes: &[Outbox],
+    source: &ReplicationSource,
+    outboxes: &[ReplicatedOutbox],
     feeds: &Feeds,
     wake: &watch::Sender<()>,
 ) {
@@ -137,14 +137,14 @@ pub(crate) async fn follow(
                 let mut open = feeds.lock();
                 open.stream += 1;
                 open.failures = 0;
-                open.asked = Some(Instant::now());
+                open.last_used = Some(Instant::now());
                 open.feeds = outboxes
                     .iter()
                     .map(|outbox| (outbox.target.clone(), Feed::default()))
                     .collect();
             }
             tracing::debug!("new events are received by logical replication");
-            let _close = Close(feeds);
+            let _clear = ClearOnDrop(feeds);
             receive(client, outboxes, feeds, wake).await
         }
         Err(error) => {
@@ -157,16 +157,19 @@ pub(crate) async fn follow(
     }
 }
 
-/// Forgets what was received, also if the task is aborted.
-struct Close<'a>(&'a Feeds);
+/// A guard that removes the feeds when the stream ends, also if its task is aborted. The relay then reads the table.
+struct ClearOnDrop<'a>(&'a Feeds);
 
-impl Drop for Close<'_> {
+impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
         self.0.lock().feeds.clear();
     }
 }
 
-async fn open(source: &Source, outboxes: &[Outbox]) -> Result<ReplicationClient, String> {
+async fn open(
+    source: &ReplicationSource,
+    outboxes: &[ReplicatedOutbox],
+) -> Result<ReplicationClient, String> {
     let slot = format!("outbox_{}", Uuid::new_v4().simple());
     let mut config = source.0.clone();
     config.slot.clone_from(&slot);
@@ -174,12 +177,12 @@ async fn open(source: &Source, outboxes: &[Outbox]) -> Result<ReplicationClient,
     config.publication = publications.collect();
     let mut client = ReplicationClient::connect_gated(config)
         .await
-        .map_err(|error| explained(&error))?;
-    match timeout(OPENING, start(&mut client, &slot)).await {
+        .map_err(|error| with_advice(&error))?;
+    match timeout(OPEN_TIMEOUT, start(&mut client, &slot)).await {
         Ok(Ok(())) => Ok(client),
         Ok(Err(error)) => Err(error),
         Err(_) => {
-            // Otherwise its task would go on waiting.
+            // The client's background task would otherwise keep waiting for the slot.
             client.abort();
             Err("no replication slot was created within five minutes: a transaction has been open for longer".to_owned())
         }
@@ -192,15 +195,15 @@ async fn start(client: &mut ReplicationClient, slot: &str) -> Result<(), String>
     client
         .simple_query(&create)
         .await
-        .map_err(|error| explained(&error))?;
-    client.start().await.map_err(|error| explained(&error))?;
+        .map_err(|error| with_advice(&error))?;
+    client.start().await.map_err(|error| with_advice(&error))?;
     client
         .wait_started()
         .await
-        .map_err(|error| explained(&error))
+        .map_err(|error| with_advice(&error))
 }
 
-fn explained(error: &PgWireError) -> String {
+fn with_advice(error: &PgWireError) -> String {
     match error.to_string() {
         text if text.contains("wal_level") => format!("{text}; set `wal_level = logical`"),
         text if text.contains("permission denied") => {
@@ -210,46 +213,54 @@ fn explained(error: &PgWireError) -> String {
     }
 }
 
+/// Passes inserted rows to the feeds. Returns `Ok` if the stream should end without a warning, as for a new slot.
 async fn receive(
     mut client: ReplicationClient,
-    outboxes: &[Outbox],
+    outboxes: &[ReplicatedOutbox],
     feeds: &Feeds,
     wake: &watch::Sender<()>,
 ) -> Result<(), String> {
     let mut columns = HashMap::new();
-    let (mut commit, mut transaction) = (0, 0);
-    let (opened, mut first, mut position) = (Instant::now(), 0, 0_u64);
+    // The stream names the commit's position and the transaction once, before the transaction's rows.
+    let mut commit = 0;
+    let mut transaction = 0;
+    let opened = Instant::now();
+    let mut first_position = 0;
+    let mut position = 0_u64;
     loop {
-        if first == 0 {
-            first = position;
+        if first_position == 0 {
+            first_position = position;
         }
-        if position.saturating_sub(first) > MAX_LOG_BYTES || opened.elapsed() > MAX_SLOT_AGE {
+        if position.saturating_sub(first_position) > MAX_LOG_BYTES
+            || opened.elapsed() > MAX_SLOT_AGE
+        {
             return Ok(());
         }
-        let event = timeout(SILENCE, client.recv())
+        let event = timeout(MAX_SILENCE, client.recv())
             .await
             .map_err(|_| "the server has not answered for two minutes")?
             .map_err(|error| error.to_string())?;
         match event {
             None => return Err("the server has ended the stream".to_owned()),
             Some(ReplicationEvent::Begin { final_lsn, xid, .. }) => {
-                (commit, transaction) = (final_lsn.0, xid);
+                commit = final_lsn.0;
+                transaction = xid;
             }
             Some(ReplicationEvent::XLogData { data, .. }) => {
                 match pgoutput::read(data).ok_or("a message of the stream cannot be read")? {
-                    Message::Table { id, columns: names } => {
+                    PgOutput::Table { id, columns: names } => {
                         columns.insert(id, names);
                     }
-                    Message::Insert { table, values } => {
-                        let (Some(names), Some(outbox)) = (
-                            columns.get(&table),
-                            outboxes.iter().find(|outbox| outbox.id == table),
-                        ) else {
+                    PgOutput::Insert { table, values } => {
+                        let Some(names) = columns.get(&table) else {
+                            continue;
+                        };
+                        let Some(outbox) = outboxes.iter().find(|outbox| outbox.id == table) else {
                             continue;
                         };
                         let mut open = feeds.lock();
                         let feed = open.feeds.entry(outbox.target.clone()).or_default();
-                        feed.push(Change {
+                        feed.push(ReceivedRow {
                             commit,
                             transaction,
                             row: pgoutput::row(names, &values),
@@ -258,7 +269,7 @@ async fn receive(
                             feed.drop_all();
                         }
                     }
-                    Message::Other => {}
+                    PgOutput::Other => {}
                 }
             }
             Some(ReplicationEvent::Commit { end_lsn, .. }) => {
@@ -266,7 +277,8 @@ async fn receive(
                 feeds.lock().reached(end_lsn.0);
                 wake.send_replace(());
             }
-            // A server that shuts down waits until each client has confirmed everything, or has left.
+            // The server asks for a reply when it shuts down. It would wait for a confirmation that never comes, so the
+            // relay leaves.
             Some(ReplicationEvent::KeepAlive {
                 reply_requested: true,
                 ..
@@ -275,7 +287,7 @@ async fn receive(
                 position = wal_end.0;
                 let mut open = feeds.lock();
                 open.reached(wal_end.0);
-                if open.asked.is_some_and(|at| at.elapsed() > UNUSED) {
+                if open.last_used.is_some_and(|at| at.elapsed() > MAX_UNUSED) {
                     return Ok(());
                 }
             }

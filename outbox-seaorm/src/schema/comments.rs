@@ -1,8 +1,8 @@
-//! The comments of the tables, for a database administrator who does not know outbox.
+//! Describes each table in a comment, for a database administrator who does not know outbox.
 
 use crate::db::tables::Table;
 
-/// The comment as a literal of SQL.
+/// Returns the comment of `table` as an SQL literal.
 pub(super) fn of(table: &Table) -> String {
     let rows = match table.kind {
         "outbox_migration" => "the version of each table",

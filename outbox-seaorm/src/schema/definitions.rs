@@ -182,9 +182,10 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         ))
     });
     let others = [
-        // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
-        // the event returns under this number, and later events of its key wait for it. A scheduled event has one row per target,
-        // and `copies` is their number. `entry` is the operator's action that has discarded, edited or replayed the event.
+        // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With
+        // `blocks_key`, the event returns under this number, and later events of its key wait for it. A scheduled event
+        // has one row per target, and `copies` is their number. `entry` is the operator's action that has discarded,
+        // edited or replayed the event.
         Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
@@ -211,7 +212,8 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
    "id {id} NOT NULL PRIMARY KEY,
     held_id {number} NOT NULL"
         )),
-        // `definition` is a hash of the expression, the time zone and the event. `period_at` is the time of the latest timer.
+        // `definition` is a hash of the expression, the time zone and the event. `period_at` is the time of the latest
+        // timer.
         Definition::new(&tables.schedule, types.keyed_table, format!(
    "service {name} NOT NULL,
     name {name} NOT NULL,
@@ -414,7 +416,8 @@ fn dead_letters<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
 fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     let Types { serial, number, id, time, name, long_name, state, .. } = types;
     vec![
-        // The writer of a new entry finds the generated `id` by the unique `request`. The columns from `per_second` on are for a replay with a rate.
+        // The writer of a new entry finds the generated `id` by the unique `request`. The columns from `per_second` on
+        // are for a replay with a rate.
         Definition::new(&tables.audit_log, types.table, format!(
    "id {serial},
     request {id} NOT NULL UNIQUE,

@@ -1,4 +1,4 @@
-//! The id by which a broker recognises these tables.
+//! Reads the id by which a broker recognises these tables.
 
 use outbox_core::{
     broker::Owner,
@@ -6,24 +6,25 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::{SeaOrm, db::error::refused};
+use crate::{SeaOrm, db::error::refused, store::InstallationId};
 
 const READ: &str = "read the id of the installation";
 
 impl SeaOrm {
-    /// The owner of this service's consumers. `None` for a store outside a bus.
+    /// Returns the owner that a broker records for this service's consumers. `None` for a store outside a bus.
     pub(crate) async fn owner(&self) -> Result<Option<Owner>, StoreError> {
         let Some(service) = self.service.name() else {
             return Ok(None);
         };
         let known = self.inner.installation.get_or_try_init(|| read(self));
-        let (installation, database) = known.await?.clone();
-        Ok(Some(Owner::new(service.to_owned(), installation, database)))
+        let InstallationId { id, database } = known.await?.clone();
+        Ok(Some(Owner::new(service.to_owned(), id, database)))
     }
 }
 
-/// The id includes the database's name. So a copy under another name, as from a template, is another installation.
-async fn read(store: &SeaOrm) -> Result<(Uuid, String), StoreError> {
+/// Reads the stored id, and hashes it with the database's name. A copy of the database under another name, as from a
+/// template, so counts as another installation.
+async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
     let tables = store.tables();
     let sql = format!(
         "SELECT id, {} AS place FROM {}",
@@ -40,7 +41,10 @@ async fn read(store: &SeaOrm) -> Result<(Uuid, String), StoreError> {
         );
         refused(StoreErrorKind::Schema, READ, message)
     })?;
-    // The folder of a SQLite file differs between a container and its host.
+    // Only the name of a SQLite file counts, because its folder differs between a container and the container's host.
     let name = place.rsplit(['/', '\\']).next().unwrap_or_default();
-    Ok((Uuid::new_v5(&id, name.as_bytes()), name.to_owned()))
+    Ok(InstallationId {
+        id: Uuid::new_v5(&id, name.as_bytes()),
+        database: name.to_owned(),
+    })
 }

@@ -53,7 +53,8 @@ impl SeaOrm {
     /// Creates missing tables, and updates tables of an older version.
     ///
     /// Updates only add to the tables, so processes of older releases continue to work. After a crash, the next call
-    /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, it needs a second connection.
+    /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, it needs a
+    /// second connection.
     ///
     /// Several processes can call this at the same time: a lock in the database makes them wait for each other. If the
     /// tables are up to date, it changes nothing, and needs no right to create tables. On SQLite it switches the file
@@ -64,8 +65,8 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. The database refused
-    /// a statement. A locked table or another migration was in the way for a minute.
+    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. The database
+    /// refused a statement. A locked table or another migration was in the way for a minute.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.migrate_to(UPGRADES))
@@ -91,7 +92,8 @@ impl SeaOrm {
             };
             self.while_busy(|| self.run_locked(work)).await?;
         }
-        // Each change has its own transaction, because one that has locked several tables could deadlock with the application.
+        // Each change has its own transaction, because one that has locked several tables could deadlock with the
+        // application.
         for step in changes {
             let work = MigrationWork::Change(&step.sql);
             self.while_busy(|| self.run_locked(work)).await?;
@@ -171,8 +173,8 @@ impl SeaOrm {
         let outside = self.connections.acquire(PoolRole::Handlers).await?;
         let mut running = pin!(run_upgrade(&outside, &sql.concurrent));
         loop {
-            // This statement keeps the server from ending `tx` as idle. It also releases the snapshot of the previous query,
-            // for which `CREATE INDEX CONCURRENTLY` would wait.
+            // This statement keeps the server from ending `tx` as idle. It also releases the snapshot of the previous
+            // query, for which `CREATE INDEX CONCURRENTLY` would wait.
             tx.execute_unprepared("SELECT 1").await?;
             if let Ok(done) = tokio::time::timeout(TIMEOUT / 6, &mut running).await {
                 return done;
@@ -212,8 +214,8 @@ impl SeaOrm {
 impl SeaOrmBuilder {
     /// Creates or updates the tables on `connection`, for use in your own migrations. It takes no lock. When a newer
     /// release of outbox changes the tables, add another migration that calls this method again. The connection of the
-    /// builder is not used. Unlike [`SeaOrm::migrate`], it does not limit the wait for the lock of a table, and on PostgreSQL a new index
-    /// blocks writers while it is built.
+    /// builder is not used. Unlike [`SeaOrm::migrate`], it does not limit the wait for the lock of a table, and on
+    /// PostgreSQL a new index blocks writers while it is built.
     ///
     /// ```
     /// # extern crate outbox_seaorm as outbox;
@@ -313,7 +315,8 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
             format!("the table {table} is")
         };
         let message = format!(
-            "{what} missing or older than this build: call `bus.migrate()`. For new tables, you can also run the script of `SeaOrm::migration_sql`"
+            "{what} missing or older than this build: call `bus.migrate()`. \
+             For new tables, you can also run the script of `SeaOrm::migration_sql`"
         );
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }

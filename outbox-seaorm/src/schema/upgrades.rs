@@ -1,7 +1,7 @@
 //! Lists the changes of the tables after version 1.
 //!
-//! An upgrade only adds, so that processes of an older release continue to work. Such a process writes NULL into a new column,
-//! also when it moves a row to another table.
+//! An upgrade only adds, so that processes of an older release continue to work. Such a process writes NULL into a new
+//! column, also when it moves a row to another table.
 #![cfg_attr(
     not(feature = "testing"),
     allow(unreachable_pub, dead_code, reason = "only tests have upgrades yet")
@@ -29,7 +29,8 @@ pub struct Upgrade {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum Change {
-    /// Adds a column that can be NULL, with a type per database. Its name must be new in all tables, or older joins become ambiguous.
+    /// Adds a column that can be NULL, with a type per database. Its name must be new in all tables, or older joins
+    /// become ambiguous.
     AddColumn {
         name: &'static str,
         postgres: &'static str,

@@ -1,0 +1,35 @@
+//! Serialises the changes of timers within one transaction.
+//!
+//! A change takes several statements. The locks of the database keep other transactions out, but not a second call in
+//! the same transaction. SeaORM locks the connection only for one statement.
+
+use std::{
+    collections::BTreeMap,
+    ptr,
+    sync::{Arc, Weak},
+};
+
+use sea_orm::DatabaseTransaction;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// The lock of each transaction that is changing a timer. The key is the transaction's address, which cannot change while a
+/// call borrows the transaction. The map is global, because several stores can use one transaction.
+static LOCKS: parking_lot::Mutex<BTreeMap<usize, Weak<Mutex<()>>>> =
+    parking_lot::Mutex::new(BTreeMap::new());
+
+/// Waits until the earlier changes of timers in `tx` have ended. Later changes wait until the result is dropped.
+pub(super) async fn acquire(tx: &DatabaseTransaction) -> OwnedMutexGuard<()> {
+    lock_of(tx).lock_owned().await
+}
+
+fn lock_of(tx: &DatabaseTransaction) -> Arc<Mutex<()>> {
+    let address = ptr::from_ref(tx).addr();
+    let mut locks = LOCKS.lock();
+    locks.retain(|_, lock| lock.strong_count() > 0);
+    let lock = locks
+        .get(&address)
+        .and_then(Weak::upgrade)
+        .unwrap_or_default();
+    locks.insert(address, Arc::downgrade(&lock));
+    lock
+}
