@@ -9,7 +9,7 @@ use super::{options::PublishOptions, provenance::Provenance, timer_name};
 use crate::{
     error::{PublishError, PublishErrorKind},
     message::{
-        codec::{Codec, Reason},
+        codec::{Codec, CodecFailure},
         envelope::TraceContext,
         event::IntegrationEvent,
         headers, media_type,
@@ -230,9 +230,9 @@ fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {
 fn serialise<E: IntegrationEvent>(event: &E) -> Result<Bytes, PublishError> {
     let payload = E::Codec::encode(event).map_err(|error| {
         let reason = match error.0 {
-            Reason::Text(reason) => format!(": {reason}"),
+            CodecFailure::Text(reason) => format!(": {reason}"),
             // The error of a `Serialize` implementation can quote values.
-            Reason::Json(_) => String::new(),
+            CodecFailure::Json(_) => String::new(),
         };
         PublishError::new(
             PublishErrorKind::Payload,

@@ -2,8 +2,8 @@
 //!
 //! A [`WireMessage`] has the headers of the [NATS binding](crate::message::wire). The bindings for
 //! [Kafka](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/bindings/kafka-protocol-binding.md) and
-//! [AMQP](https://github.com/cloudevents/spec/blob/main/cloudevents/bindings/amqp-protocol-binding.md) have other prefixes, do not
-//! percent-encode values, and name the media type `content-type`.
+//! [AMQP](https://github.com/cloudevents/spec/blob/main/cloudevents/bindings/amqp-protocol-binding.md) have other prefixes,
+//! do not percent-encode values, and name the media type `content-type`.
 
 use std::borrow::Cow;
 
@@ -24,8 +24,8 @@ const PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
 /// Debezium cannot split the outbox's column `headers`, so it sends the whole column in this header.
 const HEADERS_COLUMN: &str = "outbox-headers";
 
-/// The headers of a message, with `prefix` before each CloudEvents attribute, such as `ce_`. The publisher's headers are unchanged,
-/// except that the attribute `datacontenttype` replaces a `content-type`.
+/// Returns the headers of a message, with `prefix` before each CloudEvents attribute, such as `ce_`. The publisher's headers
+/// are unchanged, except that the attribute `datacontenttype` replaces a `content-type`.
 pub fn export<'a>(
     message: &'a WireMessage,
     prefix: &'a str,
@@ -43,7 +43,7 @@ pub fn export<'a>(
     })
 }
 
-/// The ordering key of a message, as the publisher gave it. `None` if it has none.
+/// Returns the ordering key of a message as the publisher gave it, or `None` if the message has no key.
 #[must_use]
 pub fn ordering_key(message: &WireMessage) -> Option<Cow<'_, str>> {
     message
@@ -52,22 +52,26 @@ pub fn ordering_key(message: &WireMessage) -> Option<Cow<'_, str>> {
         .map(decoded)
 }
 
+/// Percent-decodes the value of an attribute. A value that is not UTF-8 stays encoded.
 fn decoded(value: &str) -> Cow<'_, str> {
-    match value.contains(['%', '"']) {
-        true => wire::decode("", value).map_or(value.into(), Cow::Owned),
-        false => value.into(),
+    if !value.contains(['%', '"']) {
+        return value.into();
     }
+    wire::decode("", value).map_or(value.into(), Cow::Owned)
 }
 
-/// Converts the names and values of a broker's headers. It accepts the attributes of each binding, in any case.
+/// Converts the names and values of a broker's headers. Accepts the attributes of each binding, in any case.
 ///
-/// The result can be stored as lines of text. Characters that would break a line, and bytes that are not UTF-8, are percent-encoded.
+/// The result can be stored as lines of text. Characters that would break a line, and bytes that are not UTF-8, are
+/// percent-encoded.
 ///
-/// The header `outbox-headers`, in which Debezium sends the outbox's column `headers`, is replaced by the headers that it contains.
+/// The header `outbox-headers`, in which Debezium sends the outbox's column `headers`, is replaced by the headers that it
+/// contains.
 pub fn import<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     headers: impl IntoIterator<Item = (N, V)>,
 ) -> Headers {
-    let (mut imported, mut column) = (Headers::with_capacity(12), None);
+    let mut imported = Headers::with_capacity(12);
+    let mut column = None;
     for (name, value) in headers {
         match name.as_ref() {
             name if name == HEADERS_COLUMN.as_bytes() => column = Some(value),
@@ -98,7 +102,7 @@ fn import_one(imported: &mut Headers, name: &[u8], value: &[u8]) {
     }
 }
 
-/// Adds the lines of the column `headers`, as the relay would have sent them.
+/// Adds the headers from the outbox's column `headers` to `others`, as the relay would have sent them.
 fn with_column(others: Headers, column: &str) -> Headers {
     let mut row = WireMessage::default();
     if headers::find_line(column, DATA_CONTENT_TYPE).is_none() {
@@ -109,7 +113,7 @@ fn with_column(others: Headers, column: &str) -> Headers {
             row.headers.append(name.to_owned(), value.to_owned());
         }
     }
-    // Debezium sends the service's name as the source. The bus can have another source.
+    // Debezium sends the service's name as the source. The bus can have another source, so the column's source wins.
     let has_source = row.headers.get(SOURCE).is_some();
     let mut imported = Headers::with_capacity(others.len() + row.headers.len());
     for (name, value) in others {
@@ -123,13 +127,15 @@ fn with_column(others: Headers, column: &str) -> Headers {
     imported
 }
 
+/// Percent-encodes the characters that are not plain, and the bytes that are not UTF-8.
 fn escape(bytes: &[u8], is_plain: impl Fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
-            match is_plain(char) {
-                true => text.push(char),
-                false => wire::push_escaped(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes()),
+            if is_plain(char) {
+                text.push(char);
+            } else {
+                wire::push_escaped(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes());
             }
         }
         wire::push_escaped(&mut text, chunk.invalid());

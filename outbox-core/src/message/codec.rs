@@ -1,4 +1,4 @@
-//! The formats of payloads: JSON, Protobuf, and your own.
+//! Defines the formats of payloads: JSON, Protobuf, and your own.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ pub trait Codec<E> {
     ///
     /// # Errors
     ///
-    /// The event has no such form. `publish` then returns an error.
+    /// The event cannot be written in this format. `publish` then returns an error.
     fn encode(event: &E) -> Result<Vec<u8>, CodecError>;
 
     /// Reads the payload.
@@ -59,27 +59,27 @@ pub trait Codec<E> {
 
 /// Why a [`Codec`] could not write or read a payload.
 #[derive(Debug)]
-pub struct CodecError(pub(crate) Reason);
+pub struct CodecError(pub(crate) CodecFailure);
 
 #[derive(Debug)]
-pub(crate) enum Reason {
+pub(crate) enum CodecFailure {
     Text(String),
-    /// Its text can quote values, so outbox reports only parts of it.
+    /// An error of `serde_json`. Its text can quote values of the payload, so outbox reports only parts of the error.
     Json(serde_json::Error),
 }
 
 impl CodecError {
     /// An error with this text. The text appears in logs and dead letters, so it must not quote the payload.
     pub fn new(reason: impl Into<String>) -> Self {
-        Self(Reason::Text(reason.into()))
+        Self(CodecFailure::Text(reason.into()))
     }
 }
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Reason::Text(text) => f.write_str(text),
-            Reason::Json(error) => error.fmt(f),
+            CodecFailure::Text(text) => f.write_str(text),
+            CodecFailure::Json(error) => error.fmt(f),
         }
     }
 }
@@ -95,11 +95,11 @@ impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
     const CONTENT_TYPE: &'static str = media_type::JSON;
 
     fn encode(event: &E) -> Result<Vec<u8>, CodecError> {
-        serde_json::to_vec(event).map_err(|error| CodecError(Reason::Json(error)))
+        serde_json::to_vec(event).map_err(|error| CodecError(CodecFailure::Json(error)))
     }
 
     fn decode(payload: &[u8]) -> Result<E, CodecError> {
-        read_json(payload).map_err(|error| CodecError(Reason::Json(error)))
+        read_json(payload).map_err(|error| CodecError(CodecFailure::Json(error)))
     }
 }
 
@@ -119,7 +119,7 @@ impl<E: prost::Message + Default> Codec<E> for Prost {
     }
 
     fn decode(payload: &[u8]) -> Result<E, CodecError> {
-        // The errors of prost name fields and tags, and no values.
+        // The whole text can be reported, because the errors of prost name fields and tags, and quote no values.
         E::decode(payload).map_err(|error| CodecError::new(error.to_string()))
     }
 }

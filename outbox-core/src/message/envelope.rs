@@ -1,4 +1,4 @@
-//! A message with its metadata.
+//! Defines the envelope in which a handler gets a message with its metadata.
 
 use std::{fmt, sync::Arc, time::SystemTime};
 
@@ -27,9 +27,8 @@ pub struct Envelope<T> {
     pub source: String,
     /// The ordering key. If the message is not a CloudEvent, its subject.
     pub key: Option<String>,
-    /// When the event's row was written, or when a delayed event was due, by the database's clock. For a recurring event:
-    /// the time of its period. For messages of
-    /// other programs: their `ce-time`, or when the stream stored them.
+    /// When the event's row was written, or when a delayed event was due, by the database's clock. A recurring event has
+    /// the time of its period. A message of another program has its `ce-time`, or else the time at which the stream stored it.
     pub occurred_at: SystemTime,
     /// The id that all messages with the same original cause share. The first message has its own id here.
     pub correlation_id: String,
@@ -47,7 +46,7 @@ pub struct Envelope<T> {
 }
 
 impl<T> Envelope<T> {
-    /// The envelope of a new message in a unit test.
+    /// Creates the envelope of a new message in a unit test.
     pub(crate) fn for_tests(payload: T) -> Self {
         let id = Uuid::now_v7();
         Self {
@@ -68,7 +67,7 @@ impl<T> Envelope<T> {
         }
     }
 
-    /// A copy with another payload.
+    /// Returns a copy of this envelope with another payload.
     pub(crate) fn with_payload<U>(&self, payload: U) -> Envelope<U> {
         Envelope {
             id: self.id,
@@ -88,8 +87,9 @@ impl<T> Envelope<T> {
         }
     }
 
-    /// An [attribute](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md#context-attributes) of the CloudEvent, as its
-    /// publisher has set it: `id`, `subject`, `dataschema`, an extension, or any other. Names are in lower case, without `ce-`.
+    /// An [attribute](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md#context-attributes) of the
+    /// CloudEvent, as its publisher has set it: `id`, `subject`, `dataschema`, an extension, or any other. Names are in lower
+    /// case, without `ce-`.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         self.attributes.get(name)
     }
@@ -177,7 +177,7 @@ impl TraceContext {
         (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }
 
-    /// Whether both headers are missing.
+    /// Returns whether both headers are missing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.traceparent.is_none() && self.tracestate.is_none()

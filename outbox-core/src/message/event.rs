@@ -1,4 +1,4 @@
-//! Events: the [`IntegrationEvent`] trait and ordering keys.
+//! Defines the traits for events and for their ordering keys.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Messages of other programs that are not CloudEvents in binary mode.
+//! Converts the messages of other programs that are not CloudEvents in binary mode.
 
 use std::{
     collections::BTreeMap,
@@ -20,21 +20,21 @@ use super::{
 };
 
 /// The attributes that each CloudEvent has.
-const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
+const REQUIRED_ATTRIBUTES: [&str; 4] = ["specversion", "id", "source", "type"];
 
 /// The most bytes of headers that a conversion makes. JetStream stores no dead letter with over 64 KiB of headers.
-const MAX_HEADERS: usize = 60 * 1024;
+const MAX_HEADER_BYTES: usize = 60 * 1024;
 
-/// The members of a JSON object. Numbers in raw values keep all their digits.
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+/// The members of a JSON object. The values stay raw, so that large numbers keep all their digits.
+type JsonMembers<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Prepares a message of another program for [`wire::incoming`]. Call it when the message leaves its stream. A second call
 /// changes nothing.
 ///
-/// - A CloudEvent in [structured mode](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md) is converted to
-///   binary mode. It is recognised by its four required attributes, because some SDKs send no headers.
+/// - A CloudEvent in [structured mode](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md) is
+///   converted to binary mode. It is recognised by its four required attributes, because some SDKs send no headers.
 /// - A message that is not a CloudEvent gets an id: from its `Nats-Msg-Id`, or from its sequence and the time at which it was
-///   stored. The time tells a recreated stream from the old one.
+///   stored. The time keeps the ids unique when a recreated stream repeats its sequences.
 pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     let has_attributes = header(message, SPEC_VERSION).is_some();
     // A message in structured mode may repeat its attributes as headers.
@@ -47,13 +47,19 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     if has_attributes {
         return;
     }
-    let given = header(message, "nats-msg-id").filter(|id| !id.is_empty());
-    let given = given.map(|id| wire::message_id(&message.subject, id));
-    message.id = Some(given.or(message.id).unwrap_or_else(|| position_id(origin)));
+    let nats_id = header(message, "nats-msg-id").filter(|id| !id.is_empty());
+    let from_header = nats_id.map(|id| wire::message_id(&message.subject, id));
+    message.id = Some(
+        from_header
+            .or(message.id)
+            .unwrap_or_else(|| position_id(origin)),
+    );
 }
 
-/// Gives a CloudEvent of a [`Source`](crate::broker::Source) the id under which operators search it. Marks another message that has
-/// no id, because its position changes with each delivery. Call it before [`normalize`].
+/// Gives a CloudEvent of a [`Source`](crate::broker::Source) the id under which operators search for it.
+///
+/// Any other message without an id gets a marker. Its position changes with each delivery, so the position cannot identify its
+/// copies. Call this function before [`normalize`].
 pub fn identify(message: &mut WireMessage) {
     if header(message, SPEC_VERSION).is_some() {
         message.id = header(message, "ce-id").and_then(|id| id.parse().ok());
@@ -62,7 +68,7 @@ pub fn identify(message: &mut WireMessage) {
     }
 }
 
-/// The `id` or the `key` of a handler's attribute. It returns `None` if the payload cannot be decoded.
+/// The function that `#[handler(..)]` names as `id` or as `key`. The function returns `None` if the payload cannot be decoded.
 pub type UserFunction = fn(&Envelope<Bytes>) -> Option<String>;
 
 /// Calls a function of the user. The error says what the function did wrong.
@@ -72,7 +78,7 @@ pub(crate) fn call(
 ) -> Result<Option<String>, &'static str> {
     match catch_unwind(AssertUnwindSafe(|| function(message))) {
         Err(_) => Err("panicked"),
-        // As an id, it would make all such messages copies of each other.
+        // With an empty id, the inbox would take all such messages for copies of the first one.
         Ok(Some(text)) if text.is_empty() => Err("returned an empty text"),
         Ok(text) => Ok(text),
     }
@@ -105,37 +111,46 @@ impl KeyFunctions {
         }
     }
 
-    /// Whether no handler has a function.
+    /// Returns whether no handler has a function.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.values().all(Option::is_none)
     }
 }
 
-/// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. Databases keep microseconds.
+/// Derives a message's id from its sequence and the time at which its stream stored it.
+///
+/// The stream's name is left out, so that a renamed or mirrored stream gives the same ids. The time is cut to microseconds,
+/// because databases store no finer times.
 fn position_id(origin: &StreamPosition) -> Uuid {
     let stored = origin.stored_at.duration_since(SystemTime::UNIX_EPOCH);
-    let (sequence, micros) = (origin.sequence, stored.unwrap_or_default().as_micros());
+    let micros = stored.unwrap_or_default().as_micros();
+    let sequence = origin.sequence;
     Uuid::new_v5(
         &Uuid::NAMESPACE_OID,
         format!("{sequence}@{micros}").as_bytes(),
     )
 }
 
-fn text(members: &Members<'_>, name: &str) -> Option<String> {
+fn string_member(members: &JsonMembers<'_>, name: &str) -> Option<String> {
     serde_json::from_str(members.get(name)?.get()).ok()
 }
 
-/// `None` if the message is not a valid CloudEvent in structured mode.
+/// Converts a CloudEvent from structured mode to binary mode. Returns `None` if the message is no valid CloudEvent in
+/// structured mode.
 fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
-    let members: Members<'_> = read_json(&message.payload).ok()?;
-    if REQUIRED.iter().any(|name| text(&members, name).is_none()) {
+    let members: JsonMembers<'_> = read_json(&message.payload).ok()?;
+    if REQUIRED_ATTRIBUTES
+        .iter()
+        .any(|name| string_member(&members, name).is_none())
+    {
         return None;
     }
     let payload = data(&members)?;
+    // The attributes in the body replace the headers that describe the body.
     let describes_body = |name: &str| {
         let name = name.to_ascii_lowercase();
-        // The key of a Kafka record stays, unless the event has its own.
+        // The key of a Kafka record stays, unless the event has its own `partitionkey`.
         if name == ORDERING_KEY {
             return members.contains_key("partitionkey");
         }
@@ -165,15 +180,15 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
             .headers
             .append(format!("ce-{name}"), wire::encode(&value).into_owned());
     }
-    (binary.headers.size() <= MAX_HEADERS).then_some(binary)
+    (binary.headers.size() <= MAX_HEADER_BYTES).then_some(binary)
 }
 
-/// The event's payload. `None` if it is invalid base64.
-fn data(members: &Members<'_>) -> Option<Bytes> {
-    if let Some(encoded) = text(members, "data_base64") {
+/// Returns the payload of a CloudEvent in structured mode, or `None` if its `data_base64` is invalid.
+fn data(members: &JsonMembers<'_>) -> Option<Bytes> {
+    if let Some(encoded) = string_member(members, "data_base64") {
         return STANDARD.decode(encoded).ok().map(Bytes::from);
     }
-    let is_json = text(members, "datacontenttype").is_none_or(|media_type| {
+    let is_json = string_member(members, "datacontenttype").is_none_or(|media_type| {
         let essence = essence(&media_type);
         essence.ends_with("/json") || essence.ends_with("+json")
     });
@@ -181,7 +196,7 @@ fn data(members: &Members<'_>) -> Option<Bytes> {
     let data = if is_json {
         raw()
     } else {
-        text(members, "data").or_else(raw)
+        string_member(members, "data").or_else(raw)
     };
     Some(data.unwrap_or_default().into())
 }
@@ -192,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_cloud_event_of_a_source_is_stored_under_its_id() {
-        let (id, mut message) = (Uuid::now_v7(), WireMessage::default());
+        let id = Uuid::now_v7();
+        let mut message = WireMessage::default();
         message.headers.append(SPEC_VERSION, "1.0");
         message.headers.append("ce-id", id.to_string());
         identify(&mut message);

@@ -1,4 +1,4 @@
-//! Message headers: an ordered list of names and values, with the rules that both must follow.
+//! Defines the headers of a message, the rules for their names and values, and their form in the outbox's column `headers`.
 
 use std::{borrow::Cow, fmt, vec};
 
@@ -12,13 +12,13 @@ use crate::error::{PublishError, PublishErrorKind};
 pub struct Headers(Vec<(Cow<'static, str>, Cow<'static, str>)>);
 
 impl Headers {
-    /// No headers.
+    /// Creates an empty list of headers.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// No headers, with room for `capacity`.
+    /// Creates an empty list with room for `capacity` headers.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self(Vec::with_capacity(capacity))
@@ -32,7 +32,7 @@ impl Headers {
             .map(|(_, value)| value)
     }
 
-    /// Adds a header without checking it. This is for headers of received messages.
+    /// Adds a header without checking it. Use this method for the headers of received messages.
     pub fn append(
         &mut self,
         name: impl Into<Cow<'static, str>>,
@@ -55,7 +55,7 @@ impl Headers {
         self.0.len()
     }
 
-    /// Whether there are no headers.
+    /// Returns whether there are no headers.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -99,6 +99,14 @@ impl IntoIterator for Headers {
     }
 }
 
+/// Returns whether a header's name is not empty, and has only printable ASCII characters without blanks and colons.
+pub(super) fn is_valid_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b':')
+}
+
 /// Checks a header that a user adds to an event.
 ///
 /// # Errors
@@ -108,12 +116,7 @@ impl IntoIterator for Headers {
 /// begins or ends with a blank (the wire format would not keep it).
 pub(crate) fn check(name: &str, value: &str) -> Result<(), PublishError> {
     let refuse = |why: String| Err(PublishError::new(PublishErrorKind::Header, why));
-    if name.is_empty()
-        || name.len() > 128
-        || !name
-            .bytes()
-            .all(|byte| byte.is_ascii_graphic() && byte != b':')
-    {
+    if !is_valid_name(name) || name.len() > 128 {
         return refuse(format!(
             "header name {name:?} is not allowed: it must be 1 to 128 printable ASCII characters without blanks and `:`"
         ));
@@ -140,7 +143,7 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), PublishError> {
     Ok(())
 }
 
-/// The column form: one `name: value` a line, each line ended by `\n`.
+/// Appends a header to the text of the column `headers`, which has one `name: value` per line.
 pub(crate) fn push_line(lines: &mut String, name: &str, value: &str) {
     lines.push_str(name);
     lines.push_str(": ");
@@ -148,7 +151,7 @@ pub(crate) fn push_line(lines: &mut String, name: &str, value: &str) {
     lines.push('\n');
 }
 
-/// Splits the column form again; a line without a colon is an error that names its number.
+/// Splits the column `headers` into names and values. For a line without a separator, the error is the line's number.
 pub(crate) fn parse_lines(lines: &str) -> impl Iterator<Item = Result<(&str, &str), usize>> {
     lines
         .lines()
@@ -156,7 +159,7 @@ pub(crate) fn parse_lines(lines: &str) -> impl Iterator<Item = Result<(&str, &st
         .map(|(number, line)| line.split_once(": ").ok_or(number + 1))
 }
 
-/// The first value of `name` in the column form.
+/// Returns the first value of `name` in the column `headers`.
 pub(crate) fn find_line<'a>(lines: &'a str, name: &str) -> Option<&'a str> {
     let mut lines = lines.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))

@@ -5,24 +5,24 @@ pub const JSON: &str = "application/json";
 /// The media type of Protobuf.
 pub const PROTOBUF: &str = "application/protobuf";
 
-/// Whether two media types name the same format. Case and parameters are ignored. The usual names of JSON are equivalent,
+/// Returns whether two media types name the same format. Case and parameters are ignored. The usual names of JSON are equivalent,
 /// and so are those of Protobuf.
 #[must_use]
 pub fn is_same(one: &str, other: &str) -> bool {
     one == other || format(one) == format(other)
 }
 
-/// Whether a person can read and edit a payload of this media type.
+/// Returns whether a person can read and edit a payload of this media type.
 #[must_use]
 pub fn is_text(media_type: &str) -> bool {
     let format = format(media_type);
     format == JSON || format.starts_with("text/") || format.ends_with("xml")
 }
 
-/// The usual name of the format, in lower case and without parameters.
+/// Returns the usual name of the format, in lower case and without parameters.
 pub(crate) fn format(media_type: &str) -> String {
     let essence = essence(media_type);
-    // The subtype, or its suffix as in `application/vnd.shop+json`.
+    // The format is named by the subtype, or by the subtype's suffix as in `application/vnd.shop+json`.
     match essence.rsplit(['/', '+']).next() {
         Some("json" | "x-json") => JSON.to_owned(),
         Some("protobuf" | "x-protobuf" | "proto" | "vnd.google.protobuf" | "x-google-protobuf") => {
@@ -32,7 +32,7 @@ pub(crate) fn format(media_type: &str) -> String {
     }
 }
 
-/// A media type without its parameters, in lower case.
+/// Returns a media type without its parameters, in lower case.
 pub(crate) fn essence(media_type: &str) -> String {
     let (essence, _) = media_type.split_once(';').unwrap_or((media_type, ""));
     essence.trim().to_ascii_lowercase()

@@ -1,4 +1,4 @@
-//! Events and messages: their types, their subjects, and their forms in the outbox and on the wire.
+//! Defines events and messages: their types, their subjects, and their forms in the outbox and on the wire.
 
 pub mod binding;
 pub mod codec;

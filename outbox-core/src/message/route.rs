@@ -1,4 +1,4 @@
-//! Which handler of a consumer gets a message.
+//! Chooses the handler of a consumer that gets a message, by the message's type and subject.
 
 use std::{cmp::Reverse, fmt};
 
@@ -7,9 +7,9 @@ use super::subject;
 /// The messages that a handler takes. At least one field is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Route<'a> {
-    /// The type of its event. `None` for `Json` and `Bytes`.
+    /// The type of the handler's event. A handler of `Json` or `Bytes` has none, and takes any type.
     pub(crate) event_type: Option<&'a str>,
-    /// The `subject` of its attribute.
+    /// The subject filter from `#[handler(subject = ..)]`.
     pub(crate) filter: Option<&'a str>,
 }
 
@@ -21,7 +21,8 @@ impl<'a> Route<'a> {
                 .is_none_or(|filter| subject::matches(filter, subject))
     }
 
-    /// A label for metrics. Publishers choose the types and subjects of messages, so these must not become labels.
+    /// Returns the handler's label for metrics. A message's own type and subject cannot be labels, because publishers can
+    /// create any number of them.
     pub(crate) fn label(&self) -> &'a str {
         self.event_type.or(self.filter).unwrap_or_default()
     }
@@ -37,7 +38,8 @@ impl fmt::Display for Route<'_> {
     }
 }
 
-/// A value per handler. The most specific route comes first: one with a type, then the one with the narrower filter.
+/// One value per handler, sorted so that the most specific route comes first. Routes with a type precede routes without one,
+/// and narrower filters precede wider filters.
 #[derive(Debug, Clone)]
 pub(crate) struct Routes<T>(Vec<(Route<'static>, T)>);
 
@@ -68,6 +70,7 @@ impl<T> FromIterator<(Route<'static>, T)> for Routes<T> {
             .iter()
             .filter_map(|(route, _)| route.filter)
             .collect();
+        // The more filters cover a filter, the narrower that filter is.
         let covered_by = |narrow| {
             filters
                 .iter()

@@ -1,4 +1,4 @@
-//! An event in the outbox: as it is written, as a relay reads it, and as the broker has confirmed it.
+//! Defines the forms of an event in the outbox: as the bus writes it, as the relay reads it, and as the broker confirms it.
 
 use std::{
     fmt,
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::headers;
 
-/// A header line with the filter of a subject that has fields. It is for the relay, and is not sent.
+/// The name of the header that stores the filter of a subject with fields. The relay reads this header, and does not send it.
 pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
 
 /// An event on its way into the outbox: the columns that the publisher fills.
@@ -28,18 +28,18 @@ pub struct OutboxRecord {
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
-    /// Further wire headers, one `name: value` a line.
+    /// The headers that have no column, with one `name: value` per line.
     pub headers: String,
     /// The payload's bytes.
     pub payload: Bytes,
-    /// How long the event is held back; `None` sends it at once.
+    /// The delay until the event is published. `None` means no delay.
     pub delay: Option<Duration>,
-    /// The name of its timer, already checked.
+    /// The name of the event's timer, already checked.
     pub name: Option<String>,
 }
 
 impl OutboxRecord {
-    /// A record of version 1 without key, headers and delay; the fields are public.
+    /// Creates a record of version 1 without key, headers and delay.
     pub fn new(
         id: Uuid,
         event_type: impl Into<String>,
@@ -75,25 +75,25 @@ impl fmt::Debug for OutboxRecord {
 /// A row of the outbox, as the relay reads it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OutboxRow {
-    /// The database's sequence number: the relay's order.
+    /// The number that the database has assigned to the row. The relay reads rows in the order of these numbers.
     pub seq: i64,
     /// The message's id.
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
-    /// The version of the payload's shape, as stored; a row edited by hand can hold anything.
+    /// The version of the payload's shape, as stored. A row that was edited by hand can have an invalid version.
     pub version: i32,
     /// The subject, as stored.
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
-    /// Further wire headers, one `name: value` a line.
+    /// The headers that have no column, with one `name: value` per line.
     pub headers: String,
     /// The payload's bytes.
     pub payload: Bytes,
     /// When the row was written, by the database's clock.
     pub occurred_at: SystemTime,
-    /// Counted failures before it was held and came back.
+    /// The number of failed attempts to publish the row. A row keeps this count while it is held.
     pub attempts: u32,
 }
 
@@ -112,7 +112,8 @@ impl fmt::Debug for OutboxRow {
 }
 
 impl OutboxRow {
-    /// The subject with `*` for its fields. There are few filters, and there can be any number of subjects.
+    /// Returns the subject with `*` for its fields. Limits and reports use this filter, because there are few filters and any
+    /// number of subjects.
     pub(crate) fn subject_filter(&self) -> &str {
         headers::find_line(&self.headers, SUBJECT_FILTER).unwrap_or(&self.subject)
     }
@@ -124,15 +125,15 @@ impl OutboxRow {
     }
 }
 
-/// A row that the broker acknowledged.
+/// A row that the broker has confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settled {
-    /// Its sequence number.
+    /// The row's number in the outbox.
     pub seq: i64,
-    /// Its message id; a row that has the number but not the id is left alone.
+    /// The row's message id. A row with the same number and another id is not deleted, because the database can reuse numbers.
     pub id: Uuid,
-    /// The stream that stored it.
+    /// The stream that has stored the message.
     pub stream: Arc<str>,
-    /// Its sequence in the stream.
+    /// The message's sequence in the stream.
     pub stream_seq: u64,
 }

@@ -1,9 +1,9 @@
-//! The rules that a subject must follow, and matching against filters.
+//! Checks subjects, and matches them against filters.
 
 use crate::error::{PublishError, PublishErrorKind};
 
 /// The longest subject in bytes. nats-server closes the connection of a client whose protocol line
-/// exceeds `max_control_line` (4 KiB by default); this leaves room for prefixes.
+/// exceeds `max_control_line` (4 KiB by default). This limit leaves room for prefixes.
 pub const MAX_LEN: usize = 1024;
 
 /// Checks a subject that a message is to be published on.
@@ -87,7 +87,7 @@ pub fn with_fields(filter: &str, fields: &[(&str, String)]) -> Result<String, Pu
     Ok(tokens.collect::<Vec<_>>().join("."))
 }
 
-/// Whether `subject` is matched by `filter`, which may hold the wildcards `*` (one token) and a
+/// Returns whether `subject` is matched by `filter`, which may hold the wildcards `*` (one token) and a
 /// trailing `>` (one token or more).
 #[must_use]
 pub fn matches(filter: &str, subject: &str) -> bool {
@@ -104,7 +104,7 @@ pub fn matches(filter: &str, subject: &str) -> bool {
     tokens.next().is_none()
 }
 
-/// Whether every subject that `narrow` matches is matched by `wide`.
+/// Returns whether every subject that `narrow` matches is matched by `wide`.
 #[must_use]
 pub fn covers(wide: &str, narrow: &str) -> bool {
     let mut narrow = narrow.split('.');
@@ -120,10 +120,11 @@ pub fn covers(wide: &str, narrow: &str) -> bool {
     narrow.next().is_none()
 }
 
-/// Whether a subject exists that both filters match.
+/// Returns whether a subject exists that both filters match.
 #[must_use]
 pub fn overlaps(one: &str, other: &str) -> bool {
-    let (mut one, mut other) = (one.split('.'), other.split('.'));
+    let mut one = one.split('.');
+    let mut other = other.split('.');
     loop {
         match (one.next(), other.next()) {
             (None, None) | (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,
@@ -133,27 +134,27 @@ pub fn overlaps(one: &str, other: &str) -> bool {
     }
 }
 
-/// The union of filters: sorted, and none that another covers.
+/// Returns the filters in sorted order, without the filters that another filter covers.
 #[must_use]
 pub fn union<'a>(filters: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut filters: Vec<&str> = filters.into_iter().collect();
     filters.sort_unstable();
     filters.dedup();
-    filters
-        .iter()
-        .filter(|filter| {
-            !filters
-                .iter()
-                .any(|other| other != *filter && covers(other, filter))
-        })
-        .map(|filter| (*filter).to_owned())
-        .collect()
+    let is_covered = |filter: &str| {
+        filters
+            .iter()
+            .any(|other| *other != filter && covers(other, filter))
+    };
+    let widest = filters.iter().filter(|filter| !is_covered(filter));
+    widest.map(|filter| (*filter).to_owned()).collect()
 }
 
-/// The filter of the subjects that two overlapping filters both match.
+/// Returns the filter of the subjects that two overlapping filters both match.
 #[must_use]
 pub fn intersection(one: &str, other: &str) -> String {
-    let (mut one, mut other, mut tokens) = (one.split('.'), other.split('.'), Vec::new());
+    let mut one = one.split('.');
+    let mut other = other.split('.');
+    let mut tokens = Vec::new();
     while let Some(pair) = one.next().zip(other.next()) {
         match pair {
             (">", token) => tokens.extend([token].into_iter().chain(&mut other)),
@@ -164,11 +165,11 @@ pub fn intersection(one: &str, other: &str) -> String {
     tokens.join(".")
 }
 
-/// Whether `filter` consists of valid tokens, the wildcard `*`, and a last `>`.
+/// Returns whether `filter` consists of valid tokens, the wildcard `*`, and a last `>`.
 #[must_use]
 pub fn is_filter(filter: &str) -> bool {
     let start = filter.strip_suffix(".>").unwrap_or(filter);
-    // The prefix lets a token begin with `$`.
+    // `validate` refuses a subject that begins with `$`. A filter may begin with `$`, so each token is checked behind a prefix.
     let is_token = |token| token == "*" || validate(&format!("a.{token}")).is_ok();
     filter == ">" || filter.len() <= MAX_LEN && start.split('.').all(is_token)
 }

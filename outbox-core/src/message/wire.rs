@@ -1,4 +1,4 @@
-//! How a message looks on the wire: CloudEvents 1.0 in binary mode over NATS headers.
+//! Writes and reads messages in their wire format: CloudEvents 1.0 in binary mode over NATS headers.
 //!
 //! | header | value | written |
 //! |---|---|---|
@@ -10,11 +10,11 @@
 //! | `ce-datacontenttype` | the payload's media type | always |
 //! | `ce-eventversion` | the version of the payload's shape | above 1 |
 //! | `ce-partitionkey` | the ordering key | if it has one |
-//! | `ce-correlationid` | the id shared by all that one cause led to | unless it is the message's own id |
+//! | `ce-correlationid` | the id that all messages with the same original cause share | unless it is the message's own id |
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
 //! | `ce-exclusiveschedule` | the name of its schedule | with `without_overlap` |
-//! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, with `/` between them, for JetStream's duplicate window | on JetStream |
+//! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
 //! As the [binding](https://github.com/cloudevents/spec/blob/main/cloudevents/bindings/nats-protocol-binding.md)
@@ -29,7 +29,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use uuid::Uuid;
 
 use super::{
-    codec::{Codec, Reason},
+    codec::{Codec, CodecFailure},
     envelope::{Envelope, TraceContext},
     event::IntegrationEvent,
     headers::{self, Headers},
@@ -40,10 +40,12 @@ use super::{
 use crate::error::DecodeError;
 
 pub(crate) const CONTENT_TYPE: &str = "content-type";
-/// The only header of a message whose own headers a broker could not read. Its value has them in base64.
+/// The only header of a message whose original headers a broker's adapter could not read. The value is the original headers
+/// in base64.
 pub const RAW_HEADERS: &str = "outbox-raw-headers";
 
-/// Marks a message whose broker gave it no id. Its copies cannot be recognised without an `id` function.
+/// The header that marks a message whose broker gave it no id. The message's copies cannot be recognised without an
+/// `id` function.
 pub(crate) const NO_ID: &str = "outbox-no-id";
 
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
@@ -61,9 +63,11 @@ pub(crate) const SOURCE: &str = "ce-source";
 ///
 /// [`DecodeErrorKind::ContentType`](crate::error::DecodeErrorKind::ContentType), or as [`decode_payload`].
 pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E, DecodeError> {
-    let (version, found) = (message.version, &message.content_type);
+    let version = message.version;
+    let found = &message.content_type;
     let expected = E::content_type(version);
-    // A newer version can have another codec. Its message waits for the newer build.
+    // The content type of a newer version is not checked, because that version can have another codec. Such a message must
+    // fail as a newer version, so that it waits for the newer build.
     if version <= E::VERSION && !found.is_empty() && !media_type::is_same(found, expected) {
         let found: String = media_type::format(found).chars().take(80).collect();
         return Err(DecodeError::content_type(
@@ -85,15 +89,15 @@ pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E,
 pub fn decode_payload<E: IntegrationEvent>(version: u16, payload: &[u8]) -> Result<E, DecodeError> {
     match version.cmp(&E::VERSION) {
         Ordering::Equal => E::Codec::decode(payload).map_err(|error| match error.0 {
-            Reason::Json(error) => DecodeError::payload(E::TYPE, version, &error),
-            Reason::Text(reason) => DecodeError::unreadable(E::TYPE, version, &reason),
+            CodecFailure::Json(error) => DecodeError::payload(E::TYPE, version, &error),
+            CodecFailure::Text(reason) => DecodeError::unreadable(E::TYPE, version, &reason),
         }),
         Ordering::Less => E::upcast(version, payload),
         Ordering::Greater => Err(DecodeError::newer_version(E::TYPE, version, E::VERSION)),
     }
 }
 
-/// The versions that an event's type can read, each with its content type. The newest is last.
+/// Returns the versions that an event's type can read, each with its content type. The newest is last.
 #[must_use]
 pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
     let is_unknown =
@@ -105,24 +109,14 @@ pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
         .collect()
 }
 
-/// Makes the message of an outbox row.
+/// Converts a row of the outbox into a message.
 ///
 /// # Errors
 ///
 /// The row has a subject or header that must not reach the broker. Rows that were
-/// written by [`Bus`](crate::Bus) are always right; rows edited by hand may not be.
+/// written by [`Bus`](crate::Bus) are always valid. Rows that were edited by hand may not be.
 pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, DecodeError> {
-    crate::message::subject::validate(&row.subject)
-        .map_err(|error| DecodeError::headers(error.to_string()))?;
-    if row.event_type.is_empty() {
-        return Err(DecodeError::headers("the row has no event type"));
-    }
-    if row.version < 1 || row.version > i32::from(u16::MAX) {
-        return Err(DecodeError::headers(format!(
-            "the row's event version {} is not allowed",
-            row.version
-        )));
-    }
+    check_row(row)?;
     let mut out = Headers::with_capacity(12);
     out.append(SPEC_VERSION, "1.0");
     out.append("ce-id", row.id.to_string());
@@ -144,15 +138,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         let (name, value) = line.map_err(|number| {
             DecodeError::headers(format!("line {number} of the row's headers has no name"))
         })?;
-        if name.is_empty()
-            || !name
-                .bytes()
-                .all(|byte| byte.is_ascii_graphic() && byte != b':')
-            || value.chars().any(char::is_control)
-            || name
-                .get(..5)
-                .is_some_and(|prefix| prefix.eq_ignore_ascii_case("nats-"))
-        {
+        if !is_allowed_in_row(name, value) {
             return Err(DecodeError::headers(
                 "a line of the row's headers has a name or value that is not allowed",
             ));
@@ -173,11 +159,34 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
     })
 }
 
+fn check_row(row: &OutboxRow) -> Result<(), DecodeError> {
+    super::subject::validate(&row.subject)
+        .map_err(|error| DecodeError::headers(error.to_string()))?;
+    if row.event_type.is_empty() {
+        return Err(DecodeError::headers("the row has no event type"));
+    }
+    if row.version < 1 || row.version > i32::from(u16::MAX) {
+        return Err(DecodeError::headers(format!(
+            "the row's event version {} is not allowed",
+            row.version
+        )));
+    }
+    Ok(())
+}
+
+/// Returns whether a header of a row may be sent. Headers that begin with `Nats-` are instructions to the server.
+fn is_allowed_in_row(name: &str, value: &str) -> bool {
+    let is_for_nats = name
+        .get(..5)
+        .is_some_and(|prefix| prefix.eq_ignore_ascii_case("nats-"));
+    headers::is_valid_name(name) && !value.chars().any(char::is_control) && !is_for_nats
+}
+
 pub(crate) fn rfc3339(time: SystemTime) -> Option<String> {
     utc(time)?.format(&Rfc3339).ok()
 }
 
-/// The time in UTC; `None` after the year 9999, where the conversion of `time` panics.
+/// Converts a time to UTC. Returns `None` after the year 9999, where the `From` conversion of the crate `time` would panic.
 fn utc(time: SystemTime) -> Option<OffsetDateTime> {
     let epoch = OffsetDateTime::UNIX_EPOCH;
     match time.duration_since(SystemTime::UNIX_EPOCH) {
@@ -186,7 +195,8 @@ fn utc(time: SystemTime) -> Option<OffsetDateTime> {
     }
 }
 
-/// Reads the envelope of a message. A message of another program must have passed [`normalize`](crate::message::foreign::normalize).
+/// Reads the envelope of a message. A message of another program must have passed
+/// [`normalize`](crate::message::foreign::normalize).
 ///
 /// # Errors
 ///
@@ -197,7 +207,7 @@ pub fn incoming(
     stored_at: SystemTime,
 ) -> Result<Envelope<Bytes>, DecodeError> {
     if header(message, SPEC_VERSION).is_none() {
-        return plain(message, stored_at);
+        return plain_envelope(message, stored_at);
     }
     let required = |name: &str| {
         attribute(message, name)?.ok_or_else(|| {
@@ -219,24 +229,8 @@ pub fn incoming(
     let source = required(SOURCE)?;
     let event_type = required("ce-type")?;
     let id = message_id(&source, &foreign_id);
-    let version = match attribute(message, "ce-eventversion")? {
-        None => 1,
-        Some(text) => text
-            .parse::<u16>()
-            .ok()
-            .filter(|version| *version > 0)
-            .ok_or_else(|| {
-                DecodeError::headers(
-                    "the message's `ce-eventversion` is not a number from 1 to 65535",
-                )
-            })?,
-    };
-    let occurred_at = match attribute(message, "ce-time")? {
-        None => stored_at,
-        Some(text) => OffsetDateTime::parse(&text, &Rfc3339)
-            .map(SystemTime::from)
-            .map_err(|_| DecodeError::headers("the message's `ce-time` is not an RFC 3339 time"))?,
-    };
+    let version = event_version(message)?;
+    let occurred_at = event_time(message)?.unwrap_or(stored_at);
     Ok(Envelope {
         id,
         event_type,
@@ -256,8 +250,36 @@ pub fn incoming(
     })
 }
 
-/// The envelope of a message that is not a CloudEvent. Its id is unique within its subject, so that is its source.
-fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>, DecodeError> {
+fn event_version(message: &WireMessage) -> Result<u16, DecodeError> {
+    let Some(text) = attribute(message, "ce-eventversion")? else {
+        return Ok(1);
+    };
+    match text.parse::<u16>() {
+        Ok(version) if version > 0 => Ok(version),
+        _ => Err(DecodeError::headers(
+            "the message's `ce-eventversion` is not a number from 1 to 65535",
+        )),
+    }
+}
+
+fn event_time(message: &WireMessage) -> Result<Option<SystemTime>, DecodeError> {
+    let Some(text) = attribute(message, "ce-time")? else {
+        return Ok(None);
+    };
+    match OffsetDateTime::parse(&text, &Rfc3339) {
+        Ok(time) => Ok(Some(time.into())),
+        Err(_) => Err(DecodeError::headers(
+            "the message's `ce-time` is not an RFC 3339 time",
+        )),
+    }
+}
+
+/// Reads the envelope of a message that is not a CloudEvent. The id of such a message is unique only within its subject, so
+/// the subject serves as its source.
+fn plain_envelope(
+    message: &WireMessage,
+    stored_at: SystemTime,
+) -> Result<Envelope<Bytes>, DecodeError> {
     if header(message, RAW_HEADERS).is_some() {
         return Err(DecodeError::headers(
             "the message's subject or headers are not valid UTF-8",
@@ -291,28 +313,29 @@ fn plain(message: &WireMessage, stored_at: SystemTime) -> Result<Envelope<Bytes>
     })
 }
 
-/// The ordering key of a message, for its handler and for its queue. Without `ce-partitionkey`, the key of a message that is not a
-/// CloudEvent is its subject.
+/// Returns the ordering key of a message, for its handler and for its queue. Without `ce-partitionkey`, the key of a message
+/// that is not a CloudEvent is its subject.
 ///
 /// # Errors
 ///
 /// The header has two different values.
 pub fn ordering_key(message: &WireMessage) -> Result<Option<String>, DecodeError> {
-    // The subject is not added as a header, because the message's dead letter could then be too large for its broker.
-    let subject = || {
-        header(message, SPEC_VERSION)
-            .is_none()
-            .then(|| message.subject.clone())
-    };
-    Ok(find(message, ORDERING_KEY)?.map(readable).or_else(subject))
+    if let Some(key) = unique_header(message, ORDERING_KEY)? {
+        return Ok(Some(decode_or_keep(key)));
+    }
+    if header(message, SPEC_VERSION).is_some() {
+        return Ok(None);
+    }
+    // This key is never stored as a header, because the message's dead letter could then be too large for its broker.
+    Ok(Some(message.subject.clone()))
 }
 
 /// Decodes the value of an attribute. A value that is not UTF-8, such as a binary key of Kafka, stays percent-encoded.
-fn readable(value: &str) -> String {
+fn decode_or_keep(value: &str) -> String {
     decode("", value).unwrap_or_else(|_| value.to_owned())
 }
 
-/// All attributes of a CloudEvent.
+/// Returns all attributes of a CloudEvent, with names in lower case and without the prefix `ce-`.
 fn attributes(message: &WireMessage) -> Headers {
     let attribute = |(name, value): (&str, &str)| {
         if name.eq_ignore_ascii_case(CONTENT_TYPE) && header(message, DATA_CONTENT_TYPE).is_none() {
@@ -321,17 +344,18 @@ fn attributes(message: &WireMessage) -> Headers {
         let (_, name) = name
             .split_at_checked(3)
             .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("ce-"))?;
-        Some((name.to_ascii_lowercase(), readable(value)))
+        Some((name.to_ascii_lowercase(), decode_or_keep(value)))
     };
     message.headers.iter().filter_map(attribute).collect()
 }
 
-/// Whether the content type says that the body is a whole CloudEvent.
+/// Returns whether the content type says that the body is a whole CloudEvent.
 pub(crate) fn claims_structured_mode(message: &WireMessage) -> bool {
-    header(message, CONTENT_TYPE).is_some_and(|it| essence(it) == "application/cloudevents+json")
+    header(message, CONTENT_TYPE)
+        .is_some_and(|value| essence(value) == "application/cloudevents+json")
 }
 
-/// The attributes of CloudEvents, or else the W3C headers that OpenTelemetry's libraries add.
+/// Reads the trace context from the CloudEvents attributes, or else from the W3C headers that OpenTelemetry's libraries add.
 fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
     let w3c = |name| header(message, name).map(str::to_owned);
     Ok(match attribute(message, TRACEPARENT)? {
@@ -340,7 +364,7 @@ fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
     })
 }
 
-/// The headers that belong neither to CloudEvents nor to NATS.
+/// Returns the publisher's headers, which belong neither to CloudEvents nor to NATS.
 fn own_headers(message: &WireMessage) -> Headers {
     // The bindings for Kafka and AMQP send the attribute `datacontenttype` as `content-type`.
     let is_attribute = |name: &str| {
@@ -358,15 +382,15 @@ fn own_headers(message: &WireMessage) -> Headers {
         .collect()
 }
 
-/// The first value of a header whose name is compared without case.
+/// Returns the first value of a header. The name is compared without case.
 pub(crate) fn header<'a>(message: &'a WireMessage, name: &str) -> Option<&'a str> {
     let mut headers = message.headers.iter();
     let found = headers.find(|(other, _)| other.eq_ignore_ascii_case(name));
     found.map(|(_, value)| value)
 }
 
-/// Our id of a CloudEvent: its own if that is a UUID, otherwise UUIDv5 of source and id, since only
-/// the two together identify it.
+/// Returns the message id of a CloudEvent. An `id` that is a UUID is used unchanged. Any other `id` is unique only within its
+/// source, so the result is a UUIDv5 of both.
 #[must_use]
 pub fn message_id(source: &str, id: &str) -> Uuid {
     Uuid::try_parse(id).unwrap_or_else(|_| {
@@ -375,8 +399,8 @@ pub fn message_id(source: &str, id: &str) -> Uuid {
     })
 }
 
-/// The raw value of a header whose name is compared without case; an error if two values differ.
-fn find<'a>(message: &'a WireMessage, name: &str) -> Result<Option<&'a str>, DecodeError> {
+/// Returns the raw value of a header, or an error if the header has two different values. The name is compared without case.
+fn unique_header<'a>(message: &'a WireMessage, name: &str) -> Result<Option<&'a str>, DecodeError> {
     let mut found = None;
     for (key, value) in message.headers.iter() {
         if key.eq_ignore_ascii_case(name) {
@@ -394,7 +418,7 @@ fn find<'a>(message: &'a WireMessage, name: &str) -> Result<Option<&'a str>, Dec
 }
 
 fn attribute(message: &WireMessage, name: &str) -> Result<Option<String>, DecodeError> {
-    find(message, name)?
+    unique_header(message, name)?
         .map(|value| decode(name, value))
         .transpose()
 }
@@ -406,15 +430,16 @@ pub(crate) fn encode(value: &str) -> Cow<'_, str> {
     }
     let mut out = String::with_capacity(value.len() + 16);
     for byte in value.bytes() {
-        match is_plain(byte.into()) {
-            true => out.push(byte.into()),
-            false => push_escaped(&mut out, &[byte]),
+        if is_plain(byte.into()) {
+            out.push(byte.into());
+        } else {
+            push_escaped(&mut out, &[byte]);
         }
     }
     Cow::Owned(out)
 }
 
-/// Whether the value of a `ce-` header has this character unchanged.
+/// Returns whether the value of a `ce-` header has this character unchanged.
 pub(crate) const fn is_plain(char: char) -> bool {
     char.is_ascii_graphic() && char != '"' && char != '%'
 }
@@ -428,7 +453,7 @@ pub(crate) fn push_escaped(out: &mut String, bytes: &[u8]) {
     }
 }
 
-/// Decodes the value of a `ce-` header: one round of percent-decoding, quotes around it removed.
+/// Decodes the value of a `ce-` header: removes surrounding quotes, and then percent-decodes the value once.
 pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
     let value = value
         .strip_prefix('"')
@@ -441,14 +466,7 @@ pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
-        let escaped = (byte == b'%')
-            .then(|| bytes.get(at + 1..at + 3))
-            .flatten()
-            // `from_str_radix` also accepts a sign.
-            .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match escaped {
+        match bytes.get(at..).and_then(parse_escape) {
             Some(decoded) => {
                 out.push(decoded);
                 at += 3;
@@ -463,7 +481,16 @@ pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
         .map_err(|_| DecodeError::headers(format!("the message's `{name}` is not UTF-8")))
 }
 
-/// The media type of a payload, if a header names it.
+/// Returns the byte that an escape at the start of `bytes` stands for. An escape is `%` with two hexadecimal digits.
+fn parse_escape(bytes: &[u8]) -> Option<u8> {
+    let &[b'%', high, low, ..] = bytes else {
+        return None;
+    };
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    u8::try_from(digit(high)? * 16 + digit(low)?).ok()
+}
+
+/// Returns the media type of a payload, if a header names it.
 #[must_use]
 pub fn content_type(headers: &Headers) -> Option<String> {
     let find = |wanted: &str| {
@@ -530,7 +557,7 @@ mod tests {
         ] {
             let mut row = row();
             edit(&mut row);
-            // `lines()` strips a carriage return, so that case is harmless.
+            // `lines()` strips a carriage return, so a row with one is still valid.
             let carriage_return = row.headers.contains('\r');
             assert_eq!(outgoing(&row, "svc").is_err(), !carriage_return, "{row:?}");
         }

@@ -1,4 +1,4 @@
-//! A message as it travels, and where it is stored.
+//! Defines a message as brokers carry it, and its position in a stream.
 
 use std::{fmt, time::SystemTime};
 
@@ -9,10 +9,10 @@ use uuid::Uuid;
 use super::headers::Headers;
 use crate::serde_time;
 
-/// A message as it travels: subject, headers, bytes.
+/// A message as brokers carry it: a subject, headers and a body.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct WireMessage {
-    /// The message's id, where it is known: the broker's duplicate detection may use it.
+    /// The message's id, if it is known. The broker can use the id to detect duplicates.
     pub id: Option<Uuid>,
     /// The subject.
     pub subject: String,
@@ -39,7 +39,7 @@ impl fmt::Debug for WireMessage {
     }
 }
 
-/// Where a message is stored.
+/// The position at which a stream has stored a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StreamPosition {
