@@ -1,4 +1,4 @@
-//! Held events: rows that cannot be published now.
+//! Defines held events. An event that cannot be published now moves from the outbox to the held table.
 
 use std::{
     fmt,
@@ -24,7 +24,6 @@ pub enum HeldReason {
     Scheduled,
     /// The event is a dead letter until somebody replays or discards it.
     Dead,
-
     /// An operator has discarded or cancelled the event. It can be restored for some days.
     Discarded,
 }
@@ -72,29 +71,29 @@ pub struct UnknownHeldReason(String);
 /// A held event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldRow {
-    /// The held table's own id.
+    /// The row's id in the held table.
     pub id: i64,
-    /// The target whose outbox it belongs to.
+    /// The target whose outbox the event belongs to.
     pub target: String,
     /// The event. Its number is valid only if it [blocks its key](Self::blocks_key).
     pub row: OutboxRow,
-    /// Whether later events of its key wait for it. Never for a scheduled event.
+    /// `true` if the later events of the event's key wait for it. A scheduled event never blocks its key.
     pub blocks_key: bool,
-    /// Why it is held.
+    /// The reason why the event is held.
     pub reason: HeldReason,
     /// The name of a scheduled event.
     pub name: Option<String>,
-    /// Counted failures.
+    /// The number of failed attempts to publish the event.
     pub attempts: u32,
-    /// How long until it is due, by the database's clock; zero if it is.
+    /// The time until the event is due, by the database's clock. The time is zero if the event is due now.
     pub due_in: Duration,
-    /// The first counted failure.
+    /// The text of the event's first failure.
     pub first_error: Option<String>,
-    /// The latest one.
+    /// The text of the event's latest failure.
     pub last_error: Option<String>,
-    /// When it was moved here.
+    /// The time at which the event entered the held table.
     pub held_at: SystemTime,
-    /// When it last changed.
+    /// The time at which the row last changed.
     pub changed_at: SystemTime,
 }
 
@@ -103,40 +102,40 @@ pub struct HeldRow {
 pub struct HoldMove {
     /// The row's number.
     pub seq: i64,
-    /// The row's message id; both must match.
+    /// The row's message id. The row is moved only if both its number and its id match.
     pub id: Uuid,
-    /// Why.
+    /// The reason why the row is held.
     pub reason: HeldReason,
-    /// When it is due, from now.
+    /// The time from now until the row is due.
     pub due_in: Duration,
-    /// Counted failures so far.
+    /// The number of failed attempts so far.
     pub attempts: u32,
     /// The failure's text.
     pub error: Option<String>,
 }
 
-/// A held row without its message, by which the relay decides whether it comes back to the outbox.
+/// A held row without its payload and headers. The relay uses the summary to decide whether to requeue the row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldSummary {
-    /// The held table's own id.
+    /// The row's id in the held table.
     pub id: i64,
-    /// The number under which it comes back. Without one it gets a new number.
+    /// The number under which the row returns to the outbox. A row without a number gets a new number.
     pub seq: Option<i64>,
     /// The ordering key.
     pub key: Option<String>,
     /// The subject.
     pub subject: String,
-    /// Why it is held.
+    /// The reason why the row is held.
     pub reason: HeldReason,
-    /// Whether its time has come.
+    /// `true` if the row's due time has passed.
     pub due: bool,
-    /// Counted failures.
+    /// The number of failed attempts to publish the row.
     pub attempts: u32,
     /// The size of the payload, in bytes.
     pub size: usize,
 }
 
-/// A place among the held rows that have a number. Those without a key are ordered by number, the others by key.
+/// A position among the held rows that have a number. Rows without a key are ordered by number, and the other rows by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeldFrom {
     /// Rows without a key, from this number on.
@@ -145,15 +144,15 @@ pub enum HeldFrom {
     Key(String),
 }
 
-/// Which held rows.
+/// A selection of held rows.
 #[derive(Debug, Clone, Default)]
 pub struct HeldFilter {
-    /// Only these reasons; empty means all.
+    /// The reasons to select. An empty list selects all reasons.
     pub reasons: Vec<HeldReason>,
-    /// Only held ids above this one, in the order of ids: for paging a listing.
+    /// The last id of the previous page. Only rows with higher ids are selected, in the order of their ids.
     pub after_id: Option<i64>,
-    /// At most this many rows.
+    /// The most rows to return.
     pub limit: u32,
-    /// Stop before the payloads exceed this many bytes; at least one row is returned.
+    /// The most bytes of payloads to return. The first row is returned even if it is larger.
     pub max_bytes: usize,
 }

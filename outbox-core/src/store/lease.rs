@@ -1,4 +1,4 @@
-//! The lease: which process is the leader of an outbox's relay.
+//! Defines the lease that makes one process the leader of an outbox's relay.
 
 use std::time::Duration;
 
@@ -7,14 +7,15 @@ use uuid::Uuid;
 /// A lease that this process holds on the relay of one outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// The target whose outbox it is.
+    /// The target whose outbox the lease applies to.
     pub target: String,
-    /// Random for each acquisition.
+    /// The holder's id, which is random for each acquisition.
     pub owner: Uuid,
-    /// The lease's length.
+    /// The time from a renewal until the lease expires.
     pub length: Duration,
-    /// How many events the relay published in the last minute. A renewal stores it for operators.
+    /// The number of events that the relay has published in the last minute. Each renewal stores the number for operators.
     pub per_minute: u32,
-    /// The relay knows of no row below this number. A renewal stores it, so that counts of the outbox skip deleted rows.
+    /// The lowest number that can still have a row, as far as the relay knows. Each renewal stores the number, so that a count
+    /// of the outbox need not scan the deleted rows below it.
     pub first_seq: i64,
 }

@@ -1,4 +1,4 @@
-//! The store's part of publishing: transactions, and events in them.
+//! Defines the store's part of publishing: the store opens transactions, and writes events in them.
 
 use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 
@@ -20,7 +20,7 @@ pub const DEFAULT_TARGET: &str = "default";
 
 /// A database that events can be written to.
 ///
-/// Cheap to clone; clones share their connections.
+/// A store is cheap to clone, and its clones share their connections.
 #[async_trait]
 pub trait Store: Clone + Send + Sync + 'static {
     /// An open transaction.
@@ -87,7 +87,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`StoreErrorKind::Unavailable`] if no connection can be had.
+    /// [`StoreErrorKind::Unavailable`] if no connection is available.
     async fn begin(&self, pool: PoolKind) -> Result<Self::Tx, StoreError>;
 
     /// Commits a transaction that [`begin`](Self::begin) opened, after proving that it is still
@@ -95,19 +95,20 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// # Cancel safety
     ///
-    /// Once polled, the commit continues even if the future is dropped. After the store's statement time-out, its outcome is unknown.
+    /// Once polled, the commit continues even if the future is dropped. After the store's statement time-out, the commit's
+    /// outcome is unknown.
     ///
     /// # Errors
     ///
-    /// [`StoreErrorKind::TransactionLost`]: it had been ended or aborted before, nothing of it was
-    /// committed by this call. [`StoreErrorKind::CommitUnknown`]: the connection broke meanwhile.
+    /// [`StoreErrorKind::TransactionLost`]: the transaction had already ended or was aborted, so this call has committed nothing.
+    /// [`StoreErrorKind::CommitUnknown`]: the connection broke during the commit.
     async fn commit(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Rolls `tx` back and waits until its connection is free.
     ///
     /// # Errors
     ///
-    /// The connection broke; the database then rolls back.
+    /// The connection broke. The database then rolls the transaction back.
     async fn rollback(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Checks that the database responds, over a connection outside the handlers' pool. Returns
@@ -115,31 +116,34 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// There was none within a few seconds.
+    /// The database has not responded within a few seconds.
     async fn ping(&self) -> Result<u64, StoreError>;
 
-    /// A number that changes when the database was found to have been unavailable: a connection that no
-    /// handler touches had to be made anew. Zero before the first [`ping`](Self::ping), and always
-    /// where the store has no such connection. Asks nobody.
+    /// Returns a number that changes after each outage of the database. The store detects an outage when it has to replace a
+    /// connection that no handler uses.
+    ///
+    /// The number is zero before the first [`ping`](Self::ping), and in a store without such a connection. This method does not
+    /// query the database.
     fn epoch(&self) -> u64 {
         0
     }
 
-    /// Tells other processes that events were committed, if the store can. They may miss it.
+    /// Notifies other processes that events were committed, if the store supports notifications. A notification can be lost.
     fn notify(&self) {}
 
-    /// Calls `wake` whenever another process [tells](Self::notify) of events. By default never.
+    /// Calls `wake` for each [notification](Self::notify) from another process. The default implementation never calls it.
     async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
         let _ = wake;
         std::future::pending().await
     }
 
-    /// The kind of the database error in `error` or in one of its sources. `None` if it is none of
-    /// this store's. Called after each failed attempt, so that the store can also notice that it has to replace
-    /// connections.
+    /// Returns the kind of the database error in `error` or in one of its sources, or `None` if no error comes from this store.
+    ///
+    /// The consumer calls this method after each failed attempt, so the store can also notice that it has to replace connections.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind>;
 
-    /// The targets for which the store has an outbox; empty if it cannot list them. Does not ask the database.
+    /// Returns the targets for which the store has an outbox, without querying the database. The list is empty if the store
+    /// cannot list its targets.
     fn targets(&self) -> Vec<String> {
         Vec::new()
     }
@@ -153,13 +157,13 @@ pub trait Store: Clone + Send + Sync + 'static {
     async fn check_schema(&self) -> Result<(), StoreError>;
 }
 
-/// Which connections a transaction runs on.
+/// The pool from which a transaction takes its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PoolKind {
-    /// The connections that the user gave: units of work.
+    /// The pool that the user has passed to the store. The application's transactions use it.
     User,
-    /// The consumers' own connections: handlers and the inbox.
+    /// The consumers' own pool. Handlers and the inbox use it.
     Consumer,
 }
 
@@ -176,14 +180,14 @@ pub enum PoolKind {
     note = "in generic code, use the bound `outbox::InTransaction` instead of `ConnectionTrait`"
 )]
 pub trait OpenTx<S: Store> {
-    /// The transaction.
+    /// Returns the store's transaction.
     ///
     /// # Errors
     ///
-    /// The database has ended it.
+    /// The database has ended the transaction.
     fn open_tx(&self) -> Result<&S::Tx, StoreError>;
 
-    /// The same for the bus, which reports its statements to the [`UnitOfWork`].
+    /// Returns the store's transaction with its [`UnitOfWork`], to which the bus reports its statements.
     #[doc(hidden)]
     fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError> {
         Ok(BusTx {
@@ -197,12 +201,12 @@ pub trait OpenTx<S: Store> {
 pub struct BusTx<'a, S: Store> {
     /// The store's transaction.
     pub tx: &'a S::Tx,
-    /// Set for a transaction of `bus.begin()`. Only its commit notifies the relay.
+    /// The unit of work, if the transaction comes from `bus.begin()`. Only the commit of such a transaction wakes the relay.
     pub unit: Option<&'a UnitOfWork>,
 }
 
 impl<S: Store> BusTx<'_, S> {
-    /// Runs statements, so that the commit knows if they have failed or were cancelled.
+    /// Runs statements, and lets the unit of work record whether they fail or are cancelled.
     pub(crate) async fn watch<T>(
         &self,
         work: impl Future<Output = Result<T, StoreError>>,
@@ -231,13 +235,14 @@ impl<S: Store, T: OpenTx<S> + ?Sized> OpenTx<S> for &T {
     }
 }
 
-/// Owns an open transaction and rolls it back in a separate task when dropped, since a rollback
-/// has to be awaited and a drop cannot.
+/// The owner of an open transaction. A dropped guard rolls the transaction back in a separate task, because `drop` cannot
+/// await the rollback.
 pub(crate) struct TxGuard<S: Store> {
     store: S,
     tx: Option<S::Tx>,
     runtime: Handle,
-    /// Held until the transaction has ended. A rollback waits for a cancelled statement.
+    /// The connection's share of the budget. The guard holds it until the transaction has ended, because the rollback can wait
+    /// for a cancelled statement, and the connection is busy until then.
     permit: Option<ConnectionPermit>,
 }
 
@@ -252,11 +257,10 @@ impl<S: Store> TxGuard<S> {
         }
     }
 
-    /// The transaction.
     pub(crate) fn get(&self) -> &S::Tx {
         match &self.tx {
             Some(tx) => tx,
-            // Proof: only `end`, `rollback` and `drop` take the transaction, and each consumes the guard.
+            // Only `end`, `rollback` and `drop` take the transaction, and each consumes the guard.
             None => unreachable!("a transaction guard was used after it had been consumed"),
         }
     }
@@ -272,6 +276,8 @@ impl<S: Store> TxGuard<S> {
         }
     }
 
+    /// Rolls the transaction back.
+    ///
     /// # Cancel safety
     ///
     /// The rollback continues even if the future is dropped.
@@ -280,11 +286,8 @@ impl<S: Store> TxGuard<S> {
             return Ok(());
         };
         let store = self.store.clone();
-        match self
-            .runtime
-            .spawn(async move { store.rollback(tx).await })
-            .await
-        {
+        let rollback = self.runtime.spawn(async move { store.rollback(tx).await });
+        match rollback.await {
             Ok(result) => result,
             Err(error) => Err(StoreError::new(
                 StoreErrorKind::Other,
@@ -295,9 +298,9 @@ impl<S: Store> TxGuard<S> {
     }
 }
 
-/// A guard whose store is not known, so that what carries it has no type parameter.
+/// A [`TxGuard`] with its store's type erased, so that the types which carry the guard need no type parameter.
 pub(crate) trait AnyTxGuard: Any + Send + Sync {
-    /// The transaction.
+    /// Returns the guarded transaction, which the caller downcasts to the store's type.
     fn tx(&self) -> &(dyn Any + Send + Sync);
 }
 
@@ -310,11 +313,15 @@ impl<S: Store> AnyTxGuard for TxGuard<S> {
 impl<S: Store> Drop for TxGuard<S> {
     fn drop(&mut self) {
         if let Some(tx) = self.tx.take() {
-            let (store, permit) = (self.store.clone(), self.permit.take());
+            let store = self.store.clone();
+            let permit = self.permit.take();
             self.runtime.spawn(async move {
                 let _permit = permit;
                 if let Err(error) = store.rollback(tx).await {
-                    tracing::debug!(%error, "a dropped transaction could not be rolled back; the database rolls it back when the connection closes");
+                    tracing::debug!(
+                        %error,
+                        "a dropped transaction could not be rolled back; the database rolls it back when the connection closes"
+                    );
                 }
             });
         }

@@ -1,4 +1,4 @@
-//! Publishing to the broker in the outbox's own database.
+//! Defines how the relay publishes to the broker in the outbox's own database.
 
 use futures_util::future::BoxFuture;
 
@@ -30,6 +30,6 @@ pub struct EncodedRow {
 pub enum WriteOutcome {
     /// The queues have the messages, and the rows are deleted.
     Moved,
-    /// Nothing was moved, because a row is no longer in the outbox. It can be a row of a concurrent call.
+    /// Nothing was moved, because a row is no longer in the outbox. The missing row can belong to a concurrent call.
     RowMissing,
 }

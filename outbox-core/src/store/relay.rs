@@ -1,4 +1,4 @@
-//! The store's part of the relay: rows that leave the outbox, and rows that are held.
+//! Defines the store's part of the relay: the store reads, deletes, holds and requeues rows, and keeps the lease.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,13 +23,13 @@ use crate::{
 pub struct SeqRuns(Vec<(i64, i64)>);
 
 impl SeqRuns {
-    /// The runs of `sorted`, which must ascend.
+    /// Groups numbers into runs. The numbers must ascend.
     #[must_use]
     pub fn of(sorted: impl IntoIterator<Item = i64>) -> Self {
         Self::joined(sorted.into_iter().map(|seq| (seq, seq)))
     }
 
-    /// Runs that ascend, those that touch or overlap joined into one.
+    /// Joins the runs that touch or overlap. The runs must be sorted by their first numbers.
     fn joined(sorted: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut runs: Vec<(i64, i64)> = Vec::new();
         for (first, last) in sorted {
@@ -41,7 +41,7 @@ impl SeqRuns {
         Self(runs)
     }
 
-    /// These and other runs of numbers, in any order.
+    /// Returns the union with other runs, which can be in any order.
     pub(crate) fn and(self, others: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut all = self.0;
         all.extend(others);
@@ -49,7 +49,7 @@ impl SeqRuns {
         Self::joined(all)
     }
 
-    /// The runs as inclusive pairs.
+    /// Returns the first and the last number of each run.
     #[must_use]
     pub fn as_slice(&self) -> &[(i64, i64)] {
         &self.0
@@ -59,14 +59,14 @@ impl SeqRuns {
 /// A read of the relay: the lowest rows above the low watermark that are not excluded.
 #[derive(Debug, Clone)]
 pub struct ReadQuery {
-    /// Only rows above this number. A bound for speed, proved to lie below every row to come.
+    /// The number above which the read begins. No unread row can appear at or below it, so the bound only saves time.
     pub low_watermark: i64,
-    /// Numbers that are left out: rows that the relay has in memory, and long runs of those that it
-    /// has deleted, which are best passed over without looking at what is left of them.
+    /// The numbers to leave out: rows that the relay has in memory, and runs of rows that it has deleted. The query should
+    /// skip these runs without scanning their dead row versions.
     pub exclude: SeqRuns,
-    /// At most this many rows.
+    /// The most rows to return.
     pub limit: u32,
-    /// Stop before the payloads exceed this many bytes; at least one row is returned.
+    /// The most bytes of payloads to return. The first row is returned even if it is larger.
     pub max_bytes: usize,
     /// `true` if the relay may have lost rows that [`received`](RelayStore::received) returned, for example after an error.
     /// `received` then returns `None` until a read finds no rows.
@@ -76,11 +76,11 @@ pub struct ReadQuery {
 /// A step of proving that no row at or below a number can appear any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatermarkProbe {
-    /// The highest number handed out when the probe was made.
+    /// The highest number that the database had assigned when the proof began.
     pub candidate: i64,
-    /// A transaction id taken afterwards.
+    /// A transaction id that was taken after the candidate.
     pub marker: i64,
-    /// Whether every transaction up to the marker has ended by now.
+    /// `true` if every transaction up to the marker has ended, which proves the candidate.
     pub passed: bool,
 }
 
@@ -91,7 +91,7 @@ pub struct WatermarkProbe {
 /// it is no longer held.
 #[async_trait]
 pub trait RelayStore: Store {
-    /// Reads rows in the order of their numbers: one statement, one snapshot, no lock.
+    /// Reads rows in the order of their numbers. The read is one statement, sees one snapshot, and takes no lock.
     ///
     /// # Errors
     ///
@@ -117,10 +117,12 @@ pub trait RelayStore: Store {
         Ok(None)
     }
 
-    /// The time between two reads while another process commits events without a notification. The polls of a process share a rate.
+    /// Returns the time between two reads while another process commits events without a notification. The time can vary,
+    /// because all polls of a process share one rate limit.
     fn poll_interval(&self, target: &str) -> Duration;
 
-    /// Replaces `publisher` and [`settle`](Self::settle), if `publisher` belongs to the broker in this store's database.
+    /// Returns a writer if `publisher` belongs to the broker in this store's database. The relay then uses the writer in place
+    /// of `publisher` and [`settle`](Self::settle).
     fn queue_writer(
         &self,
         target: &str,
@@ -130,20 +132,22 @@ pub trait RelayStore: Store {
         None
     }
 
-    /// Deletes acknowledged rows, by number and id. Not fenced: what the broker has acknowledged
-    /// may be deleted by anybody. Returns how many there were.
+    /// Deletes confirmed rows by number and id, and returns how many it has found. This method is not fenced, because any relay
+    /// may delete a row that the broker has confirmed.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError>;
 
-    /// Moves rows from the outbox to the held table, all or none. They keep their numbers, by which later rows of their
-    /// keys wait for them. Dead rows lose theirs, unless the policy is `Block`. Fenced.
+    /// Moves rows from the outbox to the held table, all or none. This method is fenced.
+    ///
+    /// The rows keep their numbers, so that later rows of their keys wait for them. A dead row keeps its number only if
+    /// `on_dead_event` is `Block`.
     ///
     /// # Errors
     ///
-    /// Fenced; or a row was gone, and nothing was moved.
+    /// The lease is lost, or a row is missing. Nothing was moved.
     async fn hold(
         &self,
         lease: &Lease,
@@ -151,18 +155,18 @@ pub trait RelayStore: Store {
         on_dead_event: DeadKeyPolicy,
     ) -> Result<(), StoreError>;
 
-    /// Moves held rows back to the outbox, all or none: under their old numbers, or under new ones if they have none or
-    /// if the old ones were handed out again. Fenced.
+    /// Moves held rows back to the outbox, all or none. This method is fenced.
     ///
-    /// Skips each scheduled row that is gone, is no longer due, or is locked by another transaction.
+    /// A row gets its old number. It gets a new number if it has none, or if the database has reused the old number. A scheduled
+    /// row is skipped if it is missing, is no longer due, or is locked by another transaction.
     ///
     /// # Errors
     ///
-    /// Fenced; or a row was gone, and nothing was moved.
+    /// The lease is lost, or a row is missing. Nothing was moved.
     async fn requeue(&self, lease: &Lease, rows: &[HeldSummary]) -> Result<(), StoreError>;
 
-    /// Up to `limit` retrying and scheduled rows that are due, except those of some subjects, and except scheduled
-    /// rows that another transaction has locked.
+    /// Returns up to `limit` retrying and scheduled rows that are due. Leaves out the subjects in `except`, and scheduled rows
+    /// that another transaction has locked.
     ///
     /// # Errors
     ///
@@ -174,8 +178,8 @@ pub trait RelayStore: Store {
         limit: u32,
     ) -> Result<Vec<HeldSummary>, StoreError>;
 
-    /// Up to `limit` held rows that have a number, from a place on, in their order. Those without a key and those with one
-    /// are never returned together.
+    /// Returns up to `limit` held rows that have a number, in their order from the position `from` on. One call returns either
+    /// rows with a key or rows without one.
     ///
     /// # Errors
     ///
@@ -187,7 +191,7 @@ pub trait RelayStore: Store {
         limit: u32,
     ) -> Result<Vec<HeldSummary>, StoreError>;
 
-    /// The lowest held number of each of these keys that has one.
+    /// Returns the lowest held number of each of these keys. Keys without a held number are left out.
     ///
     /// # Errors
     ///
@@ -198,15 +202,14 @@ pub trait RelayStore: Store {
         keys: &[&str],
     ) -> Result<Vec<(String, i64)>, StoreError>;
 
-    /// How long until the next held row (retrying, scheduled) is due; zero if one is now.
+    /// Returns the time until the next retrying or scheduled row is due. The time is zero if a row is due now.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError>;
 
-    /// One step of proving a low watermark, given the last step's result; `None` where the database offers
-    /// no proof.
+    /// Takes the next step of proving a low watermark, after the step `last`. Returns `None` if the database offers no proof.
     ///
     /// # Errors
     ///
@@ -220,8 +223,10 @@ pub trait RelayStore: Store {
         Ok(None)
     }
 
-    /// Takes the lease of `target` if it is free, ran out, or lies further ahead than twice its own
-    /// length (a clock was set back). Returns whether it did.
+    /// Acquires the lease of `target` if it is free or has expired, and returns whether it was acquired.
+    ///
+    /// A lease that expires more than twice its own length from now also counts as expired, because the database's clock must
+    /// have been set back.
     ///
     /// # Errors
     ///
@@ -237,10 +242,10 @@ pub trait RelayStore: Store {
     ///
     /// # Errors
     ///
-    /// Fenced if it was lost.
+    /// [`StoreErrorKind::Fenced`] if the lease is lost.
     async fn renew(&self, lease: &Lease) -> Result<(), StoreError>;
 
-    /// Gives the lease up at once. Losing it before is no error.
+    /// Releases the lease at once. Releasing a lease that is already lost is no error.
     ///
     /// # Errors
     ///
@@ -248,14 +253,13 @@ pub trait RelayStore: Store {
     async fn release(&self, lease: &Lease) -> Result<(), StoreError>;
 
     /// Moves confirmed rows to the table of confirmed events, by number and id, instead of deleting them as
-    /// [`settle`](super::RelayStore::settle) does. Not fenced. Returns how many there were.
+    /// [`settle`](super::RelayStore::settle) does. Returns how many rows it has found. This method is not fenced.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; the rows are still in the outbox, unless a commit's outcome is unknown.
     async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
         let _ = (target, rows);
-
         let message = "this store cannot keep confirmed events: remove `keep_confirmed` from the relay's options";
         Err(StoreError::new(
             StoreErrorKind::Configuration,
@@ -264,8 +268,8 @@ pub trait RelayStore: Store {
         ))
     }
 
-    /// Deletes up to `limit` confirmed events of a stream that have been kept for longer than `age`. Returns how
-    /// many.
+    /// Deletes up to `limit` confirmed events of a stream that have been kept for longer than `age`. Returns the number
+    /// of deleted events.
     ///
     /// # Errors
     ///
@@ -281,7 +285,7 @@ pub trait RelayStore: Store {
         Ok(0)
     }
 
-    /// The streams that confirmed the kept events.
+    /// Returns the streams that have confirmed the kept events.
     ///
     /// # Errors
     ///
@@ -291,7 +295,7 @@ pub trait RelayStore: Store {
         Ok(Vec::new())
     }
 
-    /// Sequence and message id of the last kept event of a stream, up to a sequence.
+    /// Returns the sequence and the message id of a stream's last kept event at or below the sequence `up_to`.
     ///
     /// # Errors
     ///
@@ -307,11 +311,12 @@ pub trait RelayStore: Store {
     }
 
     /// Moves up to `limit` kept events of a stream back to the outbox, from a sequence on, in the order of their
-    /// sequences. They get their old numbers, as in [`requeue`](super::RelayStore::requeue). Fenced. Returns how many.
+    /// sequences. The events get their old numbers, as in [`requeue`](super::RelayStore::requeue). Returns the number of moved
+    /// events. This method is fenced.
     ///
     /// # Errors
     ///
-    /// Fenced, and nothing was moved.
+    /// The lease is lost. Nothing was moved.
     async fn return_kept(
         &self,
         lease: &Lease,

@@ -1,11 +1,11 @@
-//! Timers: delayed events, which a transaction can cancel or replace.
+//! Defines timers. A timer is a delayed event, which a transaction can cancel or replace.
 
 use uuid::Uuid;
 
 /// The names of the timers of schedules begin with this text. Other names must not.
 pub const SCHEDULE_PREFIX: &str = "schedule:";
 
-/// Which delayed event to cancel. Converts from a name (`&str`, `String`) and from a message id (`Uuid`).
+/// The delayed event to cancel. It converts from a name (`&str`, `String`) and from a message id (`Uuid`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TimerRef {
@@ -50,7 +50,7 @@ pub enum Cancellation {
 }
 
 impl Cancellation {
-    /// Whether the event was cancelled in time.
+    /// Returns whether the event was cancelled in time.
     #[must_use]
     pub const fn is_cancelled(self) -> bool {
         matches!(self, Self::Cancelled)
