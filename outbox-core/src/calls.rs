@@ -1,4 +1,4 @@
-//! Observes the application's calls of a bus, so that their failures are a metric, a log line and a problem.
+//! Tracks the application's calls of a bus. Failed calls become a metric, a log line and a problem in the health report.
 
 use std::{error::Error, time::Duration};
 
@@ -11,29 +11,32 @@ use crate::{
     text::rough,
 };
 
-/// A call that is dropped after this time has failed. The time-out of a request is often shorter than that of the pool.
-const GIVEN_UP: Duration = Duration::from_secs(1);
+/// A call counts as failed if its caller drops it after at least this time. The time-out of an HTTP request is often shorter
+/// than the pool's time-out, so such a call never gets to return its error.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings about one kind of call.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
-/// One kind of call. The kinds are counted apart, so that a `begin` that works does not hide a `publish` that fails.
+/// The recent successes and failures of one kind of call.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct CallTracker {
     name: &'static str,
     rate: Mutex<FailureRate>,
     logged_at: Mutex<Option<Instant>>,
 }
 
+/// One tracker per kind of call, so that a `begin` that works does not hide a `publish` that fails.
 #[derive(Debug)]
 pub(crate) struct BusCalls {
-    pub(crate) begin: Call,
-    pub(crate) publish: Call,
-    pub(crate) cancel: Call,
-    pub(crate) commit: Call,
+    pub(crate) begin: CallTracker,
+    pub(crate) publish: CallTracker,
+    pub(crate) cancel: CallTracker,
+    pub(crate) commit: CallTracker,
 }
 
 impl Default for BusCalls {
     fn default() -> Self {
-        let call = |name| Call {
+        let call = |name| CallTracker {
             name,
             rate: Mutex::default(),
             logged_at: Mutex::default(),
@@ -51,31 +54,28 @@ impl BusCalls {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         [&self.begin, &self.publish, &self.cancel, &self.commit]
             .into_iter()
-            .filter_map(Call::problem)
+            .filter_map(CallTracker::problem)
     }
 }
 
-impl Call {
-    pub(crate) fn start(&self) -> Started<'_> {
-        Started {
+impl CallTracker {
+    pub(crate) fn start(&self) -> TrackedCall<'_> {
+        TrackedCall {
             call: self,
-            at: Some(Instant::now()),
+            began: Some(Instant::now()),
         }
     }
 
     fn problem(&self) -> Option<Problem> {
         let who = format!("the application's `{}`", self.name);
-        Some(
-            self.rate
-                .lock()
-                .problem(
-                    Instant::now(),
-                    ProblemKind::OperationFailing,
-                    &who,
-                    NextCall::Unknown,
-                )?
-                .about(self.name),
-        )
+        let now = Instant::now();
+        let problem = self.rate.lock().problem(
+            now,
+            ProblemKind::OperationFailing,
+            &who,
+            NextCall::Unknown,
+        )?;
+        Some(problem.about(self.name))
     }
 
     fn failed(&self, began: Instant, error: &str) {
@@ -93,16 +93,16 @@ impl Call {
     }
 }
 
-/// A call that runs.
-pub(crate) struct Started<'a> {
-    call: &'a Call,
-    /// `None` after its end.
-    at: Option<Instant>,
+/// A call in progress. Dropping this guard before [`end`](Self::end) means that the caller has abandoned the call.
+pub(crate) struct TrackedCall<'a> {
+    call: &'a CallTracker,
+    /// The start of the call. The value is `None` after the call has ended.
+    began: Option<Instant>,
 }
 
-impl Started<'_> {
+impl TrackedCall<'_> {
     pub(crate) fn end<T, E: Error + 'static>(mut self, result: Result<T, E>) -> Result<T, E> {
-        match (self.at.take(), &result) {
+        match (self.began.take(), &result) {
             (Some(began), Err(error)) => self.call.failed(began, &Chain(error).to_string()),
             _ => self.call.rate.lock().succeeded(),
         }
@@ -110,9 +110,12 @@ impl Started<'_> {
     }
 }
 
-impl Drop for Started<'_> {
+impl Drop for TrackedCall<'_> {
     fn drop(&mut self) {
-        if let Some(began) = self.at.filter(|at| at.elapsed() >= GIVEN_UP) {
+        if let Some(began) = self
+            .began
+            .filter(|began| began.elapsed() >= ABANDONED_AFTER)
+        {
             self.call.failed(
                 began,
                 &format!("its caller gave up after {}", rough(began.elapsed())),
